@@ -69,15 +69,16 @@ def next_round(
 ) -> Round:
     """Decide while new connections wait. `last_old`: sessions with a higher id are young.
 
-    A schema change is never ended: it may have run for hours, and the switchover can be repeated."""
+    A schema change is never ended: it may have run for hours, and the switchover can be repeated. Nor is a long read:
+    it may be a dump that only comes from HAProxy's host. If it is routed, HAProxy or the VIP ends it afterwards."""
     sessions = [one for one in sessions if one.is_client and not one.changes_schema]
-    end = {one.id: one for one in in_the_way(sessions, routed) if one.exceeds(grace)}
-    rest = [one for one in sessions if one.id in routed and one.id not in end]
+    end = [one for one in sessions if one.writes and one.exceeds(grace)]
+    rest = [one for one in sessions if one.id in routed and not one.exceeds(grace)]
     if is_late:
-        return Round([*end.values(), *rest], [], set())
+        return Round([*end, *(one for one in rest if one.writes or not one.exceeds(YOUNG_SECONDS))], [], set())
     # The pools go on working for as long as the switchover must wait anyway.
     has_young = any(one.id > last_old for one in rest)
-    return Round(list(end.values()), [] if has_young else rest, {one.id for one in rest})
+    return Round(end, [] if has_young else rest, {one.id for one in rest})
 
 
 def named(sessions: Sequence[ClientSession]) -> str:
@@ -89,7 +90,7 @@ def steps_of_drain(primary: str, grace: float, open_now: Sequence[ClientSession]
     """Describe it for the operator."""
     steps = [f"open transactions on {primary} get {grace:g} s to finish (switchover.grace)"]
     if too_long := [one for one in open_now if one.exceeds(grace) and not one.changes_schema]:
-        steps.append(f"too long, and rolled back unless they finish: {named(too_long)}")
+        steps.append(f"too long, and ended unless they finish: {named(too_long)}")
     if changing := [one for one in open_now if one.changes_schema]:
         steps.append(f"the switchover is refused unless this schema change finishes: {named(changing)}")
     return [*steps, "new connections wait at HAProxy and the VIP; their sessions are closed between two transactions"]

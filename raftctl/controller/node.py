@@ -404,7 +404,7 @@ class Node:
     async def _serve(self, member: str, request: messages.MemberRequest) -> OperationResult:
         return await result_of(self.leader.serve(member, request))
 
-    async def _transactions_of(self, primary: str) -> list[ClientSession]:
+    async def _transactions_of(self, primary: str) -> list[ClientSession] | None:
         if primary == self.name and self.reconciler is not None:
             return await self.reconciler.drain.open_transactions()
         return await self.questions.transactions_of(primary)

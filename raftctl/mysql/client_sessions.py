@@ -13,14 +13,14 @@ from raftctl.mysql.connection.sessions import NO_SUCH_THREAD
 
 # Joined here: performance_schema has no real indexes, so a join's time grows with the square of the sessions.
 # A DBA may have turned the recording of transactions off. The locks on its tables still show an open one.
-_SESSIONS: Final = """SELECT JSON_ARRAY(
+_SESSIONS: Final = """SELECT CAST(JSON_ARRAY(
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(ID, USER, HOST, COMMAND, TIME)) FROM performance_schema.processlist),
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(PROCESSLIST_ID, THREAD_ID)) FROM performance_schema.threads
    WHERE RIGHT(NAME, 14) = 'one_connection'),
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(THREAD_ID, EVENT_ID, TIMER_WAIT / 1e12, AUTOCOMMIT))
    FROM performance_schema.events_transactions_current WHERE STATE = 'ACTIVE'),
-  (SELECT JSON_ARRAYAGG(JSON_ARRAY(OWNER_THREAD_ID, IF(LOCK_STATUS = 'GRANTED', LOCK_TYPE, 'PENDING')))
-   FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE'))"""
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(OWNER_THREAD_ID, IF(LOCK_STATUS = 'GRANTED', LOCK_TYPE, 'SHARED')))
+   FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE')) AS BINARY)"""
 _NO_CLIENT: Final = ("Binlog Dump", "clone", "Group Replicatio", "Killed")
 _OF_SCHEMA_CHANGES: Final = frozenset({"SHARED_UPGRADABLE", "SHARED_NO_WRITE", "EXCLUSIVE"})
 
@@ -36,7 +36,8 @@ KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
 
 
 def read_sessions(conn: Connection) -> list[ClientSession]:
-    listed, threads, active, locked = (rows or [] for rows in json.loads(conn.scalar(_SESSIONS)))
+    text = (conn.scalar(_SESSIONS) or b"[0, 0, 0, 0]").decode(errors="replace")  # anybody may send any user name
+    listed, threads, active, locked = (rows or [] for rows in json.loads(text, strict=False))
     thread_of, transactions = dict(threads), {thread: rest for thread, *rest in active}
     locks: dict[int, set[str]] = {}
     for thread, kind in locked:
@@ -56,7 +57,7 @@ def read_sessions(conn: Connection) -> list[ClientSession]:
             busy_seconds=(seconds or max(whole_seconds - 1.0, 0.0)) if runs or held or autocommit == "NO" else None,
             transaction=transaction,
             writes=bool(held - {"SHARED", "SHARED_HIGH_PRIO", "SHARED_READ"}),
-            changes_schema=runs and bool(held & _OF_SCHEMA_CHANGES) and "PENDING" not in held,
+            changes_schema=runs and bool(held & _OF_SCHEMA_CHANGES),
         )
 
     return [

@@ -59,7 +59,8 @@ class LocalContext(msgspec.Struct, frozen=True):
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
     `password_in_use`: replication uses the current password, and also the current CA file.
     `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing.
-    `epoch_seconds`: how long this controller has known the present epoch.
+    `epoch_seconds`: how long this controller has known the present epoch, not counting a drain.
+    `is_draining`: a switchover waits for the old primary's sessions.
     `unsynced`, `forgot`, `lost`: as in the member's report.
     `has_given_up`: it has writes whose loss a person has accepted (`high_water.Held`).
     `has_twin`: another member has this server's UUID or id, and keeps it."""
@@ -88,6 +89,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     unfit: bool = False
     rebuildable: bool = False
     epoch_seconds: float = 0.0
+    is_draining: bool = False
     unsynced: bool = False
     forgot: bool = False
     lost: GTIDSet = GTIDSet()

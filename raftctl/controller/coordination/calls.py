@@ -136,7 +136,7 @@ class MemberQuestions:
     facts: Callable[[], MemberFacts]
     holdings: Callable[[str, bool], Awaitable[GTIDSet]] | None = None
     events: Callable[[], EventList | None] = lambda: None
-    transactions: Callable[[], Awaitable[list[ClientSession]]] | None = None
+    transactions: Callable[[], Awaitable[list[ClientSession] | None]] | None = None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
 
     def __post_init__(self) -> None:
@@ -165,7 +165,7 @@ class MemberQuestions:
         """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
         return (await self._ask(primary, Facts(events=True))).events
 
-    async def transactions_of(self, primary: str) -> list[ClientSession]:
+    async def transactions_of(self, primary: str) -> list[ClientSession] | None:
         return (await self._ask(primary, Facts(transactions=True), TRANSACTIONS_SECONDS)).transactions
 
     async def before_switchover(

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster import clients
-from raftctl.cluster.clients import ClientSession
+from raftctl.cluster.clients import YOUNG_SECONDS, ClientSession
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.leader import Leader
@@ -27,11 +27,11 @@ _POLL_SECONDS: Final = 0.1
 
 @dataclasses.dataclass(kw_only=True)
 class Grace:
-    """`transactions_of(primary)` returns what a switchover would break there; nothing if that does not answer."""
+    """`transactions_of(primary)` returns what a switchover would break there; None if that does not answer."""
 
     leader: Leader
     state: Callable[[], ClusterState]
-    transactions_of: Callable[[str], Awaitable[list[ClientSession]]]
+    transactions_of: Callable[[str], Awaitable[list[ClientSession] | None]]
 
     async def carry_out(self, request: PlannedRequest, dry_run: bool, is_wanted: Callable[[], bool]) -> OperationResult:
         """Like `Leader.carry_out`. `is_wanted()` is False once the operator has hung up."""
@@ -42,18 +42,19 @@ class Grace:
         report = self.leader.view().report(state, primary)
         if not (plan.plan and report and report.drained_version is not None and may_drain(state, report)):
             return await self.leader.carry_out(request, dry_run=dry_run)
-        waiting, deadline = await self.transactions_of(primary), Deadline(grace)
+        waiting = latest = await self.transactions_of(primary) or []
         if dry_run:
             steps = (*clients.steps_of_drain(primary, grace, waiting), *plan.plan)
             return msgspec.structs.replace(plan, plan=steps, grace_seconds=grace)
-        is_late = bool(waiting)
+        is_late, deadline = bool(waiting), Deadline(grace)
         while waiting and not deadline.has_passed and is_wanted() and self.state().primary == primary:
             await asyncio.sleep(min(_POLL_SECONDS, deadline.left))
-            waiting = clients.still_open(waiting, await self.transactions_of(primary))
+            if (answer := await self.transactions_of(primary)) is not None:
+                waiting, latest = clients.still_open(waiting, answer), answer
         if self.state().primary != primary or (is_late and not is_wanted()):
             text = "no switchover: the request was cancelled, or another change of primary began"
             return refused([Refusal(Reason.CHANGE_UNDER_WAY, text)])
-        if changing := [one for one in waiting if one.changes_schema]:
+        if changing := [one for one in latest if one.changes_schema and (one in waiting or one.exceeds(YOUNG_SECONDS))]:
             text = f"writes would wait for a schema change on {primary}: {clients.named(changing)}"
             hint = "nothing was changed. Wait until it has ended, or end it with KILL"
             return refused([Refusal(Reason.CHANGE_UNDER_WAY, text, primary, hint)])

@@ -178,7 +178,7 @@ class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
     held: GTIDSet = GTIDSet()
     facts: MemberFacts | None = None
     events: EventList | None = None
-    transactions: list[ClientSession] = []
+    transactions: list[ClientSession] | None = None
 
 
 MemberMessage = ReportMessage | MemberListMessage | LeaseGrant | Ask | LeaderAnswer | AskMember | MemberAnswer

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 import threading
@@ -13,7 +14,7 @@ from raftctl.controller.process import clock
 from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import CALL_SECONDS, TEND_SECONDS, Holder
 from raftctl.errors import MySQLError
-from raftctl.hosts import addresses
+from raftctl.hosts import addresses, tcp_sockets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.connection.sessions import WATCHER
@@ -47,6 +48,9 @@ class Times(Protocol):
     def heard_at(self) -> float:
         """Return when the controller last spoke."""
 
+    def holds_connections(self) -> None:
+        """Note that the silent controller may still let new connections wait (`hosts/syn_hold.py`)."""
+
 
 class WatchdogVip:
     def __init__(self, endpoint: Endpoint, files: VipFiles) -> None:
@@ -72,6 +76,9 @@ class WatchdogVip:
         if (note := self._files.note()) is None:
             return _IDLE_SECONDS
         if clock.now() - times.heard_at() >= SILENT_SECONDS:
+            with contextlib.suppress(OSError):
+                if tcp_sockets.listens_at(note.vip.ip):
+                    times.holds_connections()
             return self._holder.tend(note.vip, self._claim(note, times))
         # A controller that crashes again and again speaks, but may never get as far as the address.
         self._group_until = clock.now() + GROUP_SECONDS

@@ -130,7 +130,7 @@ class Watch:
         self.writable = True
         self._until = now + remembered_ttl
         self._heard = now
-        self._leaving = False
+        self._leaving = self._holds = False
         self._next_restart = now
         self._next_fencing = now
         self._next_look = now
@@ -140,7 +140,7 @@ class Watch:
         """Record a lease renewal. The lease counts from when the renewal was sent, not received."""
         sent = min(renewal.sent, now)
         self.pid, self.writable, self._leaving = renewal.pid, renewal.writable, renewal.leaving
-        self._heard = max(self._heard, sent)
+        self._heard, self._holds = max(self._heard, sent), False
         if renewal.ttl:
             if renewal.ttl < self.ttl:  # the election timeout was lowered
                 self._until = min(self._until, sent + renewal.ttl)
@@ -152,7 +152,7 @@ class Watch:
         """Whether the controller has been silent for too long."""
         silence = now - self._heard
         silent = silence >= max(self.ttl / 3, SILENT_SECONDS_MIN)
-        return bool(self.ttl) and silent and not self._leaving and now >= self._next_restart
+        return bool(self.ttl or self._holds) and silent and not self._leaving and now >= self._next_restart
 
     def restart_tried(self, now: float) -> None:
         self._next_restart = now + max(self.ttl, SILENT_SECONDS_MIN)
@@ -178,6 +178,9 @@ class Watch:
 
     def heard_at(self) -> float:
         return self._heard
+
+    def holds_connections(self) -> None:
+        self._holds = True
 
     def fencing_tried(self, now: float) -> None:
         self._next_fencing = now + RETRY_SECONDS

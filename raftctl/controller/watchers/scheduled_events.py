@@ -70,8 +70,8 @@ class ScheduledEventsWatch(Watcher):
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         old = before.primary
-        if before.engine.traits.elects_primary and before.phase is Phase.SWITCHOVER:
-            old = before.previous_primary  # it stays writable until the group has its new primary
+        if before.phase is Phase.SWITCHOVER:
+            old = before.previous_primary  # it stays writable for most of that phase
         if old not in ("", self._context.me, after.primary):
             self._primary_ended = time.time()
 

@@ -14,6 +14,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
+import msgspec
+
 from raftctl.client.api import split_address
 from raftctl.cluster import clients
 from raftctl.cluster.clients import HOLD_SECONDS_MAX, YOUNG_SECONDS, ClientSession
@@ -30,6 +32,7 @@ from raftctl.mysql.client_sessions import close_if_idle, last_session_id, read_s
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.observe.serving import Peer, Peers
+from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.reports import awaits_drain, may_drain
 
 logger = logging.getLogger(__name__)
@@ -83,28 +86,34 @@ class SessionDrain(Watcher):
             del self._proxies[next(iter(self._proxies))]
         self._proxy_asked.set()
 
+    def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
+        is_draining = self._context.log.state.phase is Phase.SWITCHOVER and self._is_awaited()
+        return msgspec.structs.replace(known, is_draining=is_draining)
+
     def heard(self, report: MemberReport) -> None:
         if report.member == self._context.log.state.previous_primary and not self._is_awaited():
             self._progress.set()
 
     async def is_over(self, state: ClusterState) -> bool:
         """Whether the switchover in `state` may take its next step on this member. Waits a moment for that."""
-        if not self._is_awaited():
+        if state.phase is not Phase.SWITCHOVER:
             return True
-        self._progress.clear()
-        await wait_for(self._progress, _SLICE_SECONDS)
+        if self._is_awaited():
+            self._progress.clear()
+            await wait_for(self._progress, _SLICE_SECONDS)
         return not self._is_awaited() and self._context.log.state.version == state.version
 
-    async def open_transactions(self) -> list[ClientSession]:
-        """Return those that a switchover would break; none if that cannot be told."""
+    async def open_transactions(self) -> list[ClientSession] | None:
+        """Return those that a switchover would break; None if that cannot be told."""
 
         def read(proxies: Collection[IPAddress]) -> list[ClientSession]:
             sessions = read_sessions(self._session.open())
-            return clients.in_the_way(sessions, _routed(sessions, self._routed_peers(proxies)))
+            routed = _routed(sessions, self._routed_peers(proxies))
+            return clients.in_the_way(self._concerned(sessions, routed), routed)
 
         with contextlib.suppress(MySQLError, OSError):
             return await self._in_thread(read, self._known_proxies())
-        return []
+        return None
 
     # --- on the event loop -----------------------------------------------------------------------------
 
@@ -176,6 +185,12 @@ class SessionDrain(Watcher):
         last = last_session_id(self._session.open())
         self._last_ids.append((self._context.clock(), last))
 
+    def _concerned(self, sessions: list[ClientSession], routed: Collection[int]) -> list[ClientSession]:
+        """In multi-primary mode, this server stays writable."""
+        seen = self._report.observation
+        stays = bool(seen and seen.group and seen.group.has_several_primaries)
+        return [one for one in sessions if one.id in routed] if stays else sessions
+
     def _routed_peers(self, proxies: Collection[IPAddress]) -> set[Peer]:
         """Ask the kernel: it also knows the connections that mysqld has not accepted yet, and their local address."""
         address = self._context.log.state.settings.vip_address
@@ -204,7 +219,11 @@ class SessionDrain(Watcher):
                 unseen &= self._routed_peers(proxies) if now < began + YOUNG_SECONDS else set()
             old_ids = [last for at, last in (*self._last_ids, (began, 1 << 32)) if at <= now - YOUNG_SECONDS]
             todo = clients.next_round(
-                sessions, routed, last_old=max(old_ids, default=0), grace=grace, is_late=now >= until
+                self._concerned(sessions, routed),
+                routed,
+                last_old=max(old_ids, default=0),
+                grace=grace,
+                is_late=now >= until,
             )
             for one in (one for one in todo.end if is_wanted()):
                 kill(conn, one.id)

@@ -109,7 +109,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     is_short = lacks_members(state, group)
     hold = (do.HoldWrites(),) if is_short and group.is_primary and not seen.is_read_only else ()
     # MySQL does not change the primary while a member is unreachable, so no client is in its way then.
-    if (steps_down and group.reachable == len(group.members)) or is_closing(seen):
+    if (steps_down and not context.is_draining and group.reachable == len(group.members)) or is_closing(seen):
         plan = _step_down(seen, context)
         return msgspec.structs.replace(plan, actions=plan.actions + hold)  # last: a running change may refuse it
     if hold:

@@ -104,13 +104,14 @@ class GroupMemory:
             self.error = group.error or self.error
         if group.state is GroupState.RECOVERING and not self._stop_hangs:
             self._plugin_hangs.stop()  # the start has ended, and catching up may take hours
+        is_changing = (state.phase is Phase.SWITCHOVER and not context.is_draining) or is_closing(seen)
         return msgspec.structs.replace(
             context,
             group_error=self.error,
             applier_fails_for_good=self._applier.fails_for_good,
             may_rebuild=self._applier.rebuilds.is_due(now),
             writes_held=self._writes.is_held,
-            switchover_seconds=self._switchover.note(state.phase is Phase.SWITCHOVER or is_closing(seen), now),
+            switchover_seconds=self._switchover.note(is_changing, now),
             plugin_hangs=self._plugin_hangs.seconds(now) >= self._longer(PLUGIN_SECONDS),
         )
 

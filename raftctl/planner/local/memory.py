@@ -94,6 +94,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
     stall: Stall | None = None
     commit_is_slow: bool = False
+    is_draining: bool = False
     failed_paths: dict[str, PathFailure] = {}
 
 
@@ -153,6 +154,7 @@ class Memory:
         self._revise_proofs(probe.observation, known)
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
+        if state.epoch != self.report.epoch or known.is_draining:
             self._epoch_at = now
         seen, self._is_starting = probe.observation, known.started_read_only
         if seen is not None:
@@ -303,6 +305,7 @@ class Memory:
             unfit=bool(known.fitness.unfit),
             rebuildable=known.rebuildable,
             epoch_seconds=now - self._epoch_at,
+            is_draining=known.is_draining,
             unsynced=known.unsynced,
             forgot=known.forgot,
             lost=self.high_water.held.lost,

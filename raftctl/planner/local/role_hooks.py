@@ -58,6 +58,8 @@ def standing(
     if mysqld is MySQLState.UNRESPONSIVE and state.primary not in ("", report.member):
         return Standing.CLOSED  # it can acknowledge nothing any more (rule R3), even if it cannot be killed
     # A group that is too small holds writes. With several primaries, MySQL closes none: only the log tells.
+    if state.phase is Phase.SWITCHOVER and mysqld is MySQLState.REPLICA:
+        return Standing.UNCERTAIN
     is_judged = state.engine.traits.elects_primary and report.version == state.version
     return Standing.CLOSED if is_judged and mysqld in (MySQLState.FENCED, MySQLState.REPLICA) else Standing.UNCERTAIN
 

@@ -59,7 +59,7 @@ def secure_for_change(
     """Return what keeps a replica's word valid if it loses power during a change of primary."""
     if state.phase is Phase.FAILOVER:
         return sync_for_good(context) if context.epoch_seconds >= FAILOVER_SECONDS else ()
-    if me != state.target or seen.gtid_received <= seen.gtid_executed:
+    if me != state.target or context.is_draining or seen.gtid_received <= seen.gtid_executed:
         return ()
     if me in state.passive:
         return (do.WaitApplied(),)

@@ -31,7 +31,8 @@ from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
 PREPARE_FAILING_SECONDS = 2.0  # the same for a replica that is lost, or reports an error
 PASSIVE_SECONDS = 0.3  # the longest wait for the word of a replica that becomes passive; a late one is locked out
-SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if writes have been stopped for this long
+SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if it takes this long, including the drain of the sessions
+_LATE_REPORTS = 3  # a replica may skip every second one
 
 
 def request_switchover(
@@ -217,6 +218,8 @@ def advance_switchover(
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
+    if view.members[target].age > _LATE_REPORTS * state.settings.report_interval:  # it may have died during the drain
+        return _wait(state, view, Refusal(Reason.NOT_REPORTING, f"{target}'s report is late", target))
     near = passive_under(
         state, target, [m for m in state.sync_set if m not in state.locked or is_too_near(state, m, target)]
     )

@@ -17,6 +17,7 @@ from raftctl.cluster.vip import Claim, Vip, parse_address
 from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder, leave_for_good, release_for_good
 from raftctl.hosts import neighbours
+from raftctl.hosts.syn_hold import SynHold
 from raftctl.hosts.vip_survey import obstacles, survey
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.secret import Secret
@@ -209,3 +210,27 @@ def test_a_keepalived_is_found_with_its_addresses(lan, tmp_path, managed, has_it
         running.stdout.readline()
         found = survey(str(V4.address), "", 3306, OWN[4], probes=False)
     assert (found["keepalived_runs"], found["keepalived_has_it"], found["interface"]) == (True, has_it, "eth0")
+
+
+@both_versions
+def test_a_hold_keeps_new_connections_waiting_and_spares_the_others(lan, vip):
+    ip(lan.host, "link set lo up")
+    lan.tend(vip, OPEN)
+    with contextlib.ExitStack() as closing:
+        server = closing.enter_context(socket.create_server(("::", 0), family=socket.AF_INET6, dualstack_ipv6=True))
+        port, family = server.getsockname()[1], socket.AF_INET if vip.ip.version == 4 else socket.AF_INET6
+        with inside(lan.peer):
+            earlier, held, direct = (closing.enter_context(socket.socket(family)) for _ in range(3))
+        earlier.connect((str(vip.ip), port))
+        served = closing.enter_context(server.accept()[0])
+        hold = SynHold(vip.ip, port)
+        held.setblocking(False)
+        held.connect_ex((str(vip.ip), port))
+        direct.connect((OWN[vip.ip.version], port))
+        earlier.sendall(b"?")
+        assert (served.recv(1), select.select([], [held], [], 0)[1]) == (b"?", [])
+        # The client cannot repeat its SYN, so only the copy can get it an answer.
+        ip(lan.peer, f"neighbour replace {vip.ip} lladdr 02:00:00:00:00:99 dev eth0")
+        assert hold.release() == 1
+        assert select.select([], [held], [], 30)[1]
+        assert held.getpeername()[1] == port

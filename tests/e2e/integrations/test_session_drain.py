@@ -1,0 +1,189 @@
+"""A planned switchover, as clients of HAProxy and of the VIP see it, with each engine."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from raftctl.cluster.events import Event
+from raftctl.cluster.request_bodies import SwitchoverRequest
+from raftctl.errors import MySQLError, RaftctlError
+from raftctl.hosts import tcp_sockets
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import ConnectionLost
+from raftctl.operations.requests import PrimaryChange
+from raftctl.sandbox.cluster import Target
+from raftctl.waiting import retry
+from tests.support import vip
+from tests.support.drivers.programs import DRIVERS
+from tests.support.drivers.run import CLIENTS, READ_ONLY, run_driver
+from tests.support.namespaces import inside
+from tests.support.programs.haproxy import start_haproxy
+from tests.support.stage import CALM, connect_soon, start_stage
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+SECONDS = 60.0
+
+
+class Site:
+    def __init__(self, stage, ways, closing):
+        self.stage, self.ways, self.closing = stage, ways, closing
+        self.primary = stage.healthy_primary()
+        self.target = next(name for name in stage.sandbox.layout.names if name != self.primary)
+        self.threads = closing.enter_context(ThreadPoolExecutor(4))
+        self.insert = f"INSERT INTO `{stage.database}`.drained VALUES ()"
+
+    def set_grace(self, text):
+        done = self.stage.raftctl("config", "set", f"switchover.grace={text}", "--yes")
+        assert done.returncode == 0, done
+
+    def session(self, way):
+        return self.closing.enter_context(connect(way, connect_timeout=SECONDS, timeout=SECONDS))
+
+    def begin(self, conn):
+        conn.execute("BEGIN")
+        conn.execute(self.insert)
+        return conn
+
+    def request(self, way):
+        """Connect and write once, without a second try. Return the member that took the write."""
+        with connect(way, connect_timeout=SECONDS, timeout=SECONDS) as conn:
+            self.begin(conn)
+            host = conn.scalar("SELECT @@report_host")
+            conn.execute("COMMIT")
+        return next(one.name for one in self.stage.sandbox.layout.members if one.address == host)
+
+    def change(self, timeout=None):
+        body = SwitchoverRequest(target=self.target)
+        return PrimaryChange(self.stage.cluster, self.stage.status(), "switchover", body, timeout)
+
+    def is_holding(self):
+        with inside(vip.space(self.stage.sandbox, self.primary)):
+            return vip.address_of(self.stage.sandbox) in map(str, tcp_sockets.listeners(3306))
+
+    def hold(self):
+        """Begin a switchover, and keep it in its drain. Return the open transaction, and the waiting requests."""
+        first = self.begin(self.session(self.ways[0]))
+        self.threads.submit(self.change().send)
+
+        def has_begun():
+            first.execute("COMMIT AND CHAIN")  # always in a transaction, but never in the same one
+            return self.is_holding()
+
+        wait_until(has_begun, what="the hold", timeout=SECONDS, pause_max=0.02)
+        return first, [self.threads.submit(self.request, way) for way in self.ways]
+
+
+@pytest.fixture(scope="module", params=["semi-sync", "group"])
+def behind(request, distribution):
+    settings = (*CALM, f"engine={request.param}", "failover.cooldown=0s")
+    with start_stage(settings=settings, vip=True) as stage, start_haproxy(stage.sandbox.inventory) as proxy:
+        with connect_soon(stage) as conn:
+            conn.execute("CREATE TABLE drained (n BIGINT AUTO_INCREMENT PRIMARY KEY)")
+        yield stage, [dataclasses.replace(stage.login, host="127.0.0.1", port=proxy.primary_port), vip.endpoint(stage)]
+
+
+@pytest.fixture
+def site(behind):
+    with contextlib.ExitStack() as closing:
+        made = Site(*behind, closing)
+        made.set_grace("10m")
+        yield made
+
+
+def test_new_connections_wait_for_an_open_transaction_and_reach_the_new_primary(site):
+    idle = [site.session(way) for way in site.ways]
+    transaction, waiting = site.hold()
+    transaction.execute(site.insert)
+    transaction.execute("COMMIT")
+    assert [one.result() for one in waiting] == [site.target] * 2
+    assert all(one.has_hung_up() for one in (*idle, transaction))
+    assert not site.is_holding()
+
+
+def test_a_long_transaction_gets_its_grace_while_others_go_on(site):
+    long = [site.begin(site.session(way)) for way in site.ways]
+    running = site.threads.submit(site.change().carry_out)
+    for _ in range(10):
+        assert [site.request(way) for way in site.ways] == [site.primary] * 2
+    for one in long:
+        one.execute("COMMIT")
+    assert running.result().primary == site.target
+
+
+def test_a_transaction_that_is_too_long_is_named_and_then_ended(site):
+    site.set_grace("1s")
+    long = [site.begin(site.session(way)) for way in site.ways]
+
+    def names_all(text):
+        return all(f"session {one.thread_id} " in text for one in long)
+
+    wait_until(lambda: names_all(site.stage.raftctl("switchover", "--dry-run", "-o", "json").stdout), what="the plan")
+    assert not site.is_holding()
+    assert site.change().carry_out().primary == site.target
+    for one in long:
+        with pytest.raises(ConnectionLost):
+            one.execute("COMMIT")
+    assert any(names_all(entry.why) for entry in site.stage.wait_for_entries(Event.SESSIONS_ENDED, site.primary))
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_a_command_that_ends_during_the_grace_changes_nothing(site):
+    epoch, long = site.stage.status().epoch, site.begin(site.session(site.ways[0]))
+    with pytest.raises(RaftctlError):
+        site.change(timeout=1.0).send()
+    long.execute("COMMIT")
+    assert {site.request(way) for way in site.ways * 10} == {site.primary}
+    assert site.stage.status().epoch == epoch
+
+
+def test_a_switchover_that_is_given_up_lets_the_waiting_connections_in(site):
+    transaction, waiting = site.hold()
+    site.stage.sandbox.kill(site.target, Target.CONTROLLER)
+    try:
+        assert [one.result() for one in waiting] == [site.primary] * 2
+    finally:
+        transaction.close()
+        site.stage.sandbox.start(site.target, Target.CONTROLLER)
+
+
+@pytest.mark.parametrize(
+    ("fault", "what"), [("kill", Target.CONTROLLER), ("freeze", Target.CONTROLLER), ("kill", Target.MYSQLD)]
+)
+def test_no_fault_of_the_primary_leaves_a_hold_behind(site, fault, what):
+    site.hold()
+    getattr(site.stage.sandbox, fault)(site.primary, what)
+    wait_until(lambda: not site.is_holding(), what="the end of the hold", timeout=SECONDS)
+    for way in site.ways:
+        retry(lambda way=way: site.request(way), MySQLError, timeout=SECONDS)
+    site.stage.sandbox.start(site.primary, what)
+    site.stage.wait_healthy()
+
+
+def test_a_failover_does_not_wait_for_the_grace(site):
+    site.begin(site.session(site.ways[0]))
+    running = site.threads.submit(site.change().send)
+    assert {site.request(way) for way in site.ways * 3} == {site.primary}
+    site.stage.sandbox.kill(site.primary, Target.MYSQLD)
+    site.stage.wait_new_primary(site.primary)
+    running.exception(SECONDS)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_what_a_real_driver_sees(site, driver):
+    with contextlib.ExitStack() as stack:
+        loads = [stack.enter_context(run_driver(driver, way, site.stage.database, think_ms=200)) for way in site.ways]
+        old = loads[0].commits()[0].server
+        site.stage.make_primary(site.target)
+        for load in loads:
+            load.wait_for_all(other_than=old)
+    for load in loads:
+        errors = load.errors()
+        assert [one for one in errors if one.is_in_doubt or one.code == READ_ONLY] == []
+        assert len(errors) <= (0 if driver == "php" else CLIENTS), errors
+        assert not load.lost(site.stage.endpoint(site.target))

@@ -1,0 +1,81 @@
+"""What a real mysqld tells of its sessions, and that only an idle one is closed."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from raftctl.mysql.client_sessions import close_if_idle, last_session_id, read_sessions
+from tests.support.mysql_members import start_members
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.quick]
+
+INSERT = "INSERT INTO t.t (v) VALUES (1)"
+RECORD = "UPDATE performance_schema.setup_consumers SET ENABLED = %s WHERE NAME = 'events_transactions_current'"
+
+
+@pytest.fixture(scope="module")
+def server(module_mysqld_factory):
+    return start_members(module_mysqld_factory, "db1")[0]
+
+
+@pytest.fixture
+def admin(server):
+    with server.admin() as conn:
+        conn.allow_several_statements()
+        yield conn
+
+
+def seen(admin, conn):
+    """A thread goes to sleep a moment after its answer."""
+    command = "SELECT COMMAND FROM performance_schema.processlist WHERE ID = %s"
+    wait_until(lambda: admin.scalar(command, (conn.thread_id,)) == "Sleep", what="the session sleeps")
+    return next(one for one in read_sessions(admin) if one.id == conn.thread_id)
+
+
+@pytest.mark.parametrize(
+    ("recorded", "statements", "is_busy", "writes"),
+    [
+        ("NO", ["BEGIN", INSERT], True, True),
+        ("NO", ["BEGIN", INSERT, "COMMIT"], False, False),
+        ("YES", [], False, False),
+        ("YES", [INSERT], False, False),
+        ("YES", [f"PREPARE one FROM '{INSERT}'"], False, False),
+        ("YES", ["BEGIN"], True, False),
+        ("YES", ["BEGIN", INSERT], True, True),
+        ("YES", ["BEGIN", INSERT, "ROLLBACK"], False, False),
+        ("YES", ["SET autocommit = 0", "SELECT * FROM t.t"], True, False),
+        ("YES", ["SET autocommit = 0", INSERT, "COMMIT", "SELECT 1"], False, False),
+        ("YES", ["LOCK TABLES t.t WRITE"], True, True),
+    ],
+)
+def test_a_session_is_closed_only_outside_a_transaction(server, admin, recorded, statements, is_busy, writes):
+    with server.root() as root:
+        root.execute(RECORD, (recorded,))
+    with server.app() as app:
+        for statement in statements:
+            app.execute(statement)
+        found = seen(admin, app)
+        assert (found.is_client, found.busy_seconds is not None, found.writes) == (True, is_busy, writes)
+        assert close_if_idle(admin, found, within=60.0, after_ping=False) is app.has_hung_up() is (not is_busy)
+
+
+def test_neither_a_stale_look_nor_a_ping_is_followed_by_a_kill(server, admin):
+    with server.app() as app:
+        assert last_session_id(admin) == app.thread_id
+        assert not close_if_idle(admin, seen(admin, app), within=0.0, after_ping=True)
+        app._session.ping(reconnect=False)
+        assert not close_if_idle(admin, seen(admin, app), within=60.0, after_ping=False)
+        assert close_if_idle(admin, seen(admin, app), within=60.0, after_ping=True)
+
+
+def test_a_schema_change_counts_once_it_works(server, admin):
+    def changes():
+        return [one.id for one in read_sessions(admin) if one.changes_schema]
+
+    with server.app() as app, ThreadPoolExecutor(1) as thread:
+        thread.submit(app.execute, "CREATE TABLE t.slow AS SELECT SLEEP(60) AS v")
+        assert wait_until(changes, what="the schema change") == [app.thread_id]
+        admin.execute("KILL %s", (app.thread_id,))

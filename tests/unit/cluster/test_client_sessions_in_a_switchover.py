@@ -1,0 +1,62 @@
+"""Which sessions a planned switchover waits for, closes and ends."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster.clients import DRAIN_SECONDS_MAX, ClientSession, next_round, still_open
+from raftctl.cluster.state import Phase, Settings
+from raftctl.planner.reports import awaits_drain, may_drain
+from tests.support.builders.planner_builders import a_report, a_state
+
+LONG = {"busy_seconds": 9.0}
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_routed", "is_late", "fate"),
+    [
+        ({}, True, False, "close"),
+        ({"busy_seconds": 1.0}, True, False, "close"),
+        ({"busy_seconds": 1.0, "writes": True}, True, True, "end"),
+        ({}, True, True, "end"),
+        (LONG, True, False, "stay"),
+        (LONG | {"writes": True}, False, False, "end"),
+        (LONG, False, True, "stay"),
+        ({"busy_seconds": 1.0, "writes": True}, False, True, "stay"),
+        (LONG | {"writes": True, "changes_schema": True}, True, True, "stay"),
+        (LONG | {"is_client": False}, True, True, "stay"),
+    ],
+)
+def test_the_fate_of_a_session(fields, is_routed, is_late, fate):
+    one = ClientSession(5, **fields)
+    found = next_round([one], {5} if is_routed else (), last_old=5, grace=3.0, is_late=is_late)
+    assert found == {"close": ([], [one], {5}), "end": ([one], [], set()), "stay": ([], [], set())}[fate]
+
+
+def test_a_young_session_may_end_by_itself():
+    sessions = [ClientSession(5), ClientSession(6)]
+    assert next_round(sessions, {5, 6}, last_old=5, grace=3.0, is_late=False) == ([], [], {5, 6})
+
+
+def test_the_next_transaction_of_a_session_is_not_waited_for():
+    same, other = ClientSession(1, transaction=7), ClientSession(2, transaction=7)
+    assert still_open([same, other], [same, replace(other, transaction=8), ClientSession(3)]) == [same]
+
+
+def test_only_a_working_primary_is_drained():
+    state = a_state()
+    report = a_report(state.primary, state=state)
+    assert may_drain(state, report)
+    assert not may_drain(replace(state, settings=Settings(switchover_grace=0.0)), report)
+    assert not may_drain(state, replace(report, mysql=replace(report.mysql, damage="a page")))
+
+
+def test_nobody_waits_for_a_drain_that_cannot_end():
+    state = replace(a_state(), phase=Phase.SWITCHOVER, version=9)
+    draining = replace(a_report("db1", state=state), drained_version=8)
+    assert awaits_drain(state, draining, 1.0)
+    assert not awaits_drain(state, draining, DRAIN_SECONDS_MAX + 1)
+    assert not awaits_drain(replace(state, phase=Phase.FAILOVER), draining, 0.0)
+    for report in (None, replace(draining, drained_version=None), replace(draining, drained_version=9)):
+        assert not awaits_drain(state, report, 0.0)
