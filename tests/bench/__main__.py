@@ -20,8 +20,9 @@ import pytest
 from raftctl import __version__
 from raftctl.sandbox.distribution import find_or_fetch
 from tests.bench import machine, names, page, parts, results
-from tests.bench.choices import BACKUP_STEPS, DISKS, WORKLOADS, Choices
+from tests.bench.choices import BACKUP_STEPS, DISKS, WAYS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
+from tests.support.drivers.programs import DRIVERS, built
 from tests.support.faults.delay import TUN
 from tests.support.programs.haproxy import haproxy_command
 
@@ -58,6 +59,11 @@ def _parser() -> argparse.ArgumentParser:
     add("--gigabytes", **several, type=_size, help=f"of data; default: {_words(default.gigabytes)}")
     add("--transactions", type=_positive, help=f"to replay; default: {default.transactions}")
     add("--archive-seconds", type=_positive, help=f"its interval, and a sample; default: {default.archive_seconds}")
+    add = parser.add_argument_group("the part drivers").add_argument
+    add("--drivers", **several, choices=DRIVERS)
+    add("--ways", **several, choices=WAYS)
+    add("--switchovers", type=_positive, help=f"for each driver and way, in a round; default: {default.switchovers}")
+    add("--think-ms", type=_count, help=f"a client's mean time between transactions; default: {default.think_ms}")
     return parser
 
 
@@ -107,6 +113,8 @@ def method(part: str, choices: Choices) -> str:
     lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
     if part == parts.ZONES:
         lengths = ("faults", "seconds")
+    if part == parts.DRIVERS:
+        lengths = ("switchovers", "think_ms")
     if part == parts.PACKAGE:
         lengths = ()
     if part == parts.BACKUPS:
@@ -135,7 +143,7 @@ def _new_runs(chosen: Sequence[str], choices: Choices, earlier: Results, *, for_
     return runs
 
 
-def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
+def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool) -> None:
     if for_docs and machine.disk(Path(tempfile.gettempdir())).startswith("tmpfs"):
         raise SystemExit("$TMPDIR is in memory, where fsync costs nothing: for --docs, point it to a disk")
     if os.geteuid() != 0:
@@ -147,17 +155,22 @@ def _require_machine(chosen: Sequence[str], *, for_docs: bool) -> None:
         raise SystemExit("the part package needs micromamba, and strip from the package binutils")
     if parts.ZONES in chosen and not TUN.exists():
         raise SystemExit(f"the part zones needs {TUN} for its delay: run `modprobe tun`")
-    if parts.ADDRESS in chosen:
+    if proxied := [part for part in chosen if part in (parts.ADDRESS, parts.NEW_LOGIN, parts.DRIVERS)]:
         try:
             haproxy_command()
         except (pytest.skip.Exception, pytest.fail.Exception):
-            raise SystemExit("the part address needs HAProxy with Lua: install the package haproxy") from None
+            raise SystemExit(f"the part {proxied[0]} needs HAProxy with Lua: install the package haproxy") from None
+    try:
+        for driver in choices.drivers if parts.DRIVERS in chosen else ():
+            built(driver)
+    except pytest.skip.Exception as missing_driver:
+        raise SystemExit(str(missing_driver)) from None
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = _parser()
     options = parser.parse_args(arguments)
-    published = page.SYSTEMS.union(*page.APART.values())
+    published = page.SYSTEMS.union(*(page.APART.get(part, ()) for part in options.part or ()))
     all_parts, all_systems = (page.PUBLISHED, published) if options.docs else (parts.PARTS, names.ALL)
     choices, systems, failed = _choices(options), set(options.system or all_systems), set()
     chosen = [part for part in options.part or all_parts if systems & set(parts.PARTS[part].systems)]
@@ -169,7 +182,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         parser.error(f"cannot read {options.json} ({error}): delete it, or use --json")
     if choices.rounds:
         runs = _new_runs(chosen, choices, stored if options.add else {}, for_docs=options.docs)
-        _require_machine(chosen, for_docs=options.docs)
+        _require_machine(chosen, choices, for_docs=options.docs)
         for part, system, samples in parts.measure(runs, systems, choices, failed):
             for key, values in samples.items():
                 print(f"{system}, {key}:", *(f"{value:.3f}" for value in values), flush=True)

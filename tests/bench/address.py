@@ -22,7 +22,7 @@ from raftctl.sandbox.network import LOOPBACK
 from tests.bench.application import Application, Write, hanging
 from tests.bench.choices import Choices
 from tests.bench.clusters import GIVE_UP_SECONDS, System
-from tests.bench.names import DIRECT, HAPROXY, VIP
+from tests.bench.names import DIRECT, HAPROXY, SEARCHING, VIP
 from tests.bench.results import Samples
 from tests.support import vip
 from tests.support.programs.haproxy import start_haproxy
@@ -67,18 +67,21 @@ class _Clients:
 
 
 @contextlib.contextmanager
-def _addresses(system: System) -> Iterator[Addresses]:
+def both_addresses(system: System) -> Iterator[Addresses]:
     assert system.stage
-    with start_haproxy(system.sandbox.inventory) as proxy:
+    with start_haproxy(system.sandbox.inventory, release=system.release) as proxy:
         proxied = dataclasses.replace(system.stage.login, host=LOOPBACK, port=proxy.primary_port)
         yield {VIP: vip.endpoint(system.stage), HAPROXY: proxied}
 
 
 @contextlib.contextmanager
-def _writing(system: System, addresses: Addresses, timeout: float) -> Iterator[_Clients]:
+def _writing(system: System, addresses: Addresses, timeout: float, *, searching: bool = False) -> Iterator[_Clients]:
+    ways = {way: [at] for way, at in addresses.items()}
+    if searching:
+        ways[SEARCHING] = [system.endpoint(name) for name in system.names]
     members = {member.address: member.name for member in system.sandbox.layout.members}
     with contextlib.ExitStack() as stack:
-        applications = {way: stack.enter_context(Application(at, members, timeout)) for way, at in addresses.items()}
+        applications = {way: stack.enter_context(Application(at, members, timeout)) for way, at in ways.items()}
         direct = stack.enter_context(system.writing(patience=timeout))
         for way, one in applications.items():
             wait_until(lambda one=one: len(one.writes) > WARM_WRITES, what=f"writes: {way}", timeout=GIVE_UP_SECONDS)
@@ -86,35 +89,37 @@ def _writing(system: System, addresses: Addresses, timeout: float) -> Iterator[_
 
 
 def _changes(
-    system: System, choices: Choices, name: str, fault: Action, end: Action, timeout: float = TIMEOUT_SECONDS
+    system: System,
+    choices: Choices,
+    name: str,
+    fault: Action,
+    end: Action,
+    timeout: float = TIMEOUT_SECONDS,
+    *,
+    searching: bool = False,
 ) -> Samples:
     """Change the primary by `fault`. Each change adds one sample to each key, so their positions pair them."""
     found: Samples = defaultdict(list)
-    with _addresses(system) as addresses:
+    with both_addresses(system) as addresses:
         for _ in range(choices.faults):
             old = system.primary
-            with _writing(system, addresses, timeout) as clients:
-                began = time.monotonic()
+            with _writing(system, addresses, timeout, searching=searching) as clients:
                 fault(old)
                 wait_until(partial(clients.have_left, old), what="writes to another member", timeout=GIVE_UP_SECONDS)
             for way, writes in clients.writes().items():
                 found[f"{name} {way}"].append(outage(writes, old))
-            for way, count in clients.errors(began).items():
-                found[f"{name}_errors {way}"].append(count)
             end(old)
             system.settle()
     return found
 
 
-def switchover(system: System, choices: Choices) -> Samples:
-    def switch(old: str) -> None:
-        system.switch_over(next(name for name in system.names if name != old))
-
-    return _changes(system, choices, "switchover", switch, lambda _: None)
-
-
 def killed(system: System, choices: Choices) -> Samples:
     return _changes(system, choices, "killed", system.kill_mysqld, system.start_mysqld)
+
+
+def killed_while_searching(system: System, choices: Choices) -> Samples:
+    """One more client logs in to one member after the other. Its logins take processor time from the failover."""
+    return _changes(system, choices, "killed", system.kill_mysqld, system.start_mysqld, searching=True)
 
 
 def host_lost(system: System, choices: Choices, name: str = "host_lost", timeout: float = TIMEOUT_SECONDS) -> Samples:
@@ -138,7 +143,7 @@ def without_controllers(system: System, choices: Choices) -> Samples:
     """Counts until the controllers are back and the cluster is healthy."""
     sandbox = system.sandbox
     with (
-        _addresses(system) as addresses,
+        both_addresses(system) as addresses,
         _writing(system, addresses, TIMEOUT_SECONDS) as clients,
         ThreadPoolExecutor(len(system.names)) as pool,
     ):
@@ -157,7 +162,7 @@ def hangs(system: System, choices: Choices) -> Samples:
     """Open CONNECTIONS at each address, spread over the kills."""
     found: Samples = defaultdict(list)
     count = math.ceil(CONNECTIONS / choices.faults)
-    with _addresses(system) as addresses:
+    with both_addresses(system) as addresses:
         places = {way: (at.host, at.port) for way, at in addresses.items()}
         for _ in range(choices.faults):
             old = system.primary

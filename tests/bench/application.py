@@ -1,13 +1,14 @@
-"""Clients that know one address, and nothing about the cluster behind it."""
+"""Clients that know addresses, and nothing about the cluster behind them."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import errno
+import itertools
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftctl.errors import MySQLError
@@ -25,13 +26,13 @@ class Write(NamedTuple):
 
 
 class Application:
-    """Writes on one connection, and opens a new one after any error.
+    """Writes on one connection, and opens a new one after any error, to the next of `endpoints`.
 
     `members`: their names by their own addresses. `timeout`: seconds for a login or a statement.
     `errors`: the times of the failed logins and statements."""
 
-    def __init__(self, endpoint: Endpoint, members: Mapping[str, str], timeout: float) -> None:
-        self._endpoint, self._members, self._timeout = endpoint, members, timeout
+    def __init__(self, endpoints: Sequence[Endpoint], members: Mapping[str, str], timeout: float) -> None:
+        self._endpoints, self._members, self._timeout = itertools.cycle(endpoints), members, timeout
         self.writes: list[Write] = []
         self.errors: list[float] = []
         self._stop = threading.Event()
@@ -54,7 +55,7 @@ class Application:
                 self._stop.wait(BUSY_PAUSE_SECONDS)
 
     def _session(self) -> None:
-        with connect(self._endpoint, connect_timeout=self._timeout, timeout=self._timeout) as conn:
+        with connect(next(self._endpoints), connect_timeout=self._timeout, timeout=self._timeout) as conn:
             member = self._members[conn.scalar("SELECT @@GLOBAL.report_host")]
             while not self._stop.is_set():
                 conn.execute(f"INSERT INTO {DATABASE}.side VALUES ()")

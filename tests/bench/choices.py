@@ -6,6 +6,11 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from tests.bench.names import HAPROXY, VIP
+from tests.support.drivers.programs import DRIVERS
+from tests.support.drivers.run import THINK_MS
+
+WAYS: Final = (HAPROXY, VIP)
 WORKLOADS: Final = ("oltp_write_only", "oltp_read_write")
 DISKS: Final = {"local": 0.0, "slow": 0.001}  # the seconds that are added to each fsync
 BACKUP_STEPS: Final = ("data", "archive", "outage")
@@ -28,6 +33,10 @@ class Choices:
     gigabytes: Sequence[float] = (0.5, 5.0)
     transactions: int = 15_000
     archive_seconds: int = 60
+    drivers: Sequence[str] = tuple(DRIVERS)
+    ways: Sequence[str] = WAYS
+    switchovers: int = 15
+    think_ms: int = THINK_MS
 
 
 def in_turn(names: Sequence[str], number: int) -> list[str]:

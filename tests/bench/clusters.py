@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from raftctl.cli.confirmation import parse_settings
 from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.base import AnySandbox, Target
+from raftctl.sandbox.cluster import open_sandbox
 from raftctl.sandbox.layout import Shape
 from tests.bench import names
 from tests.bench.aged import AGES, Age, Crowd, start_aged
@@ -27,7 +30,8 @@ from tests.bench.unmanaged import (
     start_unmanaged,
 )
 from tests.support.faults.delay import delayed
-from tests.support.stage import SideClient, Stage, stage_of
+from tests.support.releases import Release
+from tests.support.stage import SideClient, Stage, stage_as_it_runs, stage_of
 from tests.support.waiting import wait_until
 
 GIVE_UP_SECONDS: Final = 90.0
@@ -41,10 +45,12 @@ ZONE_TRIP_SECONDS, REGION_TRIP_SECONDS = 0.002, 0.060
 
 
 class System:
-    """A running cluster, with or without raftctl. `names`: the members that can become the primary."""
+    """A running cluster, with or without raftctl. `names`: the members that can become the primary.
 
-    def __init__(self, running: Stage | Unmanaged, crowd: Crowd | None = None) -> None:
-        self.running, self._crowd = running, crowd
+    `release`: what runs there, if not this tree."""
+
+    def __init__(self, running: Stage | Unmanaged, crowd: Crowd | None = None, release: Release | None = None) -> None:
+        self.running, self._crowd, self.release = running, crowd, release
         self.stage = running if isinstance(running, Stage) else None
         self.sandbox: AnySandbox = running.sandbox
         self.names = data_members(self.sandbox)
@@ -108,6 +114,19 @@ def managed(
 
 
 @contextlib.contextmanager
+def _earlier(engine: str) -> Iterator[System]:
+    with tempfile.TemporaryDirectory(prefix="rc-") as parent:
+        release, directory = Release(names.EARLIER, Path(parent)), f"{parent}/s"
+        try:
+            release.run(
+                "sandbox", "up", directory, "--network=netns", "--vip", "--set", REPEATED, "--set", f"engine={engine}"
+            )
+            yield System(stage_as_it_runs(open_sandbox(Path(directory))), release=release)
+        finally:
+            release.attempt("sandbox", "down", directory, "--purge")
+
+
+@contextlib.contextmanager
 def _aged(age: Age) -> Iterator[System]:
     with start_aged(age, settings=(REPEATED,)) as (stage, crowd):
         yield System(stage, crowd)
@@ -155,6 +174,9 @@ START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]]
     names.NINE: partial(managed, nodes=9),
     names.HASTY: partial(managed, "raft.election_timeout=200ms"),
     names.WITH_VIP: partial(managed, vip=True),
+    names.GROUP_WITH_VIP: partial(managed, "engine=group", vip=True),
+    names.EARLIER: partial(_earlier, "semi-sync"),
+    names.EARLIER_GROUP: partial(_earlier, "group"),
     names.MEDIUM: partial(_aged, AGES["medium"]),
     names.LARGE: partial(_aged, AGES["large"]),
     names.PLAIN: partial(_unmanaged, Plain),

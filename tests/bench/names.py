@@ -8,6 +8,9 @@ FIVE: Final = "raftctl, 5 members"
 NINE: Final = "raftctl, 9 members"
 HASTY: Final = "raftctl, 200 ms"
 WITH_VIP: Final = "raftctl, VIP"
+GROUP_WITH_VIP: Final = "raftctl, engine group, VIP"
+EARLIER: Final = "1.1.0"  # the last release that switches over without a drain
+EARLIER_GROUP: Final = f"{EARLIER}, engine group"
 MEDIUM: Final = "raftctl, medium"
 LARGE: Final = "raftctl, large"
 ENGINE_GROUP: Final = "raftctl, engine group"
@@ -25,9 +28,12 @@ ALL: Final = (
     *(RAFTCTL, FROM_DISK, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
     *(GROUP, GROUP_TUNED, PLAIN, SCRIPT, SCRIPT_FROM_DISK, SCRIPT_OF_NINE),
     *(ZONED, WITH_REGION, PLAIN_ZONED),
+    *(GROUP_WITH_VIP, EARLIER, EARLIER_GROUP),
 )
+WITH_DRIVERS: Final = (WITH_VIP, EARLIER, GROUP_WITH_VIP, EARLIER_GROUP)
 
 # How the clients of the part `address` reach the primary.
 DIRECT: Final = "direct"
+SEARCHING: Final = "searching"
 VIP: Final = "vip"
 HAPROXY: Final = "haproxy"

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.bench import names, plots, tables
-from tests.bench.choices import Choices
+from tests.bench.choices import WAYS, Choices
 from tests.bench.results import Results, Run, load, save
+from tests.support.drivers.programs import DRIVERS
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _FOLDER: Final = "docs/understand"
@@ -38,6 +39,9 @@ CHOICES: Final = Choices(
 )
 # These parts take long, so each has its own run, file and table. It needs these samples, by system.
 APART: Final = {
+    "drivers": dict.fromkeys(names.WITH_DRIVERS, tuple(f"{driver} {way} lost" for driver in DRIVERS for way in WAYS)),
+    "bare-switchover": {names.RAFTCTL: ("switchover",), names.SCRIPT: ("switchover",)},
+    "new-login": {names.WITH_VIP: (f"killed {names.SEARCHING}",)},
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
     "package": {names.RAFTCTL: ("check package", "check wheel", "controller_mb package", "controller_mb wheel")},
     "zones": {
@@ -95,6 +99,9 @@ BLOCKS: Final = {
     ),
     "address": Block(("address",), tables.address),
     "address-errors": Block(("address",), tables.address_errors),
+    "drivers": Block(("drivers",), tables.drivers),
+    "bare-switchover": Block(("bare-switchover",), tables.bare_switchover),
+    "new-login": Block(("new-login",), tables.new_login),
     "outages": _columns(*_OUTAGE_PARTS, corner="no writes for (s)", **_OUTAGES),
     "modes": Block(("modes",), tables.modes),
     "aged": Block(("aged",), tables.aged),

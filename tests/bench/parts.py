@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.bench import address, footprint, group_commits, names, outages, package, throughput, zones
+from tests.bench import address, drivers, footprint, group_commits, names, outages, package, throughput, zones
 from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
@@ -33,6 +33,8 @@ class Part(NamedTuple):
 
 THROUGHPUT: Final = "throughput"  # it has no steps: its clusters exist side by side
 ADDRESS: Final = "address"
+NEW_LOGIN: Final = "new-login"
+DRIVERS: Final = "drivers"
 ZONES: Final = "zones"
 PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
@@ -56,9 +58,12 @@ PARTS: Final = {
     "isolated": Part(_SILENT, (outages.isolated,)),
     ADDRESS: Part(
         (names.WITH_VIP,),
-        (address.switchover, address.killed, address.host_lost, address.host_lost_impatient, address.isolated),
+        (address.killed, address.host_lost, address.host_lost_impatient, address.isolated),
         once=(address.without_controllers, address.hangs),
     ),
+    NEW_LOGIN: Part((names.WITH_VIP,), (address.killed_while_searching,)),
+    DRIVERS: Part(names.WITH_DRIVERS, drivers.STEPS),
+    "bare-switchover": Part((names.RAFTCTL, names.SCRIPT), (outages.switchover,)),
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),

@@ -5,16 +5,18 @@ from __future__ import annotations
 import itertools
 import math
 import statistics
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from tests.bench import names
 from tests.bench.results import Cell, Run, cells
+from tests.support.drivers.programs import DRIVERS
+from tests.support.drivers.run import CLIENTS
 
 _LOAD: Final = ("workload", "disk", "clients")
 _ONE_ADDRESS: Final = {names.VIP: "at the VIP", names.HAPROXY: "through HAProxy"}
 _CHANGES: Final = {
-    "switchover": "planned switchover",
     "killed": "mysqld killed",
     "host_lost": "host frozen",
     "host_lost_impatient": "host frozen, timeout 0.25 s",
@@ -125,19 +127,62 @@ def address_errors(runs: Sequence[Run]) -> str:
     def total(samples: Sequence[float]) -> str:
         return f"**{sum(samples):.0f}**"
 
-    def counts(samples: Sequence[float]) -> str:
-        return f"**{statistics.median(samples):g}** ({min(samples):g} to {max(samples):g})"
-
     dead = f"all controllers killed for {min(run.of('dead_seconds', names.WITH_VIP), default=0):g} s"
     opened = sum(run.of("opened", names.WITH_VIP))
     rows = (
-        row("planned switchover: errors of a client", "switchover_errors", counts),
         row(f"{dead}: longest pause (s)", "dead", lambda samples: spread([max(samples)])),
         row(f"{dead}: errors", "dead_errors", total),
         row(f"connections that hang, of {opened:,.0f} opened during kills", "hanging", total),
     )
     return markdown(
         ["", "connected to every member", *_ONE_ADDRESS.values()], (cells for cells in rows if any(cells[1:]))
+    )
+
+
+def drivers(runs: Sequence[Run]) -> str:
+    """Return a row for each engine, way and driver. The earlier release's figures are in brackets."""
+    (run,) = runs
+    engines = {"semi-sync": (names.WITH_VIP, names.EARLIER), "group": (names.GROUP_WITH_VIP, names.EARLIER_GROUP)}
+    ways = {names.HAPROXY: "HAProxy", names.VIP: "VIP"}
+    rows = []
+    for engine, way, driver in itertools.product(engines, ways, DRIVERS):
+        now, earlier = (_driver_cells(run, f"{driver} {way}", system) for system in engines[engine])
+        pairs = itertools.zip_longest((f"**{cell}**" for cell in now), (f"({cell})" for cell in earlier), fillvalue="")
+        if both := [" ".join(pair).strip() for pair in pairs]:
+            ratio = _ratio(run.ratio(f"{driver} {way} pause", *engines[engine]))
+            rows.append([f"{engine}, {ways[way]}", DRIVERS[driver].title, *both, ratio])
+    counts = ("errors by code", "errors (%)", "1290", "refused", "in doubt", "lost")
+    return markdown(["", "driver", *counts, "wait (ms)", "pause (ms)", f"pause / {names.EARLIER}"], rows)
+
+
+def _driver_cells(run: Run, load: str, system: str) -> list[str]:
+    found = {key.removeprefix(f"{load} "): run.of(key, system) for key in run.samples if key.startswith(f"{load} ")}
+    if not found.get("errors"):
+        return []
+    codes: Counter[str] = Counter()
+    for key, samples in found.items():
+        if key.startswith("error ") and samples:
+            codes[key.split(maxsplit=2)[2]] += round(sum(samples))
+    return [
+        ", ".join(f"{code}: {count}" for code, count in codes.most_common()) or "none",
+        f"{100 * statistics.mean(found['errors']) / CLIENTS:.1f}",
+        *(f"{sum(found[key]):.0f}" for key in ("read_only", "refused", "in_doubt", "lost")),
+        *(f"{1000 * statistics.median(found[key]):.0f} / {1000 * max(found[key]):.0f}" for key in ("wait", "pause")),
+    ]
+
+
+def bare_switchover(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    mine, its = (run.of("switchover", system) for system in (names.RAFTCTL, names.SCRIPT))
+    return _with_targets([_row("switchover without the drain: no writes for (s)", mine, names.SCRIPT, its, "≤ 3")])
+
+
+def new_login(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    found = {way: run.of(f"killed {way}", names.WITH_VIP) for way in (*_ONE_ADDRESS, names.SEARCHING)}
+    return _with_targets(
+        _row(f"mysqld killed: no writes {title} for (s)", found[way], "searching", found[names.SEARCHING], "≤ 1.3")
+        for way, title in _ONE_ADDRESS.items()
     )
 
 

@@ -313,6 +313,11 @@ def stage_of(sandbox: AnySandbox) -> Stage:
     return _stage(bring_up(sandbox.directory), {})
 
 
+def stage_as_it_runs(sandbox: AnySandbox) -> Stage:
+    """Return the stage of an earlier release's sandbox, which `stage_of` would upgrade."""
+    return _stage(sandbox, {})
+
+
 def _stage(sandbox: AnySandbox, disks: Mapping[str, Disk]) -> Stage:
     login = read_option_file(sandbox.option_file)
     endpoint = Endpoint(user=login.user, password=login.password, tls=unverified_tls())

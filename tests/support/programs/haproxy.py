@@ -22,6 +22,7 @@ from raftctl.hosts.local import cache_directory
 from raftctl.sandbox import apt
 from raftctl.sandbox.network import free_ports
 from tests.support.program import run_program
+from tests.support.releases import Release
 from tests.support.waiting import wait_until
 
 SUITES = {"2.2": "bullseye", "2.6": "bookworm", "3.0": "trixie", "newest": "unstable"}  # where Debian has each version
@@ -127,11 +128,12 @@ def running(proxy: HAProxy) -> Iterator[HAProxy]:
 
 
 @contextlib.contextmanager
-def start_haproxy(inventory: Path, *flags: str, version: str = "") -> Iterator[HAProxy]:
-    """Run HAProxy for the inventory's cluster on free ports. `flags` are for `generate haproxy`."""
+def start_haproxy(inventory: Path, *flags: str, version: str = "", release: Release | None = None) -> Iterator[HAProxy]:
+    """Run HAProxy for the inventory's cluster on free ports. `flags` and `release` are for `generate haproxy`."""
     command, (primary_port, replicas_port) = haproxy_command(version), free_ports(2)
     ports = ("--primary-port", str(primary_port), "--replicas-port", str(replicas_port))
-    done = run_program("-i", str(inventory), "generate", "haproxy", *ports, *flags, timeout=60)
+    run = release.attempt if release else run_program
+    done = run("-i", str(inventory), "generate", "haproxy", *ports, *flags, timeout=60)
     assert done.returncode == 0, done
     with tempfile.TemporaryDirectory(prefix="haproxy-") as directory:
         configuration = Path(directory, "haproxy.cfg")

@@ -17,7 +17,7 @@ WRITES = [Write(1.0, "db1"), Write(2.0, "db1"), Write(2.5, "db2"), Write(3.0, "d
 def measured() -> Run:
     run = Run("a laptop", "a test")
     run.add(names.WITH_VIP, {"killed direct": [0.1, 0.2, 0.9], "killed vip": [0.11, 0.5, 0.92]})
-    run.add(names.WITH_VIP, {"killed haproxy": [0.095, 0.195, 0.895], "switchover_errors vip": [1, 2, 5]})
+    run.add(names.WITH_VIP, {"killed haproxy": [0.095, 0.195, 0.895], "killed searching": [0.25]})
     run.add(names.WITH_VIP, {"dead vip": [0.05], "dead_errors vip": [0], "dead_seconds": [60]})
     run.add(names.WITH_VIP, {"opened": [500, 500], "hanging vip": [0, 0], "hanging haproxy": [1, 2]})
     return run
@@ -37,13 +37,17 @@ def test_writes_that_never_resume_are_a_pause() -> None:
 
 
 def test_differences_are_formed_within_a_fault() -> None:
-    assert rows(tables.address([measured()]))[1][-2:] == ["+20", "-5"]  # the medians differ by 300 ms
+    assert rows(tables.address([measured()]))[0][-2:] == ["+20", "-5"]  # the medians differ by 300 ms
+
+
+def test_each_address_is_divided_by_the_client_that_searches() -> None:
+    assert [row[3] for row in rows(tables.new_login([measured()]))] == ["2.00", "0.78"]
 
 
 def test_errors_pauses_and_hanging_connections_are_shown() -> None:
     found = rows(tables.address_errors([measured()]))
-    assert [row[2:] for row in found] == [["**2** (1 to 5)", ""], ["**0.050**", ""], ["**0**", ""], ["**0**", "**3**"]]
-    assert ("60 s" in found[1][0], "1,000" in found[3][0]) == (True, True)
+    assert [row[2:] for row in found] == [["**0.050**", ""], ["**0**", ""], ["**0**", "**3**"]]
+    assert ("60 s" in found[0][0], "1,000" in found[2][0]) == (True, True)
 
 
 def test_some_steps_run_in_the_first_round_only(monkeypatch) -> None:
