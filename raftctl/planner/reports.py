@@ -190,10 +190,21 @@ class ReportBook:
         )
 
 
-def awaits_last_writes(state: ClusterState, me: str, report: MemberReport) -> bool:
-    """Whether `me` is a switchover's target, and the old primary reports that it accepts no more writes."""
-    ended = report.member == state.previous_primary and report.fenced_epoch == state.epoch
-    return state.phase is Phase.SWITCHOVER and state.target == me and ended
+def awaits_last_writes(state: ClusterState, own: MemberReport, report: MemberReport) -> bool:
+    """Whether a switchover's target should look at its mysqld now, because of the old primary's `report`.
+
+    It looks while that one stops its writes, and again only if it has not seen the last ones yet."""
+    if (state.phase, state.target, state.previous_primary) != (Phase.SWITCHOVER, own.member, report.member):
+        return False
+    if report.fenced_epoch != state.epoch:
+        return report.drained_version == state.version and not state.engine.traits.elects_primary
+    return own.observation is None or not report.holds <= own.observation.gtid_executed
+
+
+def is_first_write_near(state: ClusterState, primary: MemberReport | None) -> bool:
+    """Whether a new primary needs nothing more from its replicas, as after a switchover. Tidying up can wait then."""
+    seen = primary.observation if primary and state.phase is Phase.PROMOTING else None
+    return seen is not None and 0 < state.source_acks <= seen.semi_sync.clients
 
 
 def may_drain(state: ClusterState, primary: MemberReport) -> bool:

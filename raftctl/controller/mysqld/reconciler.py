@@ -59,13 +59,14 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.reports import awaits_last_writes, news
+from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
 from raftctl.planner.view import UP_STATES
 
 logger = logging.getLogger(__name__)
 
 COMMIT_SECONDS: Final = 2.0
 LEAVE_SECONDS: Final = 3.0
+GIVE_WAY_SECONDS: Final = 0.05
 # After these, pause before the next probe.
 _REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions)
 # They add their facts in this order. So a failed rehearsal replaces a failed test write, and that a READ ONLY schema.
@@ -257,6 +258,7 @@ class MysqldReconciler:
 
     async def run(self) -> None:
         while True:
+            await self._give_way()
             self._wake.clear()
             state = self._log.state
             known = Circumstances(confirmed=self.confirmed, killed=self._executor.was_killed(state))
@@ -271,6 +273,14 @@ class MysqldReconciler:
                 await self._fencer.prepare()
             if not acted:
                 await wait_for(self._wake, self.memory.rest_seconds(self._log.state, self._context.clock()))
+
+    async def _give_way(self) -> None:
+        """Let the clients that have waited for a new primary log in first, unless this member is yet to open."""
+        state = self._log.state
+        is_done = self._opened_epoch == state.epoch if state.primary == self._context.me else not self.may_be_writable
+        if is_done and is_first_write_near(state, self._context.reports().get(state.primary)):
+            self._wake.clear()
+            await wait_for(self._wake, GIVE_WAY_SECONDS)
 
     async def leave(self) -> None:
         """Before the controller stops: if mysqld has stopped, sync its relay log. The host may shut down next."""
@@ -289,8 +299,8 @@ class MysqldReconciler:
         self._wake.set()
 
     def heard(self, report: MemberReport) -> None:
-        if awaits_last_writes(self._log.state, self._context.me, report):
-            self.poke()  # report at once when the old primary's last writes have arrived
+        if awaits_last_writes(self._log.state, self.memory.report, report):
+            self.poke()
         for watcher in self.watchers.values():
             watcher.heard(report)
 

@@ -44,7 +44,7 @@ _SLICE_SECONDS: Final = 0.2  # then mysqld is probed again
 _PING_SECONDS: Final = 0.2  # a ping that no statement follows in this time was a keepalive
 # From the look at a session to its KILL. No client gets from BEGIN to COMMIT in this time. On a host that is too slow
 # for it, the limit grows.
-_FRESH_SECONDS: Final = 0.0003
+_FRESH_SECONDS: Final = 0.0005
 _FRESH_GROWTH: Final = 0.003
 
 
@@ -167,8 +167,8 @@ class SessionDrain(Watcher):
             if is_wanted():
                 self._is_draining = False
                 self._progress.set()
-                if self._context.log.state.engine.traits.elects_primary:  # the next step is the target's
-                    self._context.report_now()
+                self._context.report_now()
+                self._mysqld.poke()
 
     # --- in the watcher's thread -----------------------------------------------------------------------
 

@@ -120,7 +120,7 @@ class Memory:
         self._not_rebuilt = ""  # why the last rebuild failed
         self._lock_wait = False  # the last action timed out waiting for a lock
         self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
-        self._is_starting = False
+        self._is_starting = self._is_draining = False
         self._has_caught_up = False  # since the last probe
         self._epoch_at = now
         self._opened_at = float("-inf")
@@ -156,6 +156,7 @@ class Memory:
             self.failure = ""  # the failure is from an earlier epoch
         if state.epoch != self.report.epoch or known.is_draining:
             self._epoch_at = now
+        self._is_draining = known.is_draining
         seen, self._is_starting = probe.observation, known.started_read_only
         if seen is not None:
             seen = self.outside_acks.note(state, seen, known.reports, now)
@@ -406,6 +407,7 @@ class Memory:
         group = seen.group if (seen := self.report.observation) else None
         elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
         settled = mysql in _SETTLED and not self._delays_change(state) and not elects
+        settled |= self._is_draining
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
