@@ -64,7 +64,7 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
                 if plan.changed:
                     show_findings(plan.warnings)
                     approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
-            with _ended_like_ctrl_c(), shown() as progress:
+            with ended_like_ctrl_c(), shown() as progress:
                 report = run(cluster, progress=progress, by=requester(), timeout=timeout, runner=runner)
     except PreflightError as error:
         show_findings(error.findings)
@@ -77,8 +77,8 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
 
 @contextlib.contextmanager
-def _ended_like_ctrl_c() -> Iterator[None]:
-    """Let bootstrap put the servers back if its terminal closes, or if it gets SIGTERM. `nohup` still works."""
+def ended_like_ctrl_c() -> Iterator[None]:
+    """Let a command put the servers back if its terminal closes, or if it gets SIGTERM. `nohup` still works."""
     numbers = [number for number in (signal.SIGHUP, signal.SIGTERM) if signal.getsignal(number) is signal.SIG_DFL]
     for number in numbers:
         signal.signal(number, signal.default_int_handler)

@@ -15,6 +15,8 @@ from raftctl.errors import RaftctlError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
+    from raftctl.operations.requests import PrimaryChange
+    from raftctl.operations.warm_up import WarmUp
 
 Target = Annotated[
     str | None,
@@ -29,6 +31,7 @@ KeepAsync = Annotated[
     list[str] | None,
     typer.Option(metavar="NAME", autocompletion=members, help="With --region: leave this read replica as it is."),
 ]
+Warm = Annotated[bool, typer.Option("--warm", help="First load the primary's hot pages on the new one. Needs SSH.")]
 
 
 @with_options
@@ -38,6 +41,7 @@ def switchover(
     zone: Zone = None,
     region: Region = None,
     keep_async: KeepAsync = None,
+    warm: Warm = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
@@ -57,6 +61,8 @@ def switchover(
         raise UsageError("--zone cannot be combined with --to or --region", hint="omit one of them")
     if keep_async and not region:
         raise UsageError("--keep-async works only with --region", hint="omit it")
+    if warm and region:
+        raise UsageError("--warm cannot be combined with --region", hint="omit it")
     if region:
         _move(options, region, to, keep_async or [], dry_run=dry_run, yes=yes)
         return
@@ -65,7 +71,7 @@ def switchover(
         from raftctl.operations.region_move import best_in_zone
 
         to = best_in_zone(open_cluster(options), zone, options.timeout)
-    _change(options, "switchover", SwitchoverRequest(target=to), dry_run=dry_run, yes=yes)
+    _change(options, "switchover", SwitchoverRequest(target=to), dry_run=dry_run, yes=yes, warm=warm)
 
 
 def _move(options: Options, zones: list[str], to: str | None, keep: list[str], *, dry_run: bool, yes: bool) -> None:
@@ -125,7 +131,13 @@ def failover(
 
 
 def _change(
-    options: Options, kind: str, body: SwitchoverRequest | FailoverRequest, *, dry_run: bool, yes: bool
+    options: Options,
+    kind: str,
+    body: SwitchoverRequest | FailoverRequest,
+    *,
+    dry_run: bool,
+    yes: bool,
+    warm: bool = False,
 ) -> None:
     from raftctl.operations.requests import PrimaryChange
 
@@ -134,8 +146,12 @@ def _change(
     cluster, plan = change.cluster, change.plan()
     if kind == "switchover" and "before_switchover" in cluster.inventory.hooks and not change.hook_seconds:
         warn("the leader does not have hooks.before_switchover, so it will not run: run `raftctl bootstrap` first")
+    if warm:
+        plan.insert(0, _warm_up_of(change).plan)
     if not approved(f"Carry out this {kind} of {cluster.name}?", plan, options.output, dry_run=dry_run, yes=yes):
         return
+    if warm:
+        change = _after_warm_up(options, change)
     began = time.monotonic()
     with shown(lines=False) as progress:
         progress(f"{kind} of {cluster.name} is running")
@@ -144,3 +160,35 @@ def _change(
     text = f"{after.primary} is now the primary of {after.cluster} (epoch {after.epoch}, {seconds:.2f} s)"
     value = {"primary": after.primary, "before": before.primary, "epoch": after.epoch, "seconds": round(seconds, 3)}
     result([text], value, options.output)
+
+
+def _warm_up_of(change: PrimaryChange) -> WarmUp:
+    from raftctl.client.lookup import require_administrator
+    from raftctl.operations.warm_up import WarmUp
+
+    require_administrator(change.cluster.inventory)
+    return WarmUp(change.cluster.inventory, change.before.primary or "", change.target or "")
+
+
+def _after_warm_up(options: Options, change: PrimaryChange) -> PrimaryChange:
+    """Warm the candidate. That can take an hour, so plan the switchover to it again."""
+    from msgspec.structs import replace
+
+    from raftctl.cli.commands.bootstrap import ended_like_ctrl_c
+    from raftctl.runner.steps import operation
+
+    try:
+        with (
+            ended_like_ctrl_c(),
+            operation(change.cluster.inventory, "switchover --warm"),
+            shown(lines=False) as progress,
+        ):
+            _warm_up_of(change).run(options.timeout, progress)
+    except RaftctlError as error:
+        error.add_note("the switchover has not begun")
+        raise
+    again = change.open(options, change.kind, replace(change.body, target=change.target))
+    if again.before.primary != change.before.primary:
+        raise RaftctlError("the primary has changed during the warm-up", hint="see `raftctl history`")
+    again.plan()
+    return again
