@@ -1,11 +1,12 @@
 """How long reads stay slow after a switchover to a replica that served none: `python -m tests.bench.warm`.
 
-Also, how much it helps to load the primary's buffer pool dump first. Run it as root, with $TMPDIR on a real disk.
-Times depend on that disk and on the size of the pool; the share of the hot pages that clients must read does not."""
+Also, how much it helps to use `--warm`, or MySQL's dump by hand. Run it as root, with $TMPDIR on a real disk.
+Times depend on that disk and on the size of the pool; scale them by the pages that clients had to read."""
 
 from __future__ import annotations
 
 import itertools
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
@@ -27,27 +28,24 @@ OPTIONS: Final = {
 # Ten rows fill a page. Clients read the first rows of sysbench's tables: 60 % of the pool. `written` exceeds it.
 HOT_ROWS, BATCH_ROWS = 25_000, 1000
 ROWS: Final = {f"sbtest{number + 1}": 40_000 for number in range(sysbench.TABLES)} | {"written": 180_000}
-CLIENTS, READ_SECONDS, SAMPLE_SECONDS = 16, 6, 0.25
+CLIENTS, READ_SECONDS, SAMPLE_SECONDS = 16, 15, 0.25
 
 
 class Case(NamedTuple):
     name: str
-    dump_pct: int = 100  # 0: no dump
-    old_blocks_pct: int = 37  # MySQL's default. In a full pool, loaded pages get only this share
-    is_full: bool = True
     is_clone: bool = True
-    translates: bool = False  # whether the dump gets the candidate's tablespace ids
+    by_hand: bool = False  # load the primary's whole dump as it is
+    is_full: bool = True  # the candidate's pool
+    flags: tuple[str, ...] = ()
 
 
 CASES: Final = (
-    Case("no dump", dump_pct=0),
-    Case("clone, MySQL's default dump of 25 %", dump_pct=25),
-    Case("clone, whole dump"),
-    Case("clone, whole dump, empty pool", is_full=False),
-    Case("clone, whole dump, old_blocks_pct=95", old_blocks_pct=95),
-    Case("the same, no clone", old_blocks_pct=95, is_clone=False),
-    Case("the same, ids translated", old_blocks_pct=95, is_clone=False, translates=True),
-    Case("no dump, no clone", dump_pct=0, is_clone=False),
+    Case("cold"),
+    Case("clone, --warm", flags=("--warm",)),
+    Case("no clone, --warm", is_clone=False, flags=("--warm",)),
+    Case("clone, dump by hand", by_hand=True),
+    Case("clone with an empty pool, dump by hand", by_hand=True, is_full=False),
+    Case("no clone, dump by hand", is_clone=False, by_hand=True),
 )
 
 
@@ -65,13 +63,12 @@ def _status(conn: Connection, name: str) -> str:
     return str(conn.query("SHOW GLOBAL STATUS LIKE %s", (name,))[0]["Value"])
 
 
-def _complete(conn: Connection, job: str, assignment: str) -> float:
-    """Start a dump, load or resize of the pool, and return the seconds until it has ended."""
+def _complete(conn: Connection, job: str, assignment: str) -> None:
+    """Start a dump, load or resize of the pool, and wait until it has ended."""
     name = f"Innodb_buffer_pool_{job}_status"
-    before, began = _status(conn, name), time.monotonic()
+    before = _status(conn, name)
     conn.execute(f"SET GLOBAL innodb_buffer_pool_{assignment}")
     conn.wait_until(name, lambda: (now := _status(conn, name)) != before and "ompleted" in now, GIVE_UP_SECONDS)
-    return time.monotonic() - began
 
 
 def create_rows(system: System, primary: str, clone: str) -> None:
@@ -107,33 +104,25 @@ def make_cold(conn: Connection, *, is_full: bool) -> None:
         time.sleep(1)  # the status of the next resize must show another time
 
 
-def _spaces(conn: Connection) -> dict[str, str]:
-    rows = conn.query("SELECT NAME, SPACE FROM information_schema.INNODB_TABLESPACES")
-    return {row["NAME"]: str(row["SPACE"]) for row in rows}
-
-
-def load_dump(system: System, primary: str, candidate: str, case: Case) -> str:
-    dumped, loaded = (place(system.sandbox, name).datadir / "ib_buffer_pool" for name in (primary, candidate))
+def load_by_hand(system: System, primary: str, candidate: str) -> None:
     with _root(system, primary) as source, _root(system, candidate) as target:
-        source.execute(f"SET GLOBAL innodb_buffer_pool_dump_pct = {case.dump_pct}")
+        source.execute("SET GLOBAL innodb_buffer_pool_dump_pct = 100")
         _complete(source, "dump", "dump_now = ON")
-        old, new = _spaces(source), _spaces(target)
-        assert (old[f"{DATABASE}/written"] == new[f"{DATABASE}/written"]) == case.is_clone
-        ids = {old[name]: new[name] for name in old.keys() & new.keys()} if case.translates else {}
-        pages = [line.split(",") for line in dumped.read_text().split()]
-        loaded.write_text("".join(f"{ids.get(space, space)},{page}\n" for space, page in pages))
-        target.execute(f"SET GLOBAL innodb_old_blocks_pct = {case.old_blocks_pct}")
-        seconds = _complete(target, "load", "load_now = ON")
-        target.execute("SET GLOBAL innodb_old_blocks_pct = DEFAULT")
-    return f"{len(pages)} pages in {seconds:.1f} s"
+        shutil.copyfile(*(place(system.sandbox, name).datadir / "ib_buffer_pool" for name in (primary, candidate)))
+        _complete(target, "load", "load_now = ON")
 
 
-def read(system: System, name: str, seconds: int = READ_SECONDS) -> str:
-    """Run point selects, and return the cells of a row. Full speed is the rate of the last third."""
+def read(system: System, name: str) -> str:
+    """Run point selects, and return the cells of a row. Its rates are those of the first 0.5 s and the last quarter."""
     samples = []
     with _root(system, name) as conn, ThreadPoolExecutor() as pool:
         running = pool.submit(
-            sysbench.run, system.endpoint(name), "oltp_point_select", clients=CLIENTS, seconds=seconds, rows=HOT_ROWS
+            sysbench.run,
+            system.endpoint(name),
+            "oltp_point_select",
+            clients=CLIENTS,
+            seconds=READ_SECONDS,
+            rows=HOT_ROWS,
         )
         while not running.done():
             counters = (int(_status(conn, counter)) for counter in ("Com_stmt_execute", "Innodb_pages_read"))
@@ -146,30 +135,35 @@ def read(system: System, name: str, seconds: int = READ_SECONDS) -> str:
     def rate(earlier: Sample, later: Sample) -> float:
         return (later.selects - earlier.selects) / (later.at - earlier.at)
 
-    first, full = samples[0], rate(samples[len(samples) * 2 // 3], samples[-2])
-    recovered = next(pair[0] for pair in itertools.pairwise(samples[1:]) if rate(*pair) >= 0.9 * full)
+    first, full = samples[0], rate(samples[len(samples) * 3 // 4], samples[-2])
+    pairs = itertools.pairwise(samples)
+    warm = (f"{a.at - first.at:.1f}" for a, b in pairs if b.pages - a.pages < (b.selects - a.selects) / 100)
     pages = samples[-1].pages - first.pages
-    return f"{pages} | {rate(first, samples[2]):.0f} | {full:.0f} | {recovered.at - first.at:.1f}"
+    return f"{pages} | {rate(first, samples[2]):.0f} | {full:.0f} | {next(warm, f'> {READ_SECONDS}')}"
 
 
 def main() -> None:
     print(machine.describe())
     with managed(*CALM, options=OPTIONS) as system:
+        assert system.stage
         primary = system.primary
         clone, other = (name for name in system.names if name != primary)
         create_rows(system, primary, clone)
         read(system, primary)
-        print("| new primary | load | pages read | selects/s at first | at the end | 90 % of that after (s) |")
+        print("| new primary | switchover (s) | pages read | selects/s at first | at the end | misses < 1 % (s) |")
         print("| --- " * 6 + "|")
         for case in CASES:
             candidate = clone if case.is_clone else other
             with _root(system, candidate) as conn:
                 make_cold(conn, is_full=case.is_full)
-            load = load_dump(system, primary, candidate, case) if case.dump_pct else ""
-            system.switch_over(candidate)
-            print(f"| {case.name} | {load} | {read(system, candidate)} |", flush=True)
+            began = time.monotonic()
+            if case.by_hand:
+                load_by_hand(system, primary, candidate)
+            done = system.stage.raftctl("switchover", "--to", candidate, *case.flags, "--yes")
+            assert done.returncode == 0, done.stderr
+            print(f"| {case.name} | {time.monotonic() - began:.1f} | {read(system, candidate)} |", flush=True)
             system.switch_over(primary)
-            if not case.dump_pct:
+            if case is CASES[0]:
                 print(f"| back to the warm member | | {read(system, primary)} |", flush=True)
             system.settle()
 
