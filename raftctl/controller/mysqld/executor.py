@@ -161,7 +161,10 @@ class ActionExecutor:
                 fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
             case do.SourceOff():
                 blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
-                semisync.source_off_if_idle(conn, timeout=seconds)
+                primary = self._context.log.state.primary  # its commits may wait until this server follows it
+                semisync.source_off_if_idle(
+                    conn, timeout=seconds, needless=primary and accounts.replication_user(primary)
+                )
             case do.BecomeSource(0):
                 semisync.stop_waiting(conn, timeout=seconds)
             case do.BecomeSource(acks):

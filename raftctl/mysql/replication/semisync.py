@@ -12,17 +12,22 @@ Manual: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import contextlib
+import dataclasses
+import threading
+from collections.abc import Collection, Iterator
 
+from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
-from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.connection.client import Connection, Endpoint, Row, connect
 from raftctl.mysql.connection.errors import NotVerified
-from raftctl.mysql.connection.sessions import end_own_sessions
+from raftctl.mysql.connection.sessions import WATCHER, end_own_sessions, kill, sessions_of
 from raftctl.mysql.replication.relay_log import sync_each_event, sync_relay_logs
 from raftctl.mysql.replication.replica import STOP_RECEIVER, receiver_state, start_receiver
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 
 UNREACHABLE_ACKS = 1000  # more acknowledgements than any cluster has replicas
+_SET_BEGINS_SECONDS = 0.015
 
 _SOURCE_STATE = """
 SELECT @@GLOBAL.rpl_semi_sync_source_enabled AS enabled,
@@ -136,11 +141,12 @@ def stop_waiting(conn: Connection, *, timeout: float) -> None:
     conn.wait_until("semi-sync to be off", lambda: waits_for(conn, timeout=timeout) == 0, timeout)
 
 
-def source_off_if_idle(conn: Connection, *, timeout: float) -> bool:
+def source_off_if_idle(conn: Connection, *, timeout: float, needless: str = "") -> bool:
     """Turn rpl_semi_sync_source_enabled off if the server is read-only and no commit waits.
 
     Turning it off while a commit waits would give the client an OK without a replica's acknowledgement.
-    Returns whether the setting is off now. Takes up to a second."""
+    Returns whether the setting is off now. Takes up to a second, unless a replica with the account `needless` is
+    connected: that one is disconnected."""
     # Check read_only too: super_read_only already reads ON while its SET GLOBAL still waits for a commit.
     state = conn.query(
         "SELECT @@GLOBAL.rpl_semi_sync_source_enabled AS enabled, @@GLOBAL.gtid_owned AS owned,"
@@ -151,8 +157,28 @@ def source_off_if_idle(conn: Connection, *, timeout: float) -> bool:
         return True
     if not state["read_only"] or state["owned"] or waiting_sessions(conn):
         return False
-    conn.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF", timeout=timeout)
+    with _waking_ack_receiver(conn.endpoint, sessions_of(conn, needless) if needless else ()):
+        conn.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF", timeout=timeout)
     return True
+
+
+@contextlib.contextmanager
+def _waking_ack_receiver(endpoint: Endpoint, dump_threads: Collection[int]) -> Iterator[None]:
+    """MySQL's thread notices that it must end only after a second, or when something happens on a replica's socket."""
+
+    def wake() -> None:
+        with contextlib.suppress(MySQLError):
+            for session in dump_threads:
+                kill(other, session)
+
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(MySQLError):
+            if dump_threads:  # log in first: a login would wait for the SET
+                other = stack.enter_context(connect(dataclasses.replace(endpoint, program=WATCHER), timeout=1.0))
+                timer = threading.Timer(_SET_BEGINS_SECONDS, wake)
+                timer.start()
+                stack.callback(timer.join)
+        yield
 
 
 def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> None:

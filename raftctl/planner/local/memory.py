@@ -407,6 +407,8 @@ class Memory:
         group = seen.group if (seen := self.report.observation) else None
         elects = group is not None and group.is_electing  # applications follow only when a probe finds the winner
         settled = mysql in _SETTLED and not self._delays_change(state) and not elects
+        if seen is not None and now - self._opened_at < FIRST_WRITE_SECONDS:
+            settled &= seen.semi_sync.clients >= state.source_acks  # FlushPendingAcks follows a replica's login
         settled |= self._is_draining
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
