@@ -22,7 +22,8 @@ class ClientSession(msgspec.Struct, frozen=True):
 
     `is_client`: not replication, MySQL or raftctl.
     `busy_seconds`: the age of its transaction or statement, None if it has none.
-    `transaction`: differs for each transaction; None if performance_schema does not record them."""
+    `transaction`: differs for each transaction; None if performance_schema does not record them.
+    `is_dormant`: it has had no transaction or statement for a second."""
 
     id: int
     thread: int = 0
@@ -33,6 +34,7 @@ class ClientSession(msgspec.Struct, frozen=True):
     transaction: int | None = None
     writes: bool = False
     changes_schema: bool = False
+    is_dormant: bool = False
 
     def __str__(self) -> str:
         return f"session {self.id} ({self.user}@{self.peer}, open for {self.busy_seconds or 0:.0f} s)"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Final
 
 from raftctl.cluster.clients import ClientSession
@@ -17,8 +18,8 @@ _SESSIONS: Final = """SELECT CAST(JSON_ARRAY(
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(ID, USER, HOST, COMMAND, TIME)) FROM performance_schema.processlist),
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(PROCESSLIST_ID, THREAD_ID)) FROM performance_schema.threads
    WHERE RIGHT(NAME, 14) = 'one_connection'),
-  (SELECT JSON_ARRAYAGG(JSON_ARRAY(THREAD_ID, EVENT_ID, TIMER_WAIT / 1e12, AUTOCOMMIT))
-   FROM performance_schema.events_transactions_current WHERE STATE = 'ACTIVE'),
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(THREAD_ID, EVENT_ID, TIMER_WAIT / 1e12, AUTOCOMMIT, STATE, TIMER_START))
+   FROM performance_schema.events_transactions_current),
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(OWNER_THREAD_ID, IF(LOCK_STATUS = 'GRANTED', LOCK_TYPE, 'SHARED')))
    FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE')) AS BINARY)"""
 _NO_CLIENT: Final = ("Binlog Dump", "clone", "Group Replicatio", "Killed")
@@ -26,19 +27,24 @@ _OF_SCHEMA_CHANGES: Final = frozenset({"SHARED_UPGRADABLE", "SHARED_NO_WRITE", "
 
 # MySQL has no "kill if idle". So mysqld gets the look and the KILL at once, and skips the KILL if its thread was held
 # up between them. A pool's ping announces a statement.
-_CLOSE: Final = """SET @looked = SYSDATE(6), @is_idle =
-  NOT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OWNER_THREAD_ID = %s AND OBJECT_TYPE = 'TABLE')
-  AND NOT EXISTS (SELECT 1 FROM performance_schema.events_transactions_current
-                  WHERE THREAD_ID = %s AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO')
-  AND NOT EXISTS (SELECT 1 FROM performance_schema.events_statements_current WHERE THREAD_ID = %s AND EVENT_NAME = %s)
-  AND EXISTS (SELECT 1 FROM performance_schema.threads WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND = 'Sleep');
+_CLOSE: Final = """SET @looked = SYSDATE(6), @is_idle = 0 =
+  EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OWNER_THREAD_ID = %s AND OBJECT_TYPE = 'TABLE')
+  + EXISTS (SELECT 1 FROM performance_schema.events_statements_current WHERE THREAD_ID = %s AND EVENT_NAME = %s)
+  + EXISTS (SELECT 1 FROM performance_schema.threads WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND <> 'Sleep')
+  + EXISTS (SELECT 1 FROM performance_schema.events_transactions_current
+            WHERE THREAD_ID = %s AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO');
 KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
+_CLOSE_DORMANT: Final = """SET @looked = (SELECT SYSDATE(6) FROM performance_schema.threads
+  WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND = 'Sleep' AND PROCESSLIST_TIME > 1 LIMIT 1);
+KILL IF(SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
 
 
 def read_sessions(conn: Connection) -> list[ClientSession]:
+    """Return them by their last transaction, oldest first. Most pools hand out the last one next."""
     text = (conn.scalar(_SESSIONS) or b"[0, 0, 0, 0]").decode(errors="replace")  # anybody may send any user name
-    listed, threads, active, locked = (rows or [] for rows in json.loads(text, strict=False))
-    thread_of, transactions = dict(threads), {thread: rest for thread, *rest in active}
+    listed, threads, latest, locked = (rows or [] for rows in json.loads(text, strict=False))
+    thread_of, transactions = dict(threads), {thread: rest for thread, *rest, state, _ in latest if state == "ACTIVE"}
+    used = {thread: began or 0 for thread, *_, began in latest}
     locks: dict[int, set[str]] = {}
     for thread, kind in locked:
         locks.setdefault(thread, set()).add(kind)
@@ -48,23 +54,26 @@ def read_sessions(conn: Connection) -> list[ClientSession]:
         transaction, seconds, autocommit = transactions.get(thread, (None, None, ""))
         held = locks.get(thread, set())
         is_own = user in (ADMIN_USER, FENCER_USER, READER_USER) or user.startswith(REPLICATION_USER_PREFIX)
+        is_busy = runs or bool(held) or autocommit == "NO"
         return ClientSession(
             number,
             thread,
             user,
             peer,
             is_client=not is_own and not command.startswith(_NO_CLIENT),
-            busy_seconds=(seconds or max(whole_seconds - 1.0, 0.0)) if runs or held or autocommit == "NO" else None,
+            busy_seconds=(seconds or max(whole_seconds - 1.0, 0.0)) if is_busy else None,
+            is_dormant=not is_busy and whole_seconds > 1,
             transaction=transaction,
             writes=bool(held - {"SHARED", "SHARED_HIGH_PRIO", "SHARED_READ"}),
             changes_schema=runs and bool(held & _OF_SCHEMA_CHANGES),
         )
 
-    return [
+    found = [
         session(number, user or "", peer or "", command or "", seconds or 0)
         for number, user, peer, command, seconds in listed
         if number in thread_of
     ]
+    return sorted(found, key=lambda one: used.get(one.thread, 0))
 
 
 def close_if_idle(conn: Connection, session: ClientSession, *, within: float, after_ping: bool) -> bool:
@@ -72,8 +81,18 @@ def close_if_idle(conn: Connection, session: ClientSession, *, within: float, af
 
     `conn` needs `allow_several_statements`."""
     thread, spared = session.thread, "" if after_ping else "statement/com/Ping"
+    return _kills(conn, _CLOSE, (thread, thread, spared, thread, thread, round(within * 1e6), session.id))
+
+
+def close_dormant(conn: Connection, sessions: Sequence[ClientSession], *, within: float) -> bool:
+    """The same for many, and faster. They must have been read in the last second. Stops at one that has woken up."""
+    values = [value for one in sessions for value in (one.thread, round(within * 1e6), one.id)]
+    return _kills(conn, ";".join([_CLOSE_DORMANT] * len(sessions)), values)
+
+
+def _kills(conn: Connection, statements: str, values: Sequence[int | str]) -> bool:
     try:
-        conn.execute(_CLOSE, (thread, thread, thread, spared, thread, round(within * 1e6), session.id))
+        conn.execute(statements, values)
     except MySQLError as error:
         if error.code != NO_SUCH_THREAD:
             raise

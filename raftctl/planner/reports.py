@@ -201,6 +201,11 @@ def awaits_last_writes(state: ClusterState, own: MemberReport, report: MemberRep
     return own.observation is None or not report.holds <= own.observation.gtid_executed
 
 
+def is_outdated_primary(state: ClusterState, report: MemberReport) -> bool:
+    """Whether the log has named another primary since this report. A proxy must not be sent back by it."""
+    return state.primary not in ("", report.member) and report.epoch < state.epoch
+
+
 def is_first_write_near(state: ClusterState, primary: MemberReport | None) -> bool:
     """Whether a new primary needs nothing more from its replicas, as after a switchover. Tidying up can wait then."""
     seen = primary.observation if primary and state.phase is Phase.PROMOTING else None

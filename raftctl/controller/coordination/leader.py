@@ -134,9 +134,9 @@ class Leader:
         return tuple(sorted(name for name in members if self.book.age(name, now) >= deadline))
 
     def concerns_all(self, report: MemberReport) -> bool:
-        """Whether `report` comes from the primary. If there is no primary, the previous one counts."""
+        """Whether `report` comes from the primary. If there is no primary, the previous and the next count."""
         state = self._log.state
-        return report.member == (state.primary or state.previous_primary)
+        return report.member in ((state.primary,) if state.primary else (state.previous_primary, state.target))
 
     def attend(self) -> float:
         """Record that this process is running, and return the time. Call this regularly.

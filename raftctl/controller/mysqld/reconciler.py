@@ -59,7 +59,7 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
+from raftctl.planner.reports import awaits_last_writes, is_first_write_near, is_outdated_primary, news
 from raftctl.planner.view import UP_STATES
 
 logger = logging.getLogger(__name__)
@@ -206,7 +206,7 @@ class MysqldReconciler:
         seen = mysql.observation if mysql and mysql.state is MySQLState.PRIMARY else None
         if seen is None or rules.describe(self._log.state, self._context.me, seen) is not MySQLState.PRIMARY:
             return False
-        return self._may_be_open()
+        return self._may_be_open() and not is_outdated_primary(self._log.state, self.memory.report)
 
     @property
     def takes_clients(self) -> bool:

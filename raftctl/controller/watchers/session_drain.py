@@ -28,24 +28,28 @@ from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
-from raftctl.mysql.client_sessions import close_if_idle, last_session_id, read_sessions
+from raftctl.mysql.client_sessions import close_dormant, close_if_idle, last_session_id, read_sessions
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.observe.serving import Peer, Peers
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.reports import awaits_drain, may_drain
+from raftctl.waiting import Deadline
 
 logger = logging.getLogger(__name__)
 
 _SAMPLE_SECONDS: Final = 0.5
 _PROXY_SECONDS: Final = 0.7  # for HAProxy to ask again; one whose request is not held does so every 0.5 s
 _PROXIES_MAX: Final = 1000
-_SLICE_SECONDS: Final = 0.2  # then mysqld is probed again
+_SLICE_SECONDS: Final = 0.2  # then mysqld is probed, or its sessions are listed, again
+_PAUSE_SECONDS_MAX: Final = 0.003
+_SLOW_SECONDS: Final = 0.1  # the next list shows the end of such a transaction
+_BATCH: Final = 25
 _PING_SECONDS: Final = 0.2  # a ping that no statement follows in this time was a keepalive
-# From the look at a session to its KILL. No client gets from BEGIN to COMMIT in this time. On a host that is too slow
-# for it, the limit grows.
-_FRESH_SECONDS: Final = 0.0005
-_FRESH_GROWTH: Final = 0.003
+# From the look at a session to its KILL, no client may get from BEGIN to COMMIT. So the limit is what this host needs
+# if nothing holds mysqld's thread up: the fastest of the last attempts, less its way there and back.
+_ATTEMPTS, _WAY_SECONDS, _FRESH_SECONDS_MIN = 8, 0.00015, 0.0003
+_DORMANT_SECONDS: Final = 0.002  # the same for a session that is unlikely to wake just now
 
 
 class _Proxy(NamedTuple):
@@ -62,6 +66,7 @@ class SessionDrain(Watcher):
     def set_up(self) -> None:
         self._session = Session(self._context, 1.0, 1.0, on_connect=self._connected)
         self._last_ids: collections.deque[tuple[float, int]] = collections.deque(maxlen=16)  # with their times
+        self._attempts: collections.deque[float] = collections.deque(maxlen=_ATTEMPTS)
         self._proxies: dict[IPAddress, _Proxy] = {}
         self._began = -math.inf  # of this switchover, if this member holds connections for it
         self._is_draining = False
@@ -210,7 +215,7 @@ class SessionDrain(Watcher):
         unseen, until = self._routed_peers(proxies), began + clients.drain_seconds(grace)
         routed: set[int] = set()
         ended: dict[int, ClientSession] = {}
-        closing_since, closed = math.inf, 0
+        closing_since = math.inf
         while is_wanted():
             sessions, now = read_sessions(conn), clock()
             found = _routed(sessions, unseen)
@@ -228,20 +233,30 @@ class SessionDrain(Watcher):
             for one in (one for one in todo.end if is_wanted()):
                 kill(conn, one.id)
                 ended[one.id] = one
-            for one in (one for one in todo.close if is_wanted() and clock() < until):
-                closing_since = min(closing_since, clock())
-                seconds = clock() - closing_since
-                within = _FRESH_SECONDS + _FRESH_GROWTH * seconds
-                if close_if_idle(conn, one, within=within, after_ping=seconds >= _PING_SECONDS):
-                    routed.remove(one.id)
-                    closed += 1
+            closing_since = min(closing_since, now) if todo.close else closing_since
+            routed -= self._close_idle(conn, todo.close, now - closing_since, is_wanted)
             if not unseen and not todo.waited_for & routed:
                 break
-            time.sleep((now - began) / 50)
-        logger.info(
-            "drained in %.0f ms: %d idle sessions closed, %d ended", 1000 * (clock() - began), closed, len(ended)
-        )
+            time.sleep(min((now - began) / 50, _PAUSE_SECONDS_MAX))
+        logger.info("drained the sessions in %.0f ms", 1000 * (clock() - began))
         return list(ended.values())
+
+    def _close_idle(
+        self, conn: Connection, sessions: list[ClientSession], tried_seconds: float, is_wanted: Callable[[], bool]
+    ) -> set[int]:
+        """Return those that are surely closed. The dormant ones go first: no pool misses them."""
+        deadline, clock = Deadline(_SLICE_SECONDS), self._context.clock
+        dormant, closed = [one for one in sessions if one.is_dormant], set()
+        for batch in (dormant[at : at + _BATCH] for at in range(0, len(dormant), _BATCH)):
+            if is_wanted() and not deadline.has_passed and close_dormant(conn, batch, within=_DORMANT_SECONDS):
+                closed |= {one.id for one in batch}
+        for one in sessions:
+            if not (one.is_dormant or one.exceeds(_SLOW_SECONDS)) and is_wanted() and not deadline.has_passed:
+                within, began = max(min(self._attempts, default=0.0) - _WAY_SECONDS, _FRESH_SECONDS_MIN), clock()
+                if close_if_idle(conn, one, within=within, after_ping=tried_seconds >= _PING_SECONDS):
+                    closed.add(one.id)
+                self._attempts.append(clock() - began)
+        return closed
 
 
 def _routed(sessions: Sequence[ClientSession], peers: Collection[Peer]) -> dict[int, Peer]:

@@ -44,9 +44,10 @@ def claim_of(state: ClusterState, me: str, known: Standing) -> Claim:
     claim = _in_group(state, me, known) if elects else _with_lease(state, me, known)
     is_changing = known.has_leader and (elects or state.phase is not Phase.STEADY)
     successor = known.reports.get(state.primary) if state.primary != me and not claim.seconds else None
+    since = state.epoch - (elects and state.previous_primary == me)  # a group's primary opens before its epoch begins
     return claim._replace(
         linger_seconds=CHANGE_SECONDS if is_changing else LINGER_SECONDS,
-        has_successor=bool(successor and successor.epoch >= state.epoch and successor.vip and successor.vip.is_held),
+        has_successor=bool(successor and successor.epoch >= since and successor.vip and successor.vip.is_held),
         is_dead=known.mysql is not None and known.mysql.state is MySQLState.DOWN and not claim.seconds,
         may_open=state.primary == me or not known.confirmed,
     )

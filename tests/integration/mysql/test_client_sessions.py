@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftctl.mysql.client_sessions import close_if_idle, last_session_id, read_sessions
+from raftctl.mysql.client_sessions import close_dormant, close_if_idle, last_session_id, read_sessions
 from tests.support.mysql_members import start_members
 from tests.support.waiting import wait_until
 
@@ -69,6 +69,15 @@ def test_neither_a_stale_look_nor_a_ping_is_followed_by_a_kill(server, admin):
         app._session.ping(reconnect=False)
         assert not close_if_idle(admin, seen(admin, app), within=60.0, after_ping=False)
         assert close_if_idle(admin, seen(admin, app), within=60.0, after_ping=True)
+
+
+def test_dormant_sessions_are_closed_up_to_one_that_has_woken_up(server, admin):
+    with server.app() as first, server.app() as second:
+        wait_until(lambda: seen(admin, second).is_dormant, what="a second without a statement")
+        both = [seen(admin, first), seen(admin, second)]
+        second.execute("BEGIN")
+        assert not close_dormant(admin, both, within=60.0)
+        assert (first.has_hung_up(), second.has_hung_up()) == (True, False)
 
 
 def test_a_schema_change_counts_once_it_works(server, admin):

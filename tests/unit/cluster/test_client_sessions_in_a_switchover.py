@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.clients import DRAIN_SECONDS_MAX, ClientSession, next_round, still_open
 from raftctl.cluster.state import Phase, Settings
-from raftctl.planner.reports import awaits_drain, may_drain
+from raftctl.planner.reports import awaits_drain, is_outdated_primary, may_drain
 from tests.support.builders.planner_builders import a_report, a_state
 
 LONG = {"busy_seconds": 9.0}
@@ -50,6 +50,14 @@ def test_only_a_working_primary_is_drained():
     assert may_drain(state, report)
     assert not may_drain(replace(state, settings=Settings(switchover_grace=0.0)), report)
     assert not may_drain(state, replace(report, mysql=replace(report.mysql, damage="a page")))
+
+
+def test_the_old_primarys_last_look_does_not_count_in_the_next_epoch():
+    state = a_state()
+    report = a_report(state.primary, state=state)
+    assert is_outdated_primary(replace(state, primary="db2", epoch=state.epoch + 1), report)
+    assert not is_outdated_primary(replace(state, primary="db2"), report), "its group may just have elected it"
+    assert not is_outdated_primary(replace(state, epoch=state.epoch + 1), report)
 
 
 def test_nobody_waits_for_a_drain_that_cannot_end():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
@@ -45,12 +46,16 @@ def test_the_target_is_promoted_once_it_has_all_transactions() -> None:
 
 
 def test_the_target_looks_for_the_last_writes_as_soon_as_they_have_ended() -> None:
-    ended = a_report("db1", state=SWITCHOVER, fenced=True)
-    assert awaits_last_writes(SWITCHOVER, "db2", ended)
-    assert not awaits_last_writes(SWITCHOVER, "db2", a_report("db1", state=SWITCHOVER)), "it still writes"
-    assert not awaits_last_writes(SWITCHOVER, "db2", a_report("db3", state=SWITCHOVER, fenced=True))
-    assert not awaits_last_writes(SWITCHOVER, "db3", ended)
-    assert not awaits_last_writes(STEADY, "db2", a_report("db1", state=STEADY))
+    target, writing = a_report("db2", state=SWITCHOVER), a_report("db1", state=SWITCHOVER)
+    known = a_report("db1", state=SWITCHOVER, fenced=True)
+    ended = replace(known, holds=known.holds | known.holds.next_of(known.observation.server_uuid))
+    assert awaits_last_writes(SWITCHOVER, target, ended)
+    assert awaits_last_writes(SWITCHOVER, target, replace(writing, drained_version=SWITCHOVER.version))
+    assert not awaits_last_writes(SWITCHOVER, target, known), "it has seen them already"
+    assert not awaits_last_writes(SWITCHOVER, target, writing)
+    assert not awaits_last_writes(SWITCHOVER, target, replace(ended, member="db3"))
+    assert not awaits_last_writes(SWITCHOVER, a_report("db3", state=SWITCHOVER), ended)
+    assert not awaits_last_writes(STEADY, target, ended)
 
 
 @pytest.mark.parametrize(
