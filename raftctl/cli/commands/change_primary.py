@@ -47,8 +47,8 @@ def switchover(
 ) -> None:
     """Move the primary to another member, without losing a write.
 
-    For planned work, while the primary is healthy. Writes pause for less than a second. If the primary is not healthy,
-    use `raftctl failover`.
+    For planned work, while the primary is healthy. If it is not, use `raftctl failover`. Open transactions get
+    switchover.grace to finish, and new connections wait at HAProxy and the VIP.
 
     With --region, the members of these zones become data members with a vote, and all others async members without
     one. If that is interrupted, run the command again.

@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import SwitchoverRequest
-from raftctl.errors import MySQLError, RaftctlError
+from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.hosts import tcp_sockets
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import ConnectionLost
@@ -22,6 +22,7 @@ from tests.support.drivers.programs import DRIVERS
 from tests.support.drivers.run import CLIENTS, READ_ONLY, run_driver
 from tests.support.namespaces import inside
 from tests.support.programs.haproxy import start_haproxy
+from tests.support.releases import Release
 from tests.support.stage import CALM, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
@@ -140,6 +141,31 @@ def test_a_command_that_ends_during_the_grace_changes_nothing(site):
     long.execute("COMMIT")
     assert {site.request(way) for way in site.ways * 10} == {site.primary}
     assert site.stage.status().epoch == epoch
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_a_schema_change_is_not_ended_for_a_switchover(site):
+    site.set_grace("1s")
+    blocker, changer = site.begin(site.session(site.ways[0])), site.session(site.ways[1])
+    altering = site.threads.submit(changer.execute, f"ALTER TABLE `{site.stage.database}`.drained FORCE")
+    wait_until(lambda: f"session {changer.thread_id} " in " ".join(site.change().plan()), what="the ALTER in the plan")
+    with pytest.raises(RefusedError) as refused:
+        site.change().send()
+    blocker.execute("COMMIT")
+    assert (refused.value.reason, altering.result(), site.stage.healthy_primary()) == (
+        "change-under-way",
+        0,
+        site.primary,
+    )
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_haproxy_holds_connections_with_the_configuration_of_the_last_release(site, tmp_path):
+    with start_haproxy(site.stage.sandbox.inventory, release=Release("1.1.0", tmp_path)) as proxy:
+        site.ways = [dataclasses.replace(site.ways[0], port=proxy.primary_port)]
+        transaction, (waiting,) = site.hold()
+        transaction.execute("COMMIT")
+        assert waiting.result() == site.target
 
 
 def test_a_switchover_that_is_given_up_lets_the_waiting_connections_in(site):

@@ -6,6 +6,8 @@ from concurrent.futures import Future
 
 import pytest
 
+from raftctl.mysql.accounts import replication_user
+from raftctl.mysql.connection.sessions import sessions_of
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication.replica import start_receiver, stop_receiver
@@ -129,7 +131,9 @@ def test_the_source_flag_stays_on_while_a_commit_can_wait(mysqld_factory: MySQLF
         connect_again(db2)
         assert commit.result(timeout=DEADLINE_S) == 1
         assert set_super_read_only(primary, timeout=DEADLINE_S)
-        assert source_off_if_idle(primary, timeout=DEADLINE_S)
+        dump_threads = sessions_of(primary, replication_user("db2"))
+        assert source_off_if_idle(primary, timeout=DEADLINE_S, needless=replication_user("db2"))
+        wait_until(lambda: dump_threads - sessions_of(primary, replication_user("db2")), what="the dump thread ends")
         assert not observe(primary).semi_sync.source_enabled
         assert source_off_if_idle(primary, timeout=DEADLINE_S)
 

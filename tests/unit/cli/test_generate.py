@@ -43,7 +43,11 @@ def test_servers_and_files(inventory: Path) -> None:
 def test_health_checks_suit_haproxy_1_8_and_leave_other_services_alone(inventory: Path) -> None:
     """These are in the keyword matrix of 1.8's manual. `http-check send` is not, nor `expect` for `defaults`."""
     anywhere = ("mode", "log", "retries", "timeout", "balance", "default-server", "option httpchk")
-    allowed = {"defaults": anywhere, "listen": (*anywhere, "bind", "server", "use_backend", "http-check expect")}
+    waits = ("#", "tcp-request inspect-delay", "tcp-request content")
+    allowed = {
+        "defaults": anywhere,
+        "listen": (*anywhere, *waits, "bind", "server", "use_backend", "http-check expect"),
+    }
     text = generate(inventory, "--directory", "/etc/haproxy", "--health-checks")
     sections = re.findall(r"(?m)^(\w+).*\n((?: .*\n)*)", text)
     assert [kind for kind, _ in sections] == ["defaults", "listen", "listen"]

@@ -62,6 +62,7 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "failover.automatic": True,
         "failover.cooldown": "30s",
         "failover.prefer_zone": None,
+        "switchover.grace": "3s",
         "raft.election_timeout": "500ms",
         "raft.heartbeat_interval": "300ms",
         "vip.address": None,
