@@ -45,6 +45,13 @@ def test_settings_that_are_not_named_keep_their_running_value(inventory: Path) -
     assert (after.failover_cooldown, after.election_timeout) == (30.0, 0.5)
 
 
+def test_the_grace_of_a_switchover_has_limits(inventory):
+    assert [changed(inventory, switchover__grace=text).switchover_grace for text in ("0s", "10m")] == [0, 600]
+    for wrong in ("11m", "-1s", "soon"):
+        with pytest.raises(UsageError):
+            changed(inventory, switchover__grace=wrong)
+
+
 @pytest.mark.parametrize(("heartbeat", "after"), [(0.3, 0.09), (0.05, 0.05)])
 def test_only_a_default_heartbeat_follows_the_election_timeout(inventory: Path, heartbeat: float, after: float) -> None:
     found = changed_settings(

@@ -45,6 +45,12 @@ def test_the_target_is_promoted_once_it_has_all_transactions() -> None:
     assert (promote.sync_set, promote.locked) == (SWITCHOVER.sync_set, ())
 
 
+def test_a_target_that_fell_silent_during_the_drain_is_not_promoted():
+    view = quiet(SWITCHOVER)
+    late = replace(view.members["db2"], age=SWITCHOVER.settings.silence_deadline / 2)
+    assert decide(SWITCHOVER, replace(view, members={**view.members, "db2": late})).command is None
+
+
 def test_the_target_looks_for_the_last_writes_as_soon_as_they_have_ended() -> None:
     target, writing = a_report("db2", state=SWITCHOVER), a_report("db1", state=SWITCHOVER)
     known = a_report("db1", state=SWITCHOVER, fenced=True)
