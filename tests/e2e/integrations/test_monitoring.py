@@ -18,6 +18,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600), pytest.mark.usefixtures("distribution")]
 
 SECONDS = 90.0
+OF_BACKUPS = {"Archive lag", "Last verified backup", "A restore reaches back"}  # these clusters make none
 
 
 def wait_for(prometheus, condition, what):
@@ -109,7 +110,7 @@ def test_a_failover_and_a_lost_quorum():
         stage.sandbox.start(old, Target.HOST)
         stage.wait_healthy()
         wait_firing(prometheus, ("RaftctlFailover", old))
-        assert panels_without_data(prometheus, stage, began) == set()
+        assert panels_without_data(prometheus, stage, began) == OF_BACKUPS
 
 
 def test_an_election_in_a_mysql_group():
@@ -122,4 +123,4 @@ def test_an_election_in_a_mysql_group():
         wait_for(prom, lambda: ("RaftctlFailover", old) in prom.firing(), "the election fires")
         wait_agreement(prom, stage)
         assert lint(stage, status.primary) == ["raftctl_election_count"]
-        assert panels_without_data(prom, stage, began) <= {"Acknowledgement latency", "It took"}
+        assert panels_without_data(prom, stage, began) <= {"Acknowledgement latency", "It took", *OF_BACKUPS}
