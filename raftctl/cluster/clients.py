@@ -76,8 +76,8 @@ def next_round(
     sessions = [one for one in sessions if one.is_client and not one.changes_schema]
     end = [one for one in sessions if one.writes and one.exceeds(grace)]
     rest = [one for one in sessions if one.id in routed and not one.exceeds(grace)]
-    if is_late:
-        return Round([*end, *(one for one in rest if one.writes or not one.exceeds(YOUNG_SECONDS))], [], set())
+    if is_late:  # a KILL would often hit the COMMIT of a short transaction. Read-only gives it a clear answer
+        return Round([*end, *(one for one in rest if one.writes and one.exceeds(YOUNG_SECONDS))], [], set())
     # The pools go on working for as long as the switchover must wait anyway.
     has_young = any(one.id > last_old for one in rest)
     return Round(end, [] if has_young else rest, {one.id for one in rest})
