@@ -92,7 +92,7 @@ def a_later_release(directory):
         ("cluster/versions.py", "CLUSTER_VERSION: Final", CLUSTER_VERSION + 1),
         ("cluster/state.py", "SETTING_VERSIONS", {"durability_policy": CLUSTER_VERSION + 1}),
     ]:
-        text, count = re.subn(rf"(?m)^{name} = .*", f"{name} = {value}", (package / file).read_text())
+        text, count = re.subn(rf"(?m)^{name} = (?:{{[^}}]*}}|.*)", f"{name} = {value}", (package / file).read_text())
         assert count == 1
         (package / file).write_text(text)
     return Release("99.0.0", directory)
