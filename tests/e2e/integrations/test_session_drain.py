@@ -213,3 +213,14 @@ def test_what_a_real_driver_sees(site, driver):
         assert [one for one in errors if one.is_in_doubt or one.code == READ_ONLY] == []
         assert len(errors) <= (0 if driver == "php" else CLIENTS), errors
         assert not load.lost(site.stage.endpoint(site.target))
+
+
+@pytest.mark.only_engine("group")
+def test_multi_primary_mode_waits_for_the_drain_too(site):
+    assert site.stage.raftctl("config", "set", "group.single_primary_mode=false", "--yes").returncode == 0
+    wait_until(lambda: site.stage.takes_a_write(site.target), what="several primaries", timeout=SECONDS)
+    assert site.stage.healthy_primary() == site.primary
+    transaction, waiting = site.hold()
+    transaction.execute(site.insert)
+    transaction.execute("COMMIT")
+    assert [one.result() for one in waiting] == [site.target] * 2
