@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
@@ -147,6 +147,11 @@ def source_off_if_idle(conn: Connection, *, timeout: float, needless: str = "") 
     Turning it off while a commit waits would give the client an OK without a replica's acknowledgement.
     Returns whether the setting is off now. Takes up to a second, unless a replica with the account `needless` is
     connected: that one is disconnected."""
+    with _waking_ack_receiver(conn.endpoint, sessions_of(conn, needless) if needless else ()) as wake_soon:
+        return _source_off_if_idle(conn, timeout, wake_soon)
+
+
+def _source_off_if_idle(conn: Connection, timeout: float, before_set: Callable[[], None]) -> bool:
     # Check read_only too: super_read_only already reads ON while its SET GLOBAL still waits for a commit.
     state = conn.query(
         "SELECT @@GLOBAL.rpl_semi_sync_source_enabled AS enabled, @@GLOBAL.gtid_owned AS owned,"
@@ -157,13 +162,13 @@ def source_off_if_idle(conn: Connection, *, timeout: float, needless: str = "") 
         return True
     if not state["read_only"] or state["owned"] or waiting_sessions(conn):
         return False
-    with _waking_ack_receiver(conn.endpoint, sessions_of(conn, needless) if needless else ()):
-        conn.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF", timeout=timeout)
+    before_set()
+    conn.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF", timeout=timeout)
     return True
 
 
 @contextlib.contextmanager
-def _waking_ack_receiver(endpoint: Endpoint, dump_threads: Collection[int]) -> Iterator[None]:
+def _waking_ack_receiver(endpoint: Endpoint, dump_threads: Collection[int]) -> Iterator[Callable[[], None]]:
     """MySQL's thread notices that it must end only after a second, or when something happens on a replica's socket."""
 
     def wake() -> None:
@@ -171,14 +176,19 @@ def _waking_ack_receiver(endpoint: Endpoint, dump_threads: Collection[int]) -> I
             for session in dump_threads:
                 kill(other, session)
 
+    def wake_soon() -> None:
+        if dump_threads:
+            timer = threading.Timer(_SET_BEGINS_SECONDS, wake)
+            timer.start()
+            stack.callback(timer.join)
+
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(MySQLError):
-            if dump_threads:  # log in first: a login would wait for the SET
+        try:
+            if dump_threads:
                 other = stack.enter_context(connect(dataclasses.replace(endpoint, program=WATCHER), timeout=1.0))
-                timer = threading.Timer(_SET_BEGINS_SECONDS, wake)
-                timer.start()
-                stack.callback(timer.join)
-        yield
+        except MySQLError:
+            dump_threads = ()
+        yield wake_soon
 
 
 def become_replica(conn: Connection, *, acknowledging: bool, timeout: float) -> None:
