@@ -73,11 +73,14 @@ def next_round(
 
     A schema change is never ended: it may have run for hours, and the switchover can be repeated. Nor is a long read:
     it may be a dump that only comes from HAProxy's host. If it is routed, HAProxy or the VIP ends it afterwards."""
-    sessions = [one for one in sessions if one.is_client and not one.changes_schema]
-    end = [one for one in sessions if one.writes and one.exceeds(grace)]
-    rest = [one for one in sessions if one.id in routed and not one.exceeds(grace)]
+    sessions = [one for one in sessions if one.is_client]
+    writers = [one for one in sessions if one.writes and not one.changes_schema]
+    end = [
+        one for one in writers if one.exceeds(grace) or (is_late and one.id in routed and one.exceeds(YOUNG_SECONDS))
+    ]
     if is_late:  # a KILL would often hit the COMMIT of a short transaction. Read-only gives it a clear answer
-        return Round([*end, *(one for one in rest if one.writes and one.exceeds(YOUNG_SECONDS))], [], set())
+        return Round(end, [], set())
+    rest = [one for one in sessions if one.id in routed and not one.exceeds(grace)]
     # The pools go on working for as long as the switchover must wait anyway.
     has_young = any(one.id > last_old for one in rest)
     return Round(end, [] if has_young else rest, {one.id for one in rest})

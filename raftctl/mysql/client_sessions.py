@@ -20,7 +20,7 @@ _SESSIONS: Final = """SELECT CAST(JSON_ARRAY(
    WHERE RIGHT(NAME, 14) = 'one_connection'),
   (SELECT JSON_ARRAYAGG(JSON_ARRAY(THREAD_ID, EVENT_ID, TIMER_WAIT / 1e12, AUTOCOMMIT, STATE, TIMER_START))
    FROM performance_schema.events_transactions_current),
-  (SELECT JSON_ARRAYAGG(JSON_ARRAY(OWNER_THREAD_ID, IF(LOCK_STATUS = 'GRANTED', LOCK_TYPE, 'SHARED')))
+  (SELECT JSON_ARRAYAGG(JSON_ARRAY(OWNER_THREAD_ID, IF(LOCK_STATUS = 'GRANTED', LOCK_TYPE, 'SHARED_READ')))
    FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE')) AS BINARY)"""
 _NO_CLIENT: Final = ("Binlog Dump", "clone", "Group Replicatio", "Killed")
 _OF_SCHEMA_CHANGES: Final = frozenset({"SHARED_UPGRADABLE", "SHARED_NO_WRITE", "EXCLUSIVE"})
@@ -65,7 +65,8 @@ def read_sessions(conn: Connection) -> list[ClientSession]:
             is_dormant=not is_busy and whole_seconds > 1,
             transaction=transaction,
             writes=bool(held - {"SHARED", "SHARED_HIGH_PRIO", "SHARED_READ"}),
-            changes_schema=runs and bool(held & _OF_SCHEMA_CHANGES),
+            # MySQL 8.0 shows only the first lock of a CREATE TABLE, which a PREPARE also takes for a moment.
+            changes_schema=runs and (bool(held & _OF_SCHEMA_CHANGES) or ("SHARED" in held and whole_seconds > 1)),
         )
 
     found = [

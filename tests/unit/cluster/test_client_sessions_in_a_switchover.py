@@ -26,6 +26,7 @@ LONG = {"busy_seconds": 9.0}
         (LONG, False, True, "stay"),
         ({"busy_seconds": 1.0, "writes": True}, False, True, "stay"),
         (LONG | {"writes": True, "changes_schema": True}, True, True, "stay"),
+        ({"busy_seconds": 0.0, "writes": True, "changes_schema": True}, True, False, "close"),
         (LONG | {"is_client": False}, True, True, "stay"),
     ],
 )
