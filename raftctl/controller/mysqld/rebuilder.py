@@ -28,6 +28,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.coordination.history import saved_as_unacknowledged
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.watchers.kept_data import KeptDataWatch
@@ -350,17 +351,21 @@ class Rebuilder:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""
         before = await self._act(self.executor.saved) if alone else GTIDSet()  # by the pre-start check, for example
         if alone <= before:
+            if alone and (path := saved_as_unacknowledged(self.context.log.state, self.context.me)):
+                self._record_saved(alone, path, donor, epoch)  # mysqld has kept these, so it had committed them
             return before, ""
         try:
             saved = await self._act(self.executor.save, alone - before)
         except (OSError, BinlogError) as error:
             return before, str(error)
-        count = saved.gtids.count()
-        why = f"{count} transactions that {donor} lacks; saved in {saved.path}"
-        detail: dict[str, str | int | float | bool] = {"count": count, "gtids": str(saved.gtids), "saved": saved.path}
-        self.context.history.add(Event.ERRANT_SAVED, why, epoch=epoch, detail=detail)
+        self._record_saved(saved.gtids, saved.path, donor, epoch)
         self.keeper.poke()
         return before | saved.gtids, "the binary logs do not have them"
+
+    def _record_saved(self, gtids: GTIDSet, path: str, donor: str, epoch: int) -> None:
+        why = f"{gtids.count()} transactions that {donor} lacks; saved in {path}"
+        detail: dict[str, str | int | float | bool] = {"count": gtids.count(), "gtids": str(gtids), "saved": path}
+        self.context.history.add(Event.ERRANT_SAVED, why, epoch=epoch, detail=detail)
 
     async def _restart_to_keep(self) -> None:
         """Kill mysqld, so that the pre-start check copies its data. The rebuild is then planned again."""
