@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
+from raftctl.backoff import Backoff
 from raftctl.cluster import clients
 from raftctl.cluster.clients import YOUNG_SECONDS, ClientSession
 from raftctl.cluster.vip import IPAddress
@@ -22,7 +23,7 @@ from raftctl.waiting import Deadline
 
 _CALL_SECONDS: Final = 1.0
 _ROUND_SECONDS_MAX: Final = 0.2  # then the sessions are listed again
-_PAUSE_SECONDS_MAX: Final = 0.003
+_PAUSE_SECONDS, _PAUSE_SECONDS_MAX = 0.0005, 0.003  # MySQL does not signal the end of a transaction
 _SLOW_SECONDS: Final = 0.1  # the next list shows the end of such a transaction
 _PING_SECONDS: Final = 0.2  # a ping that no statement follows in this time was a keepalive
 _BATCH: Final = 25
@@ -78,7 +79,7 @@ class SessionCloser:
     ) -> list[ClientSession]:
         """Call this once new connections wait. Return the sessions that had to be ended although they were busy."""
         conn, until = self._session.open(), began + clients.drain_seconds(grace)
-        unseen, closing_since = routes.peers(), math.inf
+        unseen, closing_since, pauses = routes.peers(), math.inf, Backoff(_PAUSE_SECONDS, _PAUSE_SECONDS_MAX)
         routed: set[int] = set()
         ended: dict[int, ClientSession] = {}
         while is_wanted():
@@ -99,7 +100,7 @@ class SessionCloser:
             routed -= self._close_idle(conn, todo.close, is_wanted, after_ping=now - closing_since >= _PING_SECONDS)
             if not unseen and not todo.waited_for & routed:
                 break
-            time.sleep(min((now - began) / 50, _PAUSE_SECONDS_MAX))
+            time.sleep(pauses.failed())
         return list(ended.values())
 
     def _close_idle(
