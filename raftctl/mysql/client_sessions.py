@@ -34,9 +34,11 @@ _CLOSE: Final = """SET @looked = SYSDATE(6), @is_idle = 0 =
   + EXISTS (SELECT 1 FROM performance_schema.events_transactions_current
             WHERE THREAD_ID = %s AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO');
 KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
+# After SET TIMESTAMP, as in mysqlbinlog's output, a session's time says nothing. Its locks do.
 _CLOSE_DORMANT: Final = """SET @looked = (SELECT SYSDATE(6) FROM performance_schema.threads
-  WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND = 'Sleep' AND PROCESSLIST_TIME > 1 LIMIT 1);
-KILL IF(SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
+  WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND = 'Sleep' AND PROCESSLIST_TIME > 1 LIMIT 1), @is_idle =
+  NOT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OWNER_THREAD_ID = %s AND OBJECT_TYPE = 'TABLE');
+KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
 
 
 def read_sessions(conn: Connection) -> list[ClientSession]:
@@ -87,7 +89,7 @@ def close_if_idle(conn: Connection, session: ClientSession, *, within: float, af
 
 def close_dormant(conn: Connection, sessions: Sequence[ClientSession], *, within: float) -> bool:
     """The same for many, and faster. They must have been read in the last second. Stops at one that has woken up."""
-    values = [value for one in sessions for value in (one.thread, round(within * 1e6), one.id)]
+    values = [value for one in sessions for value in (one.thread, one.thread, round(within * 1e6), one.id)]
     return _kills(conn, ";".join([_CLOSE_DORMANT] * len(sessions)), values)
 
 

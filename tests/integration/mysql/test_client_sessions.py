@@ -71,11 +71,14 @@ def test_neither_a_stale_look_nor_a_ping_is_followed_by_a_kill(server, admin):
         assert close_if_idle(admin, seen(admin, app), within=60.0, after_ping=True)
 
 
-def test_dormant_sessions_are_closed_up_to_one_that_has_woken_up(server, admin):
+@pytest.mark.parametrize("statements", [["BEGIN"], ["SET timestamp = 1000", "BEGIN", INSERT]])
+def test_dormant_sessions_are_closed_up_to_one_that_has_woken_up(server, admin, statements):
     with server.app() as first, server.app() as second:
         wait_until(lambda: seen(admin, second).is_dormant, what="a second without a statement")
         both = [seen(admin, first), seen(admin, second)]
-        second.execute("BEGIN")
+        for statement in statements:
+            second.execute(statement)
+        assert not seen(admin, second).is_dormant
         assert not close_dormant(admin, both, within=60.0)
         assert (first.has_hung_up(), second.has_hung_up()) == (True, False)
 
