@@ -11,6 +11,7 @@ import pytest
 
 from raftctl.sandbox.cluster import Target
 from raftctl.status.history import timed
+from tests.support.backups import sandbox_settings
 from tests.support.programs.prometheus import generated, promtool, start_prometheus
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
@@ -18,7 +19,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600), pytest.mark.usefixtures("distribution")]
 
 SECONDS = 90.0
-OF_BACKUPS = {"Archive lag", "Last verified backup", "A restore reaches back"}  # these clusters make none
+OF_BACKUPS = {"Archive lag", "Last verified backup", "A restore reaches back"}  # empty without a repository
 
 
 def wait_for(prometheus, condition, what):
@@ -113,14 +114,16 @@ def test_a_failover_and_a_lost_quorum():
         assert panels_without_data(prometheus, stage, began) == OF_BACKUPS
 
 
-def test_an_election_in_a_mysql_group():
-    settings = (*CALM, "engine=group")
+def test_an_election_in_a_mysql_group_with_backups(tmp_path):
+    settings = (*CALM, "engine=group", *sandbox_settings(tmp_path))
     with start_stage(namespaces=False, settings=settings) as stage, start_prometheus(stage.sandbox.inventory) as prom:
         began, old = time.time(), stage.healthy_primary()
+        stage.wait(lambda now: now.backup and now.backup.restorable_from, "the first backup", timeout=300)
+        wait_for(prom, lambda: prom.values("raftctl_restorable_from_timestamp_seconds"), "the backup is scraped")
         wait_quiet(prom)
         stage.sandbox.kill(old, Target.HOST)
         status = stage.wait_new_primary(old)
         wait_for(prom, lambda: ("RaftctlFailover", old) in prom.firing(), "the election fires")
         wait_agreement(prom, stage)
         assert lint(stage, status.primary) == ["raftctl_election_count"]
-        assert panels_without_data(prom, stage, began) <= {"Acknowledgement latency", "It took", *OF_BACKUPS}
+        assert panels_without_data(prom, stage, began) <= {"Acknowledgement latency", "It took"}
