@@ -203,7 +203,8 @@ def test_it_starts_with_the_worst_cluster_and_opens_another(browser, orders):
         browser.open(web.url)
         browser.wait_for_element('[data-code="quorum-unknown"]')
         assert browser.all("#clusters a") == ["payments", "orders"]
-        assert browser.all(".command", "dataset.copy") == [f"raftctl bootstrap -i {orders.inventory} -c payments"]
+        advice = [f"raftctl {one} -i {orders.inventory} -c payments" for one in ("bootstrap", "access recover")]
+        assert browser.all(".command", "dataset.copy") == advice
         browser.click('a[href="#orders"]')
         browser.wait_for_element('#page:has([data-change]) [data-health="ok"]')
         browser.evaluate("history.back()")
