@@ -46,6 +46,7 @@ _AT_INITIALIZE: Final = {
     "innodb_sys_tablespace_encrypt": ("0", "off"),
     "default_authentication_plugin": ("caching_sha2_password",),
     "authentication_policy": ("*,,",),
+    "default_password_lifetime": ("0",),  # root's password is as old as the cache
     **dict.fromkeys(_GENERATES, ("1", "on")),
 }
 _NEEDED_BY_THOSE: Final = re.compile(r"early_plugin_load|keyring_\w+|mysql_native_password")

@@ -73,7 +73,6 @@ OPTIONS = {
     "password_history": 5,
     "password_reuse_interval": 90,
     "password_require_current": "ON",
-    "default_password_lifetime": 1,
     "init_connect": "INSERT INTO t.logins VALUES ()",
     "init_replica": "SET NAMES latin1",
     "replica_parallel_workers": 0,  # 9.7 makes it 1
@@ -99,7 +98,8 @@ def servers(module_mysqld_factory: MySQLFactory) -> list[MySQLMember]:
         server = module_mysqld_factory(name, **OPTIONS)
         with MySQLMember(name, server).root() as root, accounts.unlogged_and_writable(root):
             root.execute("ALTER USER root@localhost WITH MAX_USER_CONNECTIONS 10")  # for these tests
-            root.execute("SET PERSIST max_user_connections = 1")
+            root.execute("ALTER USER root@localhost PASSWORD EXPIRE NEVER")  # it is as old as the cached data directory
+            root.execute("SET PERSIST max_user_connections = 1, default_password_lifetime = 1")
         return server
 
     db1, db2 = members = start_members(make, "db1", "db2", required_acks=1)

@@ -131,6 +131,10 @@ def test_the_cached_data_directory_will_do(lines: str) -> None:
     assert confined(lines).initialize == []
 
 
+def test_root_is_created_anew_if_passwords_expire():
+    assert confined("default_password_lifetime = 90").initialize == ["default_password_lifetime = 90"]
+
+
 def test_initialize_gets_no_options_of_plugins() -> None:
     lines = "plugin_load = semisync_source.so\nrpl_semi_sync_source_enabled = 1\nlower-case-table-names = 1"
     assert confined(lines, "innodb_undo_directory = /u").initialize == [
