@@ -40,7 +40,8 @@ class Release:
         arguments = ("-i", str(inventory), "bootstrap", "--yes")
         done = self.attempt(*arguments, timeout=600)
         if done.returncode != 0:
-            assert "the connection ended" in done.stderr, f"raftctl {self.version}: {done.stdout}{done.stderr}"
+            hung_up = "the connection ended" in done.stderr or "status -1" in done.stderr  # before or in a command
+            assert hung_up, f"raftctl {self.version}: {done.stdout}{done.stderr}"
             self.run(*arguments, timeout=600)
 
     def run(self, *arguments: str, timeout: float = 300) -> str:
