@@ -31,7 +31,8 @@ TRANSFER_SECONDS_PER_MEGABYTE: Final = 5.0
 _GRACE_SECONDS: Final = 2.0  # extra time for the network, on top of the command's own deadline
 _ABSENT: Final = 44
 _SUDO_FAILED: Final = 1
-_KILLED: Final = (137, -1)  # 137 from a shell, -1 if sshd reports a signal
+_NO_STATUS: Final = -1  # sshd reported a signal, or the connection ended
+_KILLED: Final = (137, _NO_STATUS)
 
 # Runs a command, then reads the rest of its input. So sshd closes the channel only after our last data and EOF. If it
 # closed first, paramiko's reply could overtake them, and sshd would end the whole connection.
@@ -111,6 +112,8 @@ class SSHHost:
         result = self._exec(guarded, data=data, deadline=Deadline(timeout + _GRACE_SECONDS), what=program)
         if result.status in _KILLED and allowed.has_passed:
             raise HostError(f"{self.name}: {program} did not finish within {timeout:g} s")
+        if result.status == _NO_STATUS:  # also without `check`: a caller would take it for the program's "no"
+            raise HostError(f"{self.name}: the SSH session ended while {program} ran", hint="run the command again")
         if check and result.status != 0:
             causes = filter(None, [result.last_error])
             raise HostError(f"{self.name}: {program} failed with status {result.status}", causes=causes)

@@ -74,6 +74,19 @@ def test_a_connection_that_ends_before_a_command_is_made_again(
     assert host.run(["echo", "done"], timeout=30).stdout == b"done\n"
 
 
+def test_a_connection_that_ends_in_a_command_is_not_its_answer(host, connections, tmp_path):
+    begun = tmp_path / "begun"
+    with ThreadPoolExecutor(1) as thread:
+        running = thread.submit(
+            host.run, ["sh", "-c", 'cat > "$0"; sleep 30', str(begun)], data=b"x", timeout=60, check=False
+        )
+        wait_until(lambda: begun.exists() and begun.read_bytes(), what="the command has its input")
+        (connection,) = connections.open.values()
+        connection.transport.close()
+        with pytest.raises(HostError):
+            running.result()
+
+
 def test_arguments_arrive_unchanged(host: SSHHost) -> None:
     words = ["a b", "$HOME", "'", '"', "*", "", "back\\slash", "new\nline"]
     assert host.run(["printf", "%s\\0", *words], timeout=30).stdout == "".join(f"{w}\0" for w in words).encode()
