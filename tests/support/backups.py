@@ -43,6 +43,17 @@ def sandbox_settings(directory: Path, *, interval: str = "5s") -> tuple[str, ...
     )
 
 
+@contextlib.contextmanager
+def repository_away(stage):
+    """Hide only its `config`: a restic that is running would make a moved directory again."""
+    place = Path(stage.cluster.inventory.backup.repository.reveal(), "config")
+    place.rename(place.with_name("away"))
+    try:
+        yield
+    finally:
+        place.with_name("away").rename(place)
+
+
 def silent(*_):
     pass
 

@@ -17,7 +17,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.base import Target
 from raftctl.secret import Secret
-from tests.support.backups import sandbox_settings
+from tests.support.backups import repository_away, sandbox_settings
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
@@ -35,16 +35,6 @@ def stage(request, distribution, tmp_path_factory):
 
 def root_at(socket):
     return connect(Endpoint(user="root", password=Secret(""), unix_socket=str(socket)), connect_timeout=30, timeout=30)
-
-
-@contextlib.contextmanager
-def repository_away(stage):
-    place = Path(stage.cluster.inventory.backup.repository.reveal(), "config")
-    place.rename(place.with_name("away"))
-    try:
-        yield
-    finally:
-        place.with_name("away").rename(place)
 
 
 def kill_archiver(stage, member):

@@ -21,7 +21,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from raftctl.secret import Secret
 from raftctl.status.model import IssueCode
-from tests.support.backups import sandbox_settings
+from tests.support.backups import repository_away, sandbox_settings
 from tests.support.program import start_program
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
@@ -166,15 +166,14 @@ def test_it_goes_back_before_a_mistake_and_then_to_what_it_gave_up(backed_up):
 
 
 def test_the_cluster_goes_on_if_its_last_writes_cannot_be_archived(backed_up):
-    stage, repository = backed_up
+    stage, _ = backed_up
     before = stage.wait_healthy().incarnation
     run(stage, "pause", "--yes")
     with stage.writing() as writer, restoring(stage, "--latest") as (command, until):
         go_on = until("stopping all writes")
-        hidden = repository.rename(repository.with_name("hidden"))
-        go_on()
-        until()
-        hidden.rename(repository)
+        with repository_away(stage):
+            go_on()
+            until()
         assert command.wait() == 1
         assert writer.wait_for(20, 90)
     run(stage, "resume", "--yes")
