@@ -178,10 +178,13 @@ def test_what_fires(tmp_path, story):
     assert_fires(tmp_path, *STORIES[story])
 
 
-def test_every_issue_fires_its_own_alert(tmp_path):
-    codes = set(IssueCode) - {IssueCode.QUORUM_UNKNOWN, IssueCode.NO_QUORUM, IssueCode.PAUSED}
+@pytest.mark.parametrize(
+    ("absent", "quiet"), [(IssueCode.WRITES_IN_ONE_ZONE, None), (None, IssueCode.ZONE_CANNOT_BE_LOST)]
+)
+def test_every_issue_fires_its_own_alert_unless_its_cause_does(tmp_path, absent, quiet):
+    codes = set(IssueCode) - {IssueCode.QUORUM_UNKNOWN, IssueCode.NO_QUORUM, IssueCode.PAUSED, absent}
     status = replace(sample_of("db2", WELL).status, issues=tuple(Issue(code, "db3", "") for code in codes))
-    expected = [f"{code.title().replace('-', '')} db3" for code in codes]
+    expected = [f"{code.title().replace('-', '')} db3" for code in codes - {quiet}]
     assert_fires(tmp_path, [(310, views(WELL, status=status))], expected)
 
 
