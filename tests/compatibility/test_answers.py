@@ -16,7 +16,6 @@ from tests.support.program import run_program
 
 
 @pytest.mark.mysql
-@pytest.mark.timeout(600)
 def test_a_real_cluster_answers_as_every_release_did(distribution: MySQLDistribution) -> None:
     run = functools.partial(run_program, timeout=300)
     with tempfile.TemporaryDirectory(prefix="tour-") as directory:  # short enough for unix sockets

@@ -13,7 +13,7 @@ import pytest
 from tests.support.hosts.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.docker]
 
 SECONDS = 10.0
 

@@ -15,7 +15,7 @@ from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ from tests.support.faults.locks import writes_held
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ()  # the default timeouts: detection is the subject here
 

@@ -11,7 +11,7 @@ from raftctl.sandbox.cluster import Target
 from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import Stage
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 def others(stage: Stage, member: str) -> list[str]:

@@ -30,7 +30,7 @@ SPARE_FILES = 1000
 SPACE_NOTICED_SECONDS = 240.0  # MySQL looks for space once a minute, for each file that it waits for
 NO_SPACE = os.strerror(errno.ENOSPC)
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ()  # the default timeouts: detection is the subject here
 

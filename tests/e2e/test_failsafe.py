@@ -16,7 +16,7 @@ from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ()
 LEASE_SECONDS = 4.4

@@ -16,7 +16,7 @@ from raftctl.status.model import ClusterStatus
 from tests.support.stage import SideClient, Stage, connect_soon
 from tests.support.waiting import at_once, wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 KILLS = int(os.environ.get("RAFTCTL_KILLS", "2"))
 

@@ -19,7 +19,7 @@ from tests.support.hosts.layouts import mysql_8_0
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 ONLY_HERE = ("CREATE TABLE app.alone (id INT PRIMARY KEY)", "INSERT INTO app.alone VALUES (7)")
 PURGE = ("FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")

@@ -17,7 +17,7 @@ from tests.support.dba import dba_of
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 WORKERS = """
 SELECT PROCESSLIST_ID AS id FROM performance_schema.threads

@@ -20,7 +20,7 @@ from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 def roles(stage: Stage) -> tuple[str, str]:

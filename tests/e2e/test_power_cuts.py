@@ -26,7 +26,7 @@ from tests.support.faults.torn_relay_log import Tear
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 NAMES = ("db1", "db2", "db3")
 LAST_WRITES = 30

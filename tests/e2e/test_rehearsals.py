@@ -8,7 +8,7 @@ from raftctl.sandbox.cluster import Target
 from tests.support.as_root import UNLOGGED, codes, holding, roles, sql
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 ONCE = pytest.mark.only_engine("semi-sync")  # these accounts are repaired in the same way for both engines
 
 

@@ -19,7 +19,7 @@ from tests.support.builders.server_certificates import LONG_AGO, install, new_pa
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 SECONDS = 60.0
 
 

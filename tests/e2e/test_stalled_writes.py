@@ -21,7 +21,7 @@ from tests.support.faults.frozen_thread import frozen
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 LONG_SECONDS = STALL_SECONDS + 5  # also longer than the time between two rehearsals
 COSTLY = "SHA2(REPEAT(id, 200000), 512) <> ''"

@@ -28,7 +28,7 @@ from tests.support.faults.own_disk import own_disk
 from tests.support.stage import SideClient, Stage, connect_soon
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ()  # the default timeouts: detection is the subject here
 

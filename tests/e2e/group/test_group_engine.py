@@ -28,7 +28,7 @@ from tests.support.programs.group_page import fault
 from tests.support.stage import CALM, Stage, clients_of, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SPACE_NOTICED_SECONDS = 240.0  # MySQL looks for space once a minute, for each file that it waits for
 

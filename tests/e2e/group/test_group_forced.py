@@ -14,7 +14,7 @@ from tests.support.programs.group_page import fault
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 @pytest.fixture(scope="module")

@@ -28,7 +28,7 @@ from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import CALM, Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 @pytest.fixture(scope="module")

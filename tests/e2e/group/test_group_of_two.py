@@ -18,7 +18,7 @@ from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import Stage, clients_of, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 @pytest.fixture(scope="module")

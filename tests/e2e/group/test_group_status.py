@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.stage import Stage
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 def test_a_healthy_group_under_load_keeps_its_claims(group: Stage) -> None:

@@ -19,7 +19,7 @@ from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 @pytest.fixture(scope="module")

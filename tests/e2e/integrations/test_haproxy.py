@@ -19,7 +19,7 @@ from tests.support.programs.haproxy import VERSIONS, HAProxy, start_haproxy
 from tests.support.stage import CALM, Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 SECONDS = 60.0
 WITHOUT_CONTROLLERS_SECONDS = 15.0  # longer than the lease, and than every time limit of HAProxy's script

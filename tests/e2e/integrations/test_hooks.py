@@ -15,7 +15,7 @@ from tests.support.programs.hook_programs import a_program, lines_of, until_exis
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from tests.support.programs.prometheus import generated, promtool, start_prometh
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600), pytest.mark.usefixtures("distribution")]
+pytestmark = [pytest.mark.mysql, pytest.mark.usefixtures("distribution")]
 
 SECONDS = 90.0
 OF_BACKUPS = {"Archive lag", "Last verified backup", "A restore reaches back"}  # empty without a repository

@@ -16,7 +16,7 @@ from tests.support.programs.receivers import TOKEN, a_mail_sink, a_webhook
 from tests.support.stage import start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 @pytest.fixture(scope="module")

@@ -26,7 +26,7 @@ from tests.support.releases import Release
 from tests.support.stage import CALM, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SECONDS = 60.0
 

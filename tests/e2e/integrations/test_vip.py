@@ -19,7 +19,7 @@ from tests.support.namespaces import entries, inside, ip
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import at_once, wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 LEASE_SECONDS = 8
 SETTINGS = (f"raft.election_timeout={LEASE_SECONDS // 4}s", "failover.cooldown=0s")

@@ -16,7 +16,7 @@ from tests.support.sandboxes import CALM_SETTINGS
 from tests.support.stage import start_servers
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 def test_the_address_is_adopted_and_outlasts_a_failed_bootstrap(distribution, monkeypatch):

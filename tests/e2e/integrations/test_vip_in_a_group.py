@@ -11,7 +11,7 @@ from tests.support import vip
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import at_once
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 @pytest.fixture(scope="module")

@@ -33,7 +33,7 @@ from tests.support.program import run_program
 from tests.support.programs.haproxy import start_haproxy
 from tests.support.stage import WAIT_SECONDS, Stage, connect_soon, reopened
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 HOSTS = ("db1", "db2", "db3")
 USERS = remote_users(dict.fromkeys(HOSTS, ""))

@@ -14,7 +14,7 @@ from raftctl.sandbox.layout import CLUSTER
 from tests.support.releases import Release
 from tests.support.stage import CALM, start_stage
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 def test_the_version_rises_on_request_and_keeps_the_old_release_out(

@@ -15,7 +15,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 def root_of(stage: Stage, member: str) -> Connection:

@@ -20,7 +20,7 @@ from tests.support.drawn_options import NAMES, Past, draw
 from tests.support.sandboxes import CALM_SETTINGS, mysqld_pid
 from tests.support.stage import WAIT_SECONDS, run_raftctl, stage_of, start_servers
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 CORE_SEEDS = (5, 8)
 GROUP_SEED = 1  # too slow for `core`

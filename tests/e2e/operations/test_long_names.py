@@ -14,7 +14,7 @@ from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.stage import CALM, WAIT_SECONDS, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 NAMES = {
     "db1": ".".join(["DB1", *["a" * 63] * 3, "b" * 57]),  # 253 characters

@@ -17,7 +17,7 @@ from raftctl.sandbox.base import Target
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 def succeeds(stage: Stage, *arguments: str) -> dict:

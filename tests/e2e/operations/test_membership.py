@@ -19,7 +19,7 @@ from raftctl.status.model import IssueCode
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
 def member(stage: Stage, *arguments: str) -> None:

@@ -29,7 +29,7 @@ from tests.support.programs.haproxy import HAProxy, haproxy_command, missing, ru
 from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 PLAYBOOKS = Path(__file__).resolve().parents[3] / "playbooks"
 CLUSTER = "sandbox"

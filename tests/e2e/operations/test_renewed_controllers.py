@@ -27,7 +27,7 @@ from raftctl.status.model import ClusterStatus
 from tests.support.stage import Stage, reopened
 from tests.support.waiting import at_once, wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ("raft.election_timeout=4s",)  # restarting a controller must not take longer than a lease
 

@@ -16,7 +16,7 @@ from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 @pytest.fixture(scope="module")

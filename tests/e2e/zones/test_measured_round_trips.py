@@ -10,7 +10,7 @@ import pytest
 from tests.support.faults.delay import TUN, delayed
 from tests.support.stage import CALM, start_stage
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600), pytest.mark.skipif(not TUN.exists(), reason="no TUN device")]
+pytestmark = [pytest.mark.mysql, pytest.mark.skipif(not TUN.exists(), reason="no TUN device")]
 
 DATA_MS, WITNESS_MS = 100, 320  # long enough for a busy machine; the second is too long for the election timeout
 

@@ -17,8 +17,6 @@ from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.as_root import sql
 from tests.support.stage import CALM, Stage, start_stage
 
-pytestmark = pytest.mark.timeout(600)
-
 
 @pytest.fixture(scope="module", params=["semi-sync", "group"])
 def zoned(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:

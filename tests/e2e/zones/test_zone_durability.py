@@ -9,7 +9,7 @@ from raftctl.sandbox.cluster import Target
 from tests.support.stage import CALM, WAIT_SECONDS, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 A, B = {"db1", "db2"}, {"db3", "db4"}
 

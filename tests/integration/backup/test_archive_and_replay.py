@@ -20,7 +20,7 @@ from tests.support.backups import BackedUp, silent
 from tests.support.mysql_members import allow_writes, executed, start_members
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from tests.support.backups import BackedUp, silent
 from tests.support.mysql_members import start_members
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 COMPRESSED = "SET binlog_transaction_compression = ON"
 

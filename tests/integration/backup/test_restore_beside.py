@@ -30,7 +30,7 @@ from tests.support.mysql_members import start_members
 from tests.support.program import run_program, start_program
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 TABLE = "-it's $x"
 

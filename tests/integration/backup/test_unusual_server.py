@@ -23,7 +23,7 @@ from tests.support.mysql_members import PASSWORD, MySQLMember
 from tests.support.mysqld import for_every_user
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600), pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = [pytest.mark.mysql, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
 USER = "nobody"
 

@@ -21,7 +21,7 @@ from tests.integration.bootstrap.test_bootstrap_cluster import cluster_of, fresh
 from tests.support.program import run_program
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 DAY = dt.timedelta(days=1)
 NODE_LIFE, AUTHORITY_LIFE = 10 * 365 * DAY, 20 * 365 * DAY

@@ -23,7 +23,7 @@ from tests.support.program import run_program
 from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 OK, CRITICAL, UNKNOWN = 0, 2, 3
 

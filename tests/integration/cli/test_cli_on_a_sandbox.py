@@ -22,7 +22,7 @@ from tests.support.sandboxes import query
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 
 @pytest.fixture(scope="module")

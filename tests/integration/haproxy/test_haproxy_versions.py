@@ -14,8 +14,6 @@ from tests.integration.haproxy.test_following import heard, started
 from tests.support.builders.scripted_members import scripted_cluster
 from tests.support.programs.haproxy import SUITES, VERSIONS, start_haproxy
 
-pytestmark = pytest.mark.timeout(600)
-
 OWN = "global\n    log stderr local0 err\n    maxconn 100\n"
 
 

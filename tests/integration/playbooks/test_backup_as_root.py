@@ -24,7 +24,6 @@ from tests.support.mysqld import for_every_user, mysqld_maker
 
 pytestmark = [
     pytest.mark.mysql,
-    pytest.mark.timeout(600),
     pytest.mark.skipif(os.geteuid() != 0, reason="a mysqld of another user needs root"),
 ]
 

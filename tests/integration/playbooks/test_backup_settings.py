@@ -26,7 +26,7 @@ from tests.e2e.operations.test_playbooks import PLAYBOOKS, programs
 from tests.integration.playbooks.test_shared_tasks import LOCAL, script
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 MEMBER = "db1.orders.a-long-name-of-a-data-centre.eu-central.example.com"
 USER = pwd.getpwuid(os.geteuid()).pw_name

@@ -78,7 +78,6 @@ def contents(directory: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in directory.rglob("*")}
 
 
-@pytest.mark.timeout(600)
 def test_servers_run_with_the_dbas_options_and_leave_the_real_server_alone(directory: Path, tmp_path: Path) -> None:
     real = tmp_path
     for name in ("conf.d", "data", "tmp", "binlog", "innodb", "redo"):

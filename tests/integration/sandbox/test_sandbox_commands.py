@@ -83,7 +83,6 @@ def test_up_with_an_unusable_directory_is_bad_usage(tmp_path: Path) -> None:
 
 
 @pytest.mark.mysql
-@pytest.mark.timeout(600)
 def test_the_demo_loses_nothing_and_leaves_nothing(distribution: MySQLDistribution) -> None:
     with tempfile.TemporaryDirectory(prefix="raftctl-", dir="/tmp") as directory:  # short enough for unix sockets
         result = run("demo", timeout=500, TMPDIR=directory)  # on a busy disk

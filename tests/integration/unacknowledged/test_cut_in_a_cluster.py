@@ -25,7 +25,7 @@ from tests.support.sandboxes import mysqld_pid, query, wait_for_mysqld
 from tests.support.stage import Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mysql]
 
 WRITERS = 16
 WAITING = (
