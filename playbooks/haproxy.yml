@@ -17,8 +17,10 @@
     haproxy_replicas_port: 6447
     haproxy_replica_lag_max: 10s             # replicas with more lag get no reads
     # Each HAProxy sends one request per interval to each controller. All together, they may send 50 per second.
-    haproxy_interval: "{{ [500, 20 * (query('inventory_hostnames', haproxy_hosts | default('haproxy')) | length)] | max }}ms"
+    # "" takes the defaults of `generate haproxy`. Health checks need 2 s for their TLS handshake on a busy host.
+    haproxy_interval: "{{ '' if least_ms | int <= 500 else [least_ms | int, 0 if runs_script | bool else 2000] | max }}"
     haproxy_authority: "{{ generated.authority.source }}"
+    least_ms: "{{ 20 * (query('inventory_hostnames', haproxy_hosts | default('haproxy')) | length) }}"
     runs_script: "{{ about.stdout | default('') is search('(?s)^HAProxy version (2[.][6-9]|[3-9]).*[+]LUA') }}"
   tasks:
     - name: Find Python
@@ -40,15 +42,16 @@
 
     - name: Generate the configuration
       ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags + fallback }}"
+        argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags + timing + fallback }}"
       vars:
         fallback: "{{ [] if runs_script | bool else ['--health-checks'] }}"
+        unit: "{{ 'ms' if (haproxy_interval | string).isdigit() else '' }}"
+        timing: "{{ ['--interval=' ~ haproxy_interval ~ unit] if haproxy_interval else [] }}"
         flags:
           - "--bind={{ haproxy_bind }}"
           - "--primary-port={{ haproxy_primary_port }}"
           - "--replicas-port={{ haproxy_replicas_port }}"
           - "--max-lag={{ haproxy_replica_lag_max }}"
-          - "--interval={{ haproxy_interval }}{{ 'ms' if (haproxy_interval | string).isdigit() else '' }}"
           - "--zone={{ haproxy_zone | default('') }}"  # a variable of each host: the zone whose replicas get its reads
           - "--directory={{ haproxy_directory }}"
       loop: "{{ ansible_inventory_sources }}"  # one of them has the cluster

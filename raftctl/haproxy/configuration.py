@@ -17,6 +17,7 @@ from raftctl.inventory.model import ClusterInventory
 
 SCRIPT: Final = Path(__file__).with_name("raftctl.lua")
 WAIT_SECONDS: Final = 10  # for a primary, and for its greeting. A MySQL group needs 7 s to elect one
+INTERVAL_SECONDS: Final = 0.5
 ANSWER_SECONDS: Final = 2.0  # what a controller may need beyond the time for which it holds a request
 
 _NO_HANGS: Final = f"""\
@@ -39,7 +40,7 @@ class Proxy:
     primary_port: int
     replicas_port: int
     lag_seconds_max: float
-    interval_seconds: float
+    interval_seconds: float | None
     authority: Path
     script: Path
     zone: str = ""  # whose replicas get the reads while one of them works
@@ -53,7 +54,8 @@ def configuration(cluster: ClusterInventory, proxy: Proxy) -> str:
     lines = {host.name: f"    server {host.name} {join_address(host.address, host.mysql_port)}" for host in hosts}
     servers = "\n".join(lines.values())
     controllers = "\n".join(f"    server {host.name} {host.member.api}" for host in hosts)
-    wait, lag = _milliseconds(proxy.interval_seconds), _milliseconds(proxy.lag_seconds_max)
+    interval = proxy.interval_seconds or INTERVAL_SECONDS
+    wait, lag = _milliseconds(interval), _milliseconds(proxy.lag_seconds_max)
     return f"""\
 # HAProxy for the MySQL cluster {name}, written by `raftctl generate haproxy`.
 # Write it again when members are added or removed.
@@ -101,7 +103,7 @@ listen {name}-controllers
     no log
     option http-server-close
     timeout client 1m
-    timeout server {_milliseconds(proxy.interval_seconds + ANSWER_SECONDS)}
+    timeout server {_milliseconds(interval + ANSWER_SECONDS)}
     http-request use-service lua.raftctl_sleep if {{ path /sleep }}
     http-request set-query %[query]&wait={wait}&lag={lag}
     use-server %[req.fhdr(host)] if TRUE
@@ -119,7 +121,10 @@ def with_health_checks(cluster: ClusterInventory, proxy: Proxy) -> str:
         if host.has_mysql
     }
     servers = "\n".join(lines.values())
-    timing = f"inter {_milliseconds(proxy.interval_seconds)} fall 2 rise 1 on-marked-down shutdown-sessions"
+    # `inter` also limits a check's TLS handshake, whatever `timeout check` says. Two late ones disconnect all clients.
+    interval = proxy.interval_seconds or ANSWER_SECONDS
+    calm, soon = _milliseconds(interval), _milliseconds(proxy.interval_seconds or INTERVAL_SECONDS)
+    timing = f"inter {calm} fastinter {soon} downinter {soon} fall 2 rise 1 on-marked-down shutdown-sessions"
     checks = f"""\
     http-check expect status 200
     default-server check-ssl verify required ca-file {_quoted(proxy.authority)} {timing}"""
@@ -142,7 +147,7 @@ defaults raftctl-{name}
 listen {name}-primary
     bind {primary}
     # After a start or reload, all servers count as up until their first check. A connection waits for that.
-    tcp-request inspect-delay {_milliseconds(proxy.interval_seconds + ANSWER_SECONDS)}
+    tcp-request inspect-delay {_milliseconds(interval + ANSWER_SECONDS)}
     tcp-request content accept if {{ nbsrv({name}-primary) le 1 }}
     tcp-request content accept if WAIT_END
     option httpchk GET /primary

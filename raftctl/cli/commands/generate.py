@@ -40,8 +40,8 @@ def _copy_of_authority(cluster: ClusterInventory, directory: Path) -> Path:
 _BIND_HELP = "Where HAProxy listens; '*' is every IPv4 address."
 _LAG_HELP = "Replicas with more lag get no reads [default: 10s]."
 _ZONE_HELP = "Send reads to the replicas in this zone, and to the others only while none of these works."
-_INTERVAL_HELP = "How often to ask each controller while nothing changes [default: 500ms]."
-_CHECKS_HELP = "For HAProxy 1.8 to 2.4, or without Lua: poll with health checks. A change then takes a second longer."
+_INTERVAL_HELP = "How often to ask each controller while nothing changes [default: 500ms; 2s with --health-checks]."
+_CHECKS_HELP = "For HAProxy 1.8 to 2.4, or without Lua: poll with health checks. A change takes up to 2.5 s longer."
 _DIRECTORY_HELP = "For a service or another machine: where you will copy the two files that the configuration needs."
 _AUTHORITIES_HELP = "For a service or another machine: where you will copy each cluster's CA certificate."
 _RULES_HELP = "Also load this file, with the output of `raftctl generate alerts`."
@@ -89,7 +89,7 @@ def haproxy(
         primary_port=primary_port,
         replicas_port=replicas_port,
         lag_seconds_max=10.0 if lag is None else lag,
-        interval_seconds=interval or 0.5,
+        interval_seconds=interval,
         authority=authority,
         script=script,
         zone=zone,

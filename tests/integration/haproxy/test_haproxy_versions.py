@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.haproxy.test_following import heard, started
+from tests.integration.haproxy.test_following import Scene, heard, started, works
 from tests.support.builders.scripted_members import scripted_cluster
 from tests.support.programs.haproxy import SUITES, VERSIONS, start_haproxy
 
@@ -67,3 +67,16 @@ def test_no_writer_reaches_a_replica_before_its_first_health_check(tmp_path, ver
             address = ("127.0.0.1", proxy.primary_port)
             clients = [stack.enter_context(socket.create_connection(address, 30)) for _ in members]
             assert [heard(client) for client in clients] == ["db1"] * 3
+
+
+@pytest.mark.parametrize("version", SUITES)
+def test_a_slow_handshake_of_health_checks_disconnects_nobody(tmp_path, version):
+    with scripted_cluster(tmp_path, dict.fromkeys(("db1", "db2"), "127.0.0.1")) as members, ExitStack() as stack:
+        primary, replica = members
+        primary.is_old = replica.is_old = True
+        proxy = stack.enter_context(start_haproxy(tmp_path / "inventory.json", "--health-checks", version=version))
+        scene = Scene(proxy, members, stack)
+        scene.let_ask(replica, 4)
+        client, primary.handshake_seconds = scene.client_of(primary), 0.7
+        scene.let_ask(replica, 12)
+        assert works(client)

@@ -63,7 +63,10 @@ def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path:
     script(tmp_path / "haproxy", f'exec {shlex.join(haproxy_command("2.2"))} "$@"')
     environment["PATH"] = f"{tmp_path}:{environment['PATH']}"
     (tmp_path / "haproxy.cfg").unlink()
+    del variables["haproxy_interval"]
+    command[-1] = json.dumps(variables)
     done = play()
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
     found = re.findall(r"(?m)^ +(hard-stop-after|lua-load|option httpchk)", (tmp_path / "haproxy.cfg").read_text())
     assert found == ["hard-stop-after", "option httpchk", "option httpchk"]
+    assert " inter 2000ms fastinter 500ms downinter 500ms " in (tmp_path / "haproxy.cfg").read_text()

@@ -9,6 +9,7 @@ import socket
 import socketserver
 import ssl
 import threading
+import time
 import urllib.parse
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -67,6 +68,7 @@ class _Controller(http.server.BaseHTTPRequestHandler):
 
     def setup(self) -> None:
         self.server.member.runs.wait(HOLD_SECONDS_MAX)
+        time.sleep(self.server.member.handshake_seconds)
         self.request = self.server.member.tls.wrap_socket(self.request, server_side=True)
         self.server.clients.add(self.request)
         super().setup()
@@ -96,6 +98,7 @@ class ScriptedMember:
         self.runs.set()
         self.accepted = self.requests = 0
         self.is_old = False
+        self.handshake_seconds = 0.0
         self._role: dict[str, Any] = {"member": name, "incarnation": 1, "epoch": 1, "elected": ""}
         self.say(primary="no", replica="yes")
         self.tls = self.certificate_from(AUTHORITY)
