@@ -12,10 +12,12 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.search import newest_first
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection.client import Connection, temporarily
+from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.session_settings import COLLATION
-from raftctl.mysql.connection.variables import global_privileges, gtid_purged
+from raftctl.mysql.connection.variables import gtid_purged
 from raftctl.mysql.write_gate import WriteGate
 
+_UNKNOWN_SCHEMA: Final = 1049
 _STATUSES: Final = {"ENABLED": EventStatus.ENABLED, "DISABLED": EventStatus.DISABLED}
 _SERVER: Final = """
 SELECT @@GLOBAL.gtid_executed AS executed, @@GLOBAL.event_scheduler AS scheduler, @@server_uuid AS server_uuid,
@@ -44,8 +46,17 @@ class ScheduledEvent(NamedTuple):
 
 
 def can_see_events(conn: Connection) -> bool:
-    """Whether the account has the privilege EVENT. Without it, MySQL lists no events and gives no error."""
-    return "EVENT" in global_privileges(conn)
+    """Whether this session has the privilege EVENT. Without it, information_schema lists no events and gives no error.
+
+    SHOW GRANTS would also show a privilege that was granted after the login, which the session does not get."""
+    try:
+        conn.query("SHOW EVENTS FROM raftctl_no_such_schema")
+    except AccessDenied:
+        return False
+    except MySQLError as error:
+        if error.code != _UNKNOWN_SCHEMA:
+            raise
+    return True
 
 
 def read_list(conn: Connection) -> EventList:

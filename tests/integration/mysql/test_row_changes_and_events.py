@@ -169,3 +169,18 @@ def test_the_binary_log_tells_the_status_of_events(server: MySQLMember, admin: C
         changes = events.changes(reader, now.gtids - known.gtids, timeout=DEADLINE_S)
         assert statuses(dict(now.events), known, changes, ignore_case=False) == dict(now.events)
     assert statuses(dict(now.events), EventList(), (), ignore_case=False) == {}
+
+
+def test_a_session_from_before_the_grant_knows_that_it_sees_no_events(server):
+    with server.root() as root:
+        root.execute("CREATE DATABASE hidden")
+        root.execute("CREATE EVENT hidden.job ON SCHEDULE EVERY 1 YEAR DISABLE DO SELECT 1")
+        with server.admin() as conn:
+            account = conn.scalar("SELECT CURRENT_USER()").split("@")
+        root.execute("REVOKE EVENT ON *.* FROM %s@%s", account)
+        with server.admin() as early:
+            root.execute("GRANT EVENT ON *.* TO %s@%s", account)
+            with server.admin() as late:
+                seen = [(events.can_see_events(one), bool(events.read_events(one))) for one in (early, late)]
+        root.execute("DROP DATABASE hidden")
+    assert seen == [(False, False), (True, True)]
