@@ -34,7 +34,7 @@ def column(conn: Connection, sql: str, args: Sequence[Argument] = ()) -> frozens
 
 
 def global_privileges(conn: Connection, account: Sequence[str] = ()) -> dict[str, bool]:
-    """Return the privileges on *.* of `account` (user and host) or of this session, each with its grant option."""
+    """Return the privileges on *.* of `account` (user and host; default: the current), each with its grant option."""
     held: dict[str, bool] = {}
     for line in column(conn, "SHOW GRANTS FOR %s@%s" if account else "SHOW GRANTS", account):
         if grant := _GLOBAL_GRANT.match(line):
