@@ -11,6 +11,7 @@ from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICAT
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import NO_SUCH_THREAD
+from raftctl.mysql.connection.variables import column
 
 # Joined here: performance_schema has no real indexes, so a join's time grows with the square of the sessions.
 # A DBA may have turned the recording of transactions off. The locks on its tables still show an open one.
@@ -39,6 +40,16 @@ _CLOSE_DORMANT: Final = """SET @looked = (SELECT SYSDATE(6) FROM performance_sch
   WHERE THREAD_ID = %s AND PROCESSLIST_COMMAND = 'Sleep' AND PROCESSLIST_TIME > 1 LIMIT 1), @is_idle =
   NOT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OWNER_THREAD_ID = %s AND OBJECT_TYPE = 'TABLE');
 KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
+
+_NOT_RECORDED: Final = """SELECT NAME FROM performance_schema.setup_consumers WHERE ENABLED = 'NO'
+  AND NAME IN ('thread_instrumentation', 'events_transactions_current', 'events_statements_current')
+UNION ALL SELECT NAME FROM performance_schema.setup_instruments WHERE ENABLED = 'NO'
+  AND NAME IN ('transaction', 'statement/abstract/new_packet', 'statement/com/Ping')"""
+
+
+def not_recorded(conn: Connection) -> tuple[str, ...]:
+    """Return the consumers and instruments that are off, and without which a BEGIN or a ping goes unseen."""
+    return tuple(sorted(column(conn, _NOT_RECORDED)))
 
 
 def read_sessions(conn: Connection) -> list[ClientSession]:

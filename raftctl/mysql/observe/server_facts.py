@@ -14,6 +14,7 @@ from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, is_own, policy_privileges
+from raftctl.mysql.client_sessions import not_recorded
 from raftctl.mysql.connection.certificates import read_certificate
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import AccessDenied, StatementTimeout
@@ -115,6 +116,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     enabled_events: tuple[str, ...] = ()  # at most five; needs the privilege EVENT
     prepared_xa: int = 0
     exempting_roles: tuple[str, ...] = ()  # mandatory roles with CONNECTION_ADMIN or SUPER; only the DBA sees them
+    not_recorded: tuple[str, ...] = ()  # what a switchover reads in performance_schema, if it is turned off
 
 
 def mysql_facts(
@@ -213,6 +215,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         enabled_events=tuple(row["name"] for row in conn.query(_EVENTS)),
         prepared_xa=_prepared_xa(conn) if is_admin else 0,
         exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
+        not_recorded=not_recorded(conn),
     )
 
 

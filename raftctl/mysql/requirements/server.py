@@ -202,6 +202,18 @@ def _sessions_visible(server: Server, _: Others) -> str | None:
 
 
 @ROWS.row(
+    "transactions-visible",
+    WARN,
+    "settings",
+    violated_if="performance_schema does not record each session's current transaction, or its pings",
+    why="a switchover may close a session that has just begun a transaction, so applications get more errors",
+    fix="enable these in `setup_consumers` and `setup_instruments`, and remove the options that turn them off",
+)
+def _transactions_visible(server: Server, _: Others) -> str | None:
+    return f"off in performance_schema: {', '.join(off)}" if (off := server.facts.not_recorded) else None
+
+
+@ROWS.row(
     "init-file",
     WARN,
     "settings",

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftctl.mysql.client_sessions import close_dormant, close_if_idle, last_session_id, read_sessions
+from raftctl.mysql.client_sessions import close_dormant, close_if_idle, last_session_id, not_recorded, read_sessions
 from tests.support.mysql_members import start_members
 from tests.support.waiting import wait_until
 
@@ -69,6 +69,36 @@ def test_neither_a_stale_look_nor_a_ping_is_followed_by_a_kill(server, admin):
         app._session.ping(reconnect=False)
         assert not close_if_idle(admin, seen(admin, app), within=60.0, after_ping=False)
         assert close_if_idle(admin, seen(admin, app), within=60.0, after_ping=True)
+
+
+@pytest.mark.parametrize(
+    ("table", "name"),
+    [
+        ("consumers", "thread_instrumentation"),
+        ("consumers", "events_transactions_current"),
+        ("consumers", "events_statements_current"),
+        ("instruments", "transaction"),
+        ("instruments", "statement/abstract/new_packet"),
+        ("instruments", "statement/com/Ping"),
+    ],
+)
+def test_each_switch_that_hides_a_begin_or_a_ping_is_named(server, admin, table, name):
+    def spares_both():
+        with server.app() as begun, server.app() as pinged:
+            begun.execute("BEGIN")
+            pinged._session.ping(reconnect=False)
+            return not any(
+                close_if_idle(admin, seen(admin, one), within=60.0, after_ping=False) for one in (begun, pinged)
+            )
+
+    switch = f"UPDATE performance_schema.setup_{table} SET ENABLED = %s WHERE NAME = %s"
+    assert (not_recorded(admin), spares_both()) == ((), True)
+    with server.root() as root:
+        root.execute(switch, ("NO", name))
+        try:
+            assert (not_recorded(admin), spares_both()) == ((name,), False)
+        finally:
+            root.execute(switch, ("YES", name))
 
 
 @pytest.mark.parametrize("statements", [["BEGIN"], ["SET timestamp = 1000", "BEGIN", INSERT]])

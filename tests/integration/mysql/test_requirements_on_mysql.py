@@ -225,10 +225,11 @@ def test_each_correction_is_an_option_that_cures_its_row(mysqld_factory: MySQLFa
     run(server, "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'")
     before = facts_of(server)
     variables = {name.removeprefix("loose_").replace("slave_", "replica_") for name in harmful}
-    assert names(server) == variables & before.variables.keys()
+    left_to_the_dba = {"transactions-visible"}  # `%=OFF` also turns off what no safety rule needs
+    assert names(server) == variables & before.variables.keys() | left_to_the_dba
     version = ServerVersion.parse(before.version)
     settings = member_settings(version=version, server_id=1, report_host="", report_port=1, admin_port=1)
     restart_with(server, render(setting for setting in settings if setting.is_correction))
-    assert (names(server), facts_of(server).channels) == (set(), before.channels)
+    assert (names(server), facts_of(server).channels) == (left_to_the_dba, before.channels)
     restart_with(server, "[mysqld]\nskip_grant_tables\ntls_version = ''\nclone = OFF\n")
     assert {"grant-tables", "tls", "plugins-enabled"} <= names(server)
