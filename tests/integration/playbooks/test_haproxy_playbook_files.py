@@ -10,6 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.integration.playbooks.test_shared_tasks import script
 from tests.support.builders.api_server import AUTHORITY
 from tests.support.programs.haproxy import haproxy_command, missing
@@ -17,42 +19,41 @@ from tests.support.programs.haproxy import haproxy_command, missing
 PLAYBOOK = Path(__file__).resolve().parents[3] / "playbooks" / "haproxy.yml"
 
 
-def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path: Path) -> None:
+def play(directory: Path, values: dict, *, proxies: int = 1, version: str = "") -> subprocess.CompletedProcess[str]:
+    """Run it on the first of the `proxies`, with this `version` of HAProxy or the installed one."""
     if len(haproxy_command()) > 1:
         missing("haproxy is not installed")
     hosts = {f"db{number}": {"ansible_host": f"192.0.2.{number}"} for number in (1, 2, 3)}
     hosts["db1"]["raftctl_zone"] = "a 1"
-    (tmp_path / "proxies.json").write_text(json.dumps({"haproxy": {"hosts": {"lb": {"ansible_connection": "local"}}}}))
-    (tmp_path / "clusters.json").write_text(json.dumps({"orders": {"hosts": hosts, "vars": {"raftctl": {}}}}))
-    (tmp_path / "ca.crt").write_bytes(AUTHORITY.certificate)
+    group = {f"lb{number}": {"ansible_connection": "local"} for number in range(proxies)}
+    (directory / "proxies.json").write_text(json.dumps({"haproxy": {"hosts": group}}))
+    (directory / "clusters.json").write_text(json.dumps({"orders": {"hosts": hosts, "vars": {"raftctl": {}}}}))
+    (directory / "ca.crt").write_bytes(AUTHORITY.certificate)
+    values = values | {"package": "", "service": "", "become": False, "directory": str(directory)}
+    variables = {f"haproxy_{name}": value for name, value in values.items()}
+    variables |= {"haproxy_authority": str(directory / "ca.crt")}
+    variables |= {"cluster": "orders", "ansible_python_interpreter": sys.executable}
+    command = ["ansible-playbook", "-i", "proxies.json", "-i", "clusters.json", "--limit", "lb0", str(PLAYBOOK)]
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
+    if version:
+        script(directory / "haproxy", f'exec {shlex.join(haproxy_command(version))} "$@"')
+        path = f"{directory}:{path}"
+    quiet = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": 280}
+    environment = os.environ | {"PATH": path}
+    return subprocess.run([*command, "-e", json.dumps(variables)], cwd=directory, env=environment, check=False, **quiet)
+
+
+def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path: Path) -> None:
     own = "defaults\n  mode http\n  timeout client 5s\nfrontend shop\n  bind 127.0.0.1:8080\n"
     (tmp_path / "haproxy.cfg").write_text(own)
-    values = {"package": "", "service": "", "become": False, "directory": str(tmp_path), "bind": "::1", "interval": 700}
-    values |= {"primary_port": 7000, "replica_lag_max": "1m", "authority": str(tmp_path / "ca.crt")}
-    values |= {"zone": "a 1"}
-    variables = {f"haproxy_{name}": value for name, value in values.items()}
-    variables |= {"cluster": "orders", "ansible_python_interpreter": sys.executable}
-    command = [
-        "ansible-playbook",
-        "-i",
-        "proxies.json",
-        "-i",
-        "clusters.json",
-        str(PLAYBOOK),
-        "-e",
-        json.dumps(variables),
-    ]
-    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"}
-
-    def play() -> subprocess.CompletedProcess[str]:
-        quiet = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
-        return subprocess.run(command, cwd=tmp_path, env=environment, timeout=280, check=False, **quiet)
-
+    values = {"bind": "::1", "interval": 700, "primary_port": 7000, "replica_lag_max": "1m", "zone": "a 1"}
     other = tmp_path / "other.cfg"
     other.write_text("listen billing-primary\n  bind *:7000\n")
-    assert (play().returncode, list(tmp_path.glob("raftctl.d/*"))) == (2, []), "another cluster has the port"
+    assert (play(tmp_path, values).returncode, list(tmp_path.glob("raftctl.d/*"))) == (2, []), (
+        "another cluster has the port"
+    )
     other.unlink()
-    done = play()
+    done = play(tmp_path, values)
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
     assert (tmp_path / "haproxy.cfg").read_text() == own
     added = (tmp_path / "raftctl.d" / "zz-raftctl-orders.cfg").read_text()
@@ -60,13 +61,20 @@ def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path:
     assert re.findall(r"server (\S+) .* backup", added) == ["db2", "db3"]
 
     # An old HAProxy gets health checks. Only where it serves nothing else may a reload end old connections.
-    script(tmp_path / "haproxy", f'exec {shlex.join(haproxy_command("2.2"))} "$@"')
-    environment["PATH"] = f"{tmp_path}:{environment['PATH']}"
     (tmp_path / "haproxy.cfg").unlink()
-    del variables["haproxy_interval"]
-    command[-1] = json.dumps(variables)
-    done = play()
+    del values["interval"]
+    done = play(tmp_path, values, version="2.2")
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
     found = re.findall(r"(?m)^ +(hard-stop-after|lua-load|option httpchk)", (tmp_path / "haproxy.cfg").read_text())
     assert found == ["hard-stop-after", "option httpchk", "option httpchk"]
     assert " inter 2000ms fastinter 500ms downinter 500ms " in (tmp_path / "haproxy.cfg").read_text()
+
+
+@pytest.mark.parametrize(
+    ("version", "proxies", "timing"),
+    [("", 30, "&wait=600ms&"), ("2.2", 30, " inter 2000ms fastinter 2000ms "), ("2.2", 150, " inter 3000ms ")],
+)
+def test_many_proxies_ask_less_often_also_if_only_one_is_set_up(tmp_path, version, proxies, timing) -> None:
+    done = play(tmp_path, {}, proxies=proxies, version=version)
+    assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
+    assert timing in (tmp_path / "haproxy.cfg").read_text()
