@@ -24,9 +24,8 @@ from raftctl.planner.semi_sync.replica import INCOMPLETE
 
 
 def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-    acks = state.source_acks + context.outside_acks
-    if context.outside_acks and state.source_acks <= seen.semi_sync.waits_for < acks:
-        return LocalPlan((do.RaiseAcks(acks),))
+    if counting := _count_outsiders(state, seen, context):
+        return counting
     if context.lost:
         note = f"stays read-only: it has lost {context.lost.count()} transactions"
         return LocalPlan((do.Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
@@ -56,6 +55,13 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
     opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
     return LocalPlan(opening + _forget_replica_role(state, seen, context) + kept, note=note)
+
+
+def _count_outsiders(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Make commits wait for one more acknowledgement for each outsider, before anything else (rule R6)."""
+    acks = state.source_acks + context.outside_acks
+    is_short = context.outside_acks and state.source_acks <= seen.semi_sync.waits_for < acks
+    return LocalPlan((do.RaiseAcks(acks),)) if is_short else None
 
 
 def _too_many_locked_out(state: ClusterState) -> bool:
@@ -167,6 +173,8 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
         end: tuple[do.Action, ...] = (do.FreeWriters(), do.EndQueries()) if context.held_up else ()
         return LocalPlan((*end, do.StopWriting()), note=f"fenced for epoch {state.epoch}")
     if state.phase is Phase.SWITCHOVER:
+        if counting := _count_outsiders(state, seen, context):  # clients go on writing during the drain
+            return counting
         free: tuple[do.Action, ...] = (do.FreeWriters(),) if context.held_up else ()
         acks = state.source_acks + context.outside_acks  # the last commits must not wait for an outsider that has left
         fewer = (do.BecomeSource(acks),) if context.confirmed and 0 < acks < seen.semi_sync.waits_for else ()

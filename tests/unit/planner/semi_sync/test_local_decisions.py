@@ -704,6 +704,9 @@ CASES = {
     "an outsider is counted at once, even without a lease": Case(
         STEADY, "db1", a_source(), (do.RaiseAcks(2),), a_context(outside_acks=1, confirmed=False, lease_valid=False)
     ),
+    "an outsider is also counted while a switchover drains the sessions": Case(
+        SWITCHOVER, "db1", a_source(), (do.RaiseAcks(2),), a_context(outside_acks=1, is_draining=True)
+    ),
     "a primary opens with an outsider counted": Case(
         STEADY,
         "db1",
