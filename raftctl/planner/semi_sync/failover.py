@@ -90,15 +90,12 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     witnesses = hearing(state, view)
     if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
         return None
-    heard = f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
+    heard = _heard(diagnosis, witnesses)
     replicas = [report for m in state.sync_set if m != state.primary and (report := view.up(state, m))]
     if diagnosis.cause is Cause.HOST_SILENT and all(report.errant or report.unfit for report in replicas):
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{heard}, and no replica could be promoted", state.primary)
-    silence = min(view.silence_seconds(state.primary), _replicas_heard_seconds(state, view))
-    may_return = silence < LEASE_MARGIN * state.settings.lease_ttl and not _crash_loop(state, view)
-    if diagnosis.cause is Cause.HOST_SILENT and may_return:
-        why = f"{heard}; failover waits some seconds for the controller to restart"
-        return Refusal(Reason.STILL_HEARD, why, state.primary)
+    if waiting := await_controller(state, view, diagnosis):
+        return waiting
     left = state.settings.failover_cooldown - view.failover_seconds
     if state.failover_cause == diagnosis.cause.value and left > 0:
         cooldown = state.settings.failover_cooldown
@@ -107,6 +104,21 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
             f"{heard}; the last failover had the same cause, so failover.cooldown ({cooldown:g} s) must pass first",
         )
     return None
+
+
+def await_controller(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
+    """Give the primary's silent controller time to restart, while replicas still hear its mysqld."""
+    if diagnosis.cause is not Cause.HOST_SILENT or not (witnesses := hearing(state, view)):
+        return None
+    silence = min(view.silence_seconds(state.primary), _replicas_heard_seconds(state, view))
+    if silence >= LEASE_MARGIN * state.settings.lease_ttl or _crash_loop(state, view):
+        return None
+    why = f"{_heard(diagnosis, witnesses)}; failover waits some seconds for the controller to restart"
+    return Refusal(Reason.STILL_HEARD, why, state.primary)
+
+
+def _heard(diagnosis: Diagnosis, witnesses: list[str]) -> str:
+    return f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
 
 
 def _replicas_heard_seconds(state: ClusterState, view: ClusterView) -> float:

@@ -24,6 +24,7 @@ from raftctl.planner.member_changes import switchover_target
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
+from raftctl.planner.semi_sync.failover import await_controller
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
@@ -205,6 +206,11 @@ def advance_switchover(
     assert state.phase is Phase.SWITCHOVER
     previous, target = state.previous_primary, state.target
     if diagnosis := diagnose(state, view, previous):
+        # During the drain it serves clients as any primary does, so it gets the same patience.
+        last = view.members[previous].report.observation if previous in view.members else None
+        serving = msgspec.structs.replace(state, primary=previous)
+        if last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
+            return _wait(state, view, waiting)
         return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
     if view.silent(state, target) or (view.report(state, target) and not view.up(state, target)):
         return AbortSwitchover(based_on=state.version, why=f"{target} was lost during the switchover")
