@@ -33,7 +33,7 @@ from raftctl.mysql.connection.client import Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.group import plugin
 from raftctl.mysql.observe.probe import observe
-from raftctl.waiting import Deadline, wait_until
+from raftctl.waiting import Deadline, retry, wait_until
 
 CALL_SECONDS: Final = 2.0
 CLEAN_STOP_SECONDS: Final = 60.0  # then mysqld is killed, which is safe; a large buffer pool may need longer
@@ -93,13 +93,22 @@ class _PlannedStop:
     def switch_over(self, deadline: Deadline) -> str:
         """Make another member primary and wait for it. Raises RaftctlError if that fails."""
         me, member = self._config.node, self._config.member
-        facts = self._facts()
-        self._state = facts.state
-        if facts.state.primary and facts.state.primary != me:
-            return f"{facts.state.primary} is the primary: nothing to do"
-        self._is_primary = facts.state.primary == me
-        self._api.post({me: member}, "/v1/pre-stop", {}, max(CALL_SECONDS, deadline.left))
-        if not wait_until(lambda: self._facts().state.primary not in ("", me), timeout=deadline.left):
+        state = self._state = self._facts().state
+        if state.primary and state.primary != me:
+            return f"{state.primary} is the primary: nothing to do"
+        steps_down = state.phase in (Phase.PREPARING, Phase.SWITCHOVER) and state.last_primary == me
+        self._is_primary = steps_down or state.primary == me
+
+        def is_replaced() -> bool:
+            return self._facts().state.primary not in ("", me)
+
+        def ask() -> None:
+            if not is_replaced():
+                self._api.post({me: member}, "/v1/pre-stop", {}, max(CALL_SECONDS, deadline.left))
+
+        # The leader refuses during a switchover, which may drain for seconds, and for a moment after an aborted one.
+        retry(ask, RaftctlError, timeout=deadline.left if steps_down else 0.0)
+        if not wait_until(is_replaced, timeout=deadline.left):
             raise HostError("no member took over in time")
         self._is_primary = False
         if not wait_until(self._is_closed, timeout=deadline.left):

@@ -10,6 +10,7 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import SwitchoverRequest
+from raftctl.controller.mysqld_unit.pre_stop import pre_stop
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.hosts import tcp_sockets
 from raftctl.mysql.connection.client import connect
@@ -189,6 +190,22 @@ def test_no_fault_of_the_primary_leaves_a_hold_behind(site, fault, what):
         retry(lambda way=way: site.request(way), MySQLError, timeout=SECONDS)
     site.stage.sandbox.start(site.primary, what)
     site.stage.wait_healthy()
+
+
+@pytest.mark.parametrize("is_given_up", [False, True])
+def test_a_planned_stop_waits_for_the_switchover_that_is_under_way(site, is_given_up):
+    sandbox, count = site.stage.sandbox, len(site.stage.history())
+    transaction, _ = site.hold()
+    if is_given_up:
+        sandbox.kill(site.target, Target.CONTROLLER)
+    try:
+        assert list(pre_stop(sandbox.directory / site.primary / "controller.yaml", stop=False, timeout=SECONDS))
+        assert site.stage.status().primary not in (None, site.primary)
+    finally:
+        transaction.close()
+        sandbox.start(site.target, Target.CONTROLLER)
+    site.stage.wait_healthy()
+    assert not {entry.kind for entry in site.stage.history()[count:]} & {"begin-failover", "fenced"}, site.stage.story()
 
 
 def test_a_failover_does_not_wait_for_the_grace(site):
