@@ -23,7 +23,8 @@ class ClientSession(msgspec.Struct, frozen=True):
     `is_client`: not replication, MySQL or raftctl.
     `busy_seconds`: the age of its transaction or statement, None if it has none.
     `transaction`: differs for each transaction; None if performance_schema does not record them.
-    `is_dormant`: it has had no transaction or statement for a second."""
+    `is_dormant`: it has had no transaction or statement for a second.
+    `keeps_tables_open`: one statement has used tables for a second, and FLUSH TABLES would wait for it."""
 
     id: int
     thread: int = 0
@@ -35,16 +36,23 @@ class ClientSession(msgspec.Struct, frozen=True):
     writes: bool = False
     changes_schema: bool = False
     is_dormant: bool = False
+    keeps_tables_open: bool = False
 
     def __str__(self) -> str:
         return f"session {self.id} ({self.user}@{self.peer}, open for {self.busy_seconds or 0:.0f} s)"
+
+    @property
+    def delays_the_stop(self) -> bool:
+        return self.writes or self.keeps_tables_open
 
     def exceeds(self, grace: float) -> bool:
         return self.busy_seconds is not None and self.busy_seconds >= grace
 
 
 class Round(NamedTuple):
-    """`end`: kill these. `close`: kill each of these if it is idle. `waited_for`: the ids that must go first."""
+    """`end`: kill these, or their statement if they only read. `close`: kill each of these if it is idle.
+
+    `waited_for`: the ids that must go first."""
 
     end: list[ClientSession]
     close: list[ClientSession]
@@ -54,7 +62,8 @@ class Round(NamedTuple):
 def in_the_way(sessions: Sequence[ClientSession], routed: Collection[int]) -> list[ClientSession]:
     """Return the open transactions that a switchover would break, oldest first."""
     busy = [one for one in sessions if one.is_client and one.busy_seconds is not None]
-    return sorted((one for one in busy if one.writes or one.id in routed), key=lambda one: -(one.busy_seconds or 0))
+    broken = [one for one in busy if one.delays_the_stop or one.id in routed]
+    return sorted(broken, key=lambda one: -(one.busy_seconds or 0))
 
 
 def still_open(before: Sequence[ClientSession], now: Sequence[ClientSession]) -> list[ClientSession]:
@@ -71,12 +80,13 @@ def next_round(
 ) -> Round:
     """Decide while new connections wait. `last_old`: sessions with a higher id are young.
 
-    A schema change is never ended: it may have run for hours, and the switchover can be repeated. Nor is a long read:
-    it may be a dump that only comes from HAProxy's host. If it is routed, HAProxy or the VIP ends it afterwards."""
+    A schema change is never ended: it may have run for hours, and the switchover can be repeated. A session that only
+    reads stays: it may be a direct one from HAProxy's host. If it is routed, HAProxy or the VIP ends it afterwards.
+    But its long statement ends now, while others still write. Later, all would wait for it."""
     sessions = [one for one in sessions if one.is_client]
-    writers = [one for one in sessions if one.writes and not one.changes_schema]
+    delaying = [one for one in sessions if one.delays_the_stop and not one.changes_schema]
     end = [
-        one for one in writers if one.exceeds(grace) or (is_late and one.id in routed and one.exceeds(YOUNG_SECONDS))
+        one for one in delaying if one.exceeds(grace) or (is_late and one.id in routed and one.exceeds(YOUNG_SECONDS))
     ]
     if is_late:  # a KILL would often hit the COMMIT of a short transaction. Read-only gives it a clear answer
         return Round(end, [], set())

@@ -76,6 +76,7 @@ def read_sessions(conn: Connection) -> list[ClientSession]:
             is_client=not is_own and not command.startswith(_NO_CLIENT),
             busy_seconds=(seconds or max(whole_seconds - 1.0, 0.0)) if is_busy else None,
             is_dormant=not is_busy and whole_seconds > 1,
+            keeps_tables_open=runs and bool(held) and whole_seconds > 1,
             transaction=transaction,
             writes=bool(held - {"SHARED", "SHARED_HIGH_PRIO", "SHARED_READ"}),
             # MySQL 8.0 shows only the first lock of a CREATE TABLE, which a PREPARE also takes for a moment.

@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from raftctl.backoff import Backoff
 from raftctl.cluster import clients
 from raftctl.cluster.clients import YOUNG_SECONDS, ClientSession
@@ -35,12 +37,15 @@ _DORMANT_SECONDS: Final = 0.002  # the same for a session that is unlikely to wa
 
 
 class Routes(NamedTuple):
-    """How routed sessions reach mysqld's `port`. `stays_writable`: in multi-primary mode, the others lose nothing."""
+    """How routed sessions reach mysqld's `port`. `stays_writable`: in multi-primary mode, the others lose nothing.
+
+    `flushes_tables`: the proof that writes have stopped waits for running reads."""
 
     port: int
     vip: IPAddress | None
     proxies: frozenset[IPAddress]
     stays_writable: bool
+    flushes_tables: bool
 
     def peers(self) -> set[Peer]:
         """Ask the kernel: it also knows the connections that mysqld has not accepted yet, and their local address."""
@@ -48,6 +53,8 @@ class Routes(NamedTuple):
         return {(str(one.peer), one.peer_port) for one in found if one.address == self.vip or one.peer in self.proxies}
 
     def concerned(self, sessions: list[ClientSession], routed: Collection[int]) -> list[ClientSession]:
+        if not self.flushes_tables:
+            sessions = [replace(one, keeps_tables_open=False) if one.keeps_tables_open else one for one in sessions]
         return [one for one in sessions if one.id in routed] if self.stays_writable else sessions
 
 
@@ -77,7 +84,7 @@ class SessionCloser:
     def close_all(
         self, routes: Routes, began: float, grace: float, is_wanted: Callable[[], bool]
     ) -> list[ClientSession]:
-        """Call this once new connections wait. Return the sessions that had to be ended although they were busy."""
+        """Call this once new connections wait. Return the sessions whose transaction or statement had to be ended."""
         conn, until = self._session.open(), began + clients.drain_seconds(grace)
         unseen, closing_since, pauses = routes.peers(), math.inf, Backoff(_PAUSE_SECONDS, _PAUSE_SECONDS_MAX)
         routed: set[int] = set()
@@ -94,7 +101,7 @@ class SessionCloser:
             sessions = routes.concerned(sessions, routed)
             todo = clients.next_round(sessions, routed, last_old=old, grace=grace, is_late=now >= until)
             for one in (one for one in todo.end if is_wanted()):
-                kill(conn, one.id)
+                kill(conn, one.id, only_query=not one.writes)
                 ended[one.id] = one
             closing_since = min(closing_since, now) if todo.close else closing_since
             routed -= self._close_idle(conn, todo.close, is_wanted, after_ping=now - closing_since >= _PING_SECONDS)

@@ -138,9 +138,7 @@ class SessionDrain(Watcher):
                 await wait_for(self._proxy_asked, _SLICE_SECONDS)
             if is_wanted():
                 self._mysqld.watcher(VipWatch).hold_connections(routes.port, until=began + HOLD_SECONDS_MAX)
-                if ended := await self._in_thread(self._closer.close_all, routes, began, grace, is_wanted):
-                    why = f"they did not finish in time for the switchover: {clients.named(ended)}"
-                    self._context.history.add(Event.SESSIONS_ENDED, why)
+                self._record(await self._in_thread(self._closer.close_all, routes, began, grace, is_wanted))
                 logger.info("drained the sessions in %.0f ms", 1000 * (clock() - began))
         except (MySQLError, OSError) as error:
             logger.warning("the switchover goes on without draining the sessions: %s", error)
@@ -151,6 +149,12 @@ class SessionDrain(Watcher):
                 self._context.report_now()
                 self._mysqld.poke()
 
+    def _record(self, ended: list[ClientSession]) -> None:
+        for event, writes in ((Event.SESSIONS_ENDED, True), (Event.QUERIES_ENDED, False)):
+            if these := [one for one in ended if one.writes is writes]:
+                why = f"they did not finish in time for the switchover: {clients.named(these)}"
+                self._context.history.add(event, why)
+
     def _routes(self) -> Routes:
         state, seen = self._context.log.state, self._report.observation
         me, vip = self._context.members().get(self._context.me), state.settings.vip_address
@@ -159,4 +163,5 @@ class SessionDrain(Watcher):
             vip=parse_address(vip).ip if vip else None,
             proxies=frozenset(self._known_proxies()),
             stays_writable=bool(seen and seen.group and seen.group.has_several_primaries),
+            flushes_tables=not state.engine.traits.elects_primary,
         )

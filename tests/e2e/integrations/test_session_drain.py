@@ -10,6 +10,7 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import SwitchoverRequest
+from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld_unit.pre_stop import pre_stop
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.hosts import tcp_sockets
@@ -30,6 +31,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SECONDS = 60.0
+QUERY_INTERRUPTED = 1317
 
 
 class Site:
@@ -132,6 +134,28 @@ def test_a_transaction_that_is_too_long_is_named_and_then_ended(site):
         with pytest.raises(ConnectionLost):
             one.execute("COMMIT")
     assert any(names_all(entry.why) for entry in site.stage.wait_for_entries(Event.SESSIONS_ENDED, site.primary))
+
+
+def test_a_long_read_is_interrupted_in_the_drain_if_the_stop_would_wait_for_it(site):
+    """A group needs no FLUSH TABLES, so there the read goes on."""
+    site.set_grace("1s")
+    site.request(site.ways[0])
+    direct = site.stage.endpoint(site.primary)
+    reader = site.session(direct)
+    running = f"SELECT TIME FROM performance_schema.processlist WHERE ID = {reader.thread_id} AND COMMAND = 'Query'"
+    reading = site.threads.submit(reader.execute, f"SELECT n FROM `{site.stage.database}`.drained WHERE SLEEP(50)")
+    admin = site.session(site.stage.own_endpoint(site.primary))
+    wait_until(lambda: (admin.scalar(running) or 0) > 1, what="a long read")
+    count, is_group = len(site.stage.history()), site.stage.status().engine is Engine.GROUP
+    assert site.change().carry_out().primary == site.target
+    if is_group:
+        assert not reading.done()
+        site.session(direct).execute("KILL QUERY %s", (reader.thread_id,))
+    else:
+        site.stage.wait_for_entries(Event.QUERIES_ENDED, site.primary)
+        (entry,) = [one for one in site.stage.history()[count:] if one.kind == Event.QUERIES_ENDED]
+        assert f"session {reader.thread_id} " in entry.why
+    assert reading.exception().code == QUERY_INTERRUPTED
 
 
 @pytest.mark.only_engine("semi-sync")
