@@ -206,11 +206,11 @@ def advance_switchover(
     assert state.phase is Phase.SWITCHOVER
     previous, target = state.previous_primary, state.target
     if diagnosis := diagnose(state, view, previous):
-        # During the drain it serves clients as any primary does, so it gets the same patience.
+        # It still commits during the drain. If no commit waits for a replica, an early failover would lose those.
         last = view.members[previous].report.observation if previous in view.members else None
         serving = msgspec.structs.replace(state, primary=previous)
-        if last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
-            return _wait(state, view, waiting)
+        if state.is_async and last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
+            return [waiting]
         return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
     if view.silent(state, target) or (view.report(state, target) and not view.up(state, target)):
         return AbortSwitchover(based_on=state.version, why=f"{target} was lost during the switchover")

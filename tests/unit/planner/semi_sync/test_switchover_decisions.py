@@ -90,18 +90,18 @@ def test_a_primary_lost_in_a_switchover_is_failed_over(view: ClusterView) -> Non
 @pytest.mark.parametrize("durability", ["majority", "async"])
 @pytest.mark.parametrize(
     ("leases", "writable", "heard_seconds", "waits"),
-    [(0.75, True, 0.1, True), (1.5, True, 0.1, False), (0.75, False, 0.1, False), (0.75, True, 3.0, False)],
+    [(1.0, True, 0.1, True), (1.5, True, 0.1, False), (0.75, False, 0.1, False), (0.75, True, 9.0, False)],
     ids=["may restart", "its lease is over", "writes have stopped", "mysqld is silent too"],
 )
 def test_the_silent_controller_of_a_draining_primary_is_waited_for(durability, leases, writable, heard_seconds, waits):
-    state = replace(SWITCHOVER, settings=replace(SWITCHOVER.settings, durability=durability))
+    state = replace(SWITCHOVER, settings=replace(SWITCHOVER.settings, durability=durability, election_timeout=3.0))
     state = replace(state, required_acks=0) if state.is_async else state
     replica = a_replica(channel=a_channel(heard_seconds=heard_seconds))
     reports = [a_report(name, state=state, seen=replica) for name in ("db2", "db3")]
     reports.append(a_report("db1", state=state, seen=a_source(read_only=not writable)))
     silence = leases * state.settings.lease_ttl
     verdict = decide(state, a_view(state, reports=reports, ages={"db1": silence}, version_seconds=silence))
-    if waits:
+    if waits and state.is_async:  # else the failover loses nothing, and is faster
         assert (verdict.command, [one.reason for one in verdict.refusals]) == (None, [Reason.STILL_HEARD])
     else:
         assert isinstance(verdict.command, c.BeginFailover)
