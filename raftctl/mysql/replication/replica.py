@@ -46,7 +46,7 @@ _APPLIER_OPTIONS = (
     "PRIVILEGE_CHECKS_USER = NULL, REQUIRE_ROW_FORMAT = 0, REQUIRE_TABLE_PRIMARY_KEY_CHECK = STREAM",
 )
 _CONFIGURED = """
-SELECT COMPRESSION_ALGORITHM AS compression,
+SELECT COMPRESSION_ALGORITHM AS compression, HOST AS host, PORT AS port, AUTO_POSITION = '1' AS by_gtid,
        AUTO_POSITION = '1' AND SOURCE_CONNECTION_AUTO_FAILOVER = '0' /*!80027 AND GTID_ONLY = '0' */
        AND PRIVILEGE_CHECKS_USER IS NULL AND REQUIRE_ROW_FORMAT = 'NO' AND REQUIRE_TABLE_PRIMARY_KEY_CHECK = 'STREAM'
        AND SSL_ALLOWED = 'YES' AND CONNECTION_RETRY_INTERVAL = 1 AND CONNECTION_RETRY_COUNT = 4294967295
@@ -186,12 +186,18 @@ def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
 def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> None:
     """Like `point_to`, but keep the relay log. `source` must have everything that is in it.
 
-    MySQL keeps the relay log only while the applier runs (rule R5). Raises NotApplied if it does not."""
+    MySQL keeps the relay log only while the applier runs (rule R5). Raises NotApplied if it does not, and NotVerified
+    if it stopped at the last moment. The receiver must then stay off until a probe has seen the loss (rule R16)."""
     configured = conn.query(_CONFIGURED, (HEARTBEAT_SECONDS,))
     conn.execute(STOP_RECEIVER, timeout=timeout)
     if applier_state(conn) != "ON":
         raise NotApplied(f"{conn.endpoint}: the applier has stopped, so MySQL would delete the relay log")
+    if any(not row["by_gtid"] and (row["host"], row["port"]) != (source.host, source.port) for row in configured):
+        raise NotApplied(f"{conn.endpoint}: SOURCE_AUTO_POSITION is off, and stays so until the relay log is applied")
+    backlog = unapplied(conn)
     _change_source(conn, clear(NOTHING), source, configured, _RECEIVER_OPTIONS, timeout=timeout)
+    if dropped := backlog - unapplied(conn) - gtid_executed(conn):
+        raise NotVerified(f"{conn.endpoint}: the applier stopped, and MySQL deleted {dropped.count()} transactions")
 
 
 def discard_relay_log(conn: Connection, elsewhere: GTIDSet, *, timeout: float) -> None:

@@ -49,7 +49,9 @@ class Proofs(msgspec.Struct, frozen=True):
 
         `epoch` must be the epoch in which the action was planned, even if a newer one has begun."""
         match action:
-            case do.StopReceiver() | do.StopWriting() | do.LeaveGroup(kill=False):
+            case do.StopReceiver():  # it may have received more than the primary had when it last answered
+                return replace(self, stopped_epoch=epoch, primary_executed=None)
+            case do.StopWriting() | do.LeaveGroup(kill=False):
                 return replace(self, stopped_epoch=epoch)
             case do.StartReceiver():
                 return replace(self, receiver_epoch=epoch)

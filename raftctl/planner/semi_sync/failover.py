@@ -31,7 +31,7 @@ from raftctl.planner.semi_sync.diagnosis import (
     is_far_behind,
 )
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
-from raftctl.planner.view import ClusterView
+from raftctl.planner.view import CAUGHT_UP_SECONDS, ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
@@ -195,7 +195,7 @@ def _wait_for_more(
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
     durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target,
-    for one that is not drained, or for one whose zone or older MySQL matters.
+    for one that is not drained, or for one whose zone, older MySQL or smaller backlog matters.
     Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     is_same = made.target == state.previous_primary and not state.target
@@ -207,10 +207,11 @@ def _wait_for_more(
 
 
 def _is_worth_a_wait(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
-    """Whether `durability: zone` may need this replica, or its zone or its series of MySQL is the better one."""
+    """Whether `durability: zone` may need this replica, or its zone, series of MySQL or backlog is better."""
     is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
     is_older = () < view.series(member) < view.series(target)
-    return (is_better or is_older or is_zoned(state)) and not _has_just_left(state, view, member)
+    is_quicker = _behind(view, member) < _behind(view, target)
+    return (is_better or is_older or is_quicker or is_zoned(state)) and not _has_just_left(state, view, member)
 
 
 def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -399,15 +400,24 @@ def _preference(state: ClusterState, view: ClusterView, member: str) -> tuple[ob
 
     The requested target wins. Next, avoid a member that is drained, or will be removed, rebuilt or made async. Next,
     avoid the failed primary. During an upgrade, the oldest series of MySQL is next: all others can follow it.
-    Then zone and priority decide, and finally the name."""
+    Then the one that is ready first wins. Among those that are ready, zone and priority decide, and then the name."""
     return (
         member != state.target,
         state.is_to_go(member) or member in state.drains,
         member == state.previous_primary,
         view.series(member),
+        _behind(view, member),
         rank(state, member),
         member,
     )
+
+
+def _behind(view: ClusterView, member: str) -> int:
+    """Return how many transactions the member has yet to apply, 0 if it keeps up with what it receives."""
+    seen = view.members[member].report.observation
+    if seen is None or (seen.apply_lag_seconds is not None and seen.apply_lag_seconds < CAUGHT_UP_SECONDS):
+        return 0
+    return seen.backlog.count()
 
 
 def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]) -> list[Refusal]:

@@ -155,7 +155,7 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return discarding
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
     # were later removed from the primary. So it first compares its GTIDs with the primary's.
-    compared = me in state.sync_set or _is_compared(state, seen, context)
+    compared = me in state.sync_set or _is_compared(state, me, seen, context)
     if not points_to(state, me, seen.channel) or not compared:
         return _or_leave(state, me, seen, _repoint(state, me, seen, context), context)
     if not context.password_in_use:
@@ -194,13 +194,11 @@ def _or_leave(
     return msgspec.structs.replace(plan, needs_rebuild="replication cannot start") if must_leave else plan
 
 
-def _is_compared(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
-    """A delayed or drained replica keeps its channel while it compares, so an answer alone proves nothing."""
-    if context.proofs.primary_executed is None:
+def _is_compared(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
+    """A replica with a backlog keeps its channel while it compares, so an answer alone proves nothing."""
+    if (held := context.proofs.primary_executed) is None:
         return False
-    if context.proofs.receiver_epoch == state.epoch:
-        return True
-    return seen.holds <= context.proofs.primary_executed | state.required_gtids | context.errant
+    return context.proofs.receiver_epoch == state.epoch or _mend(state, me, seen, context, held) is None
 
 
 def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -260,7 +258,9 @@ def points_to(state: ClusterState, me: str, channel: Channel | None) -> bool:
 
 
 def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-    """Apply the relay log, compare GTIDs with the primary, then change the source (rule R5).
+    """Compare what this member has *received* with the primary, then change the source and keep the relay log (R5).
+
+    An acknowledgement needs only the receiver, so the new primary does not wait for this member's backlog.
 
     A member of the sync set skips the comparison if it cannot be ahead of its new source. There are two such cases:
     - The member has only transactions that every primary must have (`state.required_gtids`).
@@ -270,59 +270,62 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return LocalPlan((do.StopReceiver(),), note=f"leaves {channel.source}")
     if _may_stay_behind(state, me, channel) and not points_to(state, me, channel):
         return LocalPlan(note=f"its applier was stopped, so it follows {source} when the drain ends")
-    # A drained member may have hours to apply, and the new primary may need its acknowledgements now.
-    keeps_backlog = bool(seen.by_hand.delay_seconds) or (me in state.drains and source == primary)
-    if keeps_backlog and (delayed := _repoint_delayed(state, me, seen, context)):
-        return delayed
-    if not seen.gtid_received <= seen.gtid_executed:
-        start: tuple[do.Action, ...] = (do.StartApplier(),) if _can_apply(channel, context) else ()
-        actions = (*start, *free_applier(context), do.WaitApplied())
-        return LocalPlan(actions, note="applies received transactions before it changes its source")
-    known = state.required_gtids | context.errant
-    if me in state.sync_set and me not in state.locked and (source != primary or seen.gtid_executed <= known):
-        return LocalPlan((do.PointTo(source), do.StartReceiver(), do.StartApplier()), note=f"follows {source}")
-    if points_to(state, me, channel) and context.password_in_use and not keeps_backlog:
-        return LocalPlan((do.ForgetSource(),), note=f"compares its transactions with {primary} again")
-    if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
-        # This member may have received transactions that the primary did not have when it answered: ask again.
-        return compare_with(primary)
-    # A primary that is still being promoted may not have applied everything yet. The required GTIDs include all that it
-    # must have.
-    only_here = seen.gtid_executed - (context.proofs.primary_executed | known)
-    if only_here:
-        why = f"it has {only_here.count()} transactions that {primary} lacks: {only_here}"
-        return _rebuild(state, me, why, errant=only_here)
-    if lost := context.proofs.primary_executed.restrict(seen.server_uuid) - holdings(seen):
-        # A replica ignores transactions that it wrote itself, so replication would never bring them back.
-        return _rebuild(state, me, f"it has lost {lost.count()} transactions that it wrote as primary")
-    if me in state.joining and _is_to_be_seeded(state, seen, context.proofs.primary_executed):
-        return _rebuild(state, me, "it is new")
-    if me in state.locked:
-        return LocalPlan(note=f"waits to be admitted by {primary}")
-    # Beside an applier that catches up, each change of an account takes seconds.
-    accounts = () if me in state.sync_set else keep_accounts(state, context)
-    return LocalPlan((do.PointTo(primary), do.StartReceiver(), *accounts, do.StartApplier()), note=f"follows {primary}")
-
-
-def _repoint_delayed(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
-    """Change the source without waiting for the applier. Return None if the usual steps apply.
-
-    The relay log stays if the primary has all of it. Otherwise it has writes that nobody acknowledged, and goes."""
-    channel, primary, held = seen.channel, state.primary, context.proofs.primary_executed
-    if channel is None or seen.gtid_received <= seen.gtid_executed:
-        return None
-    known = state.required_gtids | context.errant
-    if not seen.holds <= known and (held is None or context.proofs.receiver_epoch == state.epoch):
-        return compare_with(primary)
-    if not seen.holds <= known | (held or GTIDSet()) or channel.applier_error_code:
-        return None if me in state.sync_set else LocalPlan((do.DiscardRelayLog(),), note="discards its relay log")
-    if held is None and me not in state.sync_set:
-        return compare_with(primary)
-    if me in state.locked:
-        return LocalPlan(note=f"waits to be admitted by {primary}")
-    source = state.source_of(me)
+    is_held = bool(seen.by_hand.delay_seconds) or me in state.drains
+    is_known = source != primary or seen.holds <= state.required_gtids | context.errant
+    if me not in state.sync_set or me in state.locked or not is_known:
+        if points_to(state, me, channel) and context.password_in_use and not (seen.backlog or is_held):
+            return LocalPlan((do.ForgetSource(),), note=f"compares its transactions with {primary} again")
+        if context.proofs.primary_executed is None or context.proofs.receiver_epoch == state.epoch:
+            # This member may have received transactions that the primary did not have when it answered: ask again.
+            return compare_with(primary)
+        if mending := _mend(state, me, seen, context, context.proofs.primary_executed):
+            return mending
+        if me in state.locked:
+            return LocalPlan(note=f"waits to be admitted by {primary}")
+    if channel is None or not seen.backlog:
+        # Beside an applier that catches up, each change of an account takes seconds.
+        accounts = () if me in state.sync_set else keep_accounts(state, context)
+        actions = (do.PointTo(source), do.StartReceiver(), *accounts, do.StartApplier())
+        return LocalPlan(actions, note=f"follows {source}")
+    if channel.applier_error_code:  # MySQL keeps the relay log only while the applier runs
+        return _apply_first(seen, context)
     start = () if channel.applier_running else (do.StartApplier(),)
     return LocalPlan((*start, do.PointTo(source, keeps_relay_log=True), do.StartReceiver()), note=f"follows {source}")
+
+
+def _mend(
+    state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext, held: GTIDSet
+) -> LocalPlan | None:
+    """Return what this member must do before it can follow a primary that has `held`, None if nothing."""
+    # A primary that is still being promoted may not have applied everything yet. The required GTIDs include all that it
+    # must have.
+    known = held | state.required_gtids | context.errant
+    only_here = seen.gtid_executed - known
+    is_held = bool(seen.by_hand.delay_seconds) or me in state.drains
+    if not seen.backlog <= known:
+        # Outside the sync set, nobody has acknowledged these writes, and to apply them would cost a rebuild. Writes
+        # that may have been acknowledged are applied, so that the rebuild saves them from the binary log.
+        if me in state.sync_set or ((only_here or state.may_lack_writes) and not is_held):
+            return _apply_first(seen, context)
+        return LocalPlan((do.DiscardRelayLog(),), note="discards its relay log")
+    if only_here:
+        why = f"it has {only_here.count()} transactions that {state.primary} lacks: {only_here}"
+        return _rebuild(state, me, why, errant=only_here)
+    if lost := held.restrict(seen.server_uuid) - holdings(seen):
+        # A replica ignores transactions that it wrote itself, so replication would never bring them back.
+        return _rebuild(state, me, f"it has lost {lost.count()} transactions that it wrote as primary")
+    if me in state.joining and _is_to_be_seeded(state, seen, held):
+        return _rebuild(state, me, "it is new")
+    # Outside the sync set, no mark tells of a power cut (rule R13). Only the applier can show that a relay log from
+    # before mysqld's start is whole, and no acknowledged write may come to lie behind a tear.
+    is_inherited = seen.channel is not None and seen.channel.heard_seconds is None and me not in state.sync_set
+    return _apply_first(seen, context) if seen.backlog and is_inherited and not is_held else None
+
+
+def _apply_first(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    start = (do.StartApplier(),) if _can_apply(seen.channel, context) else ()
+    actions = (*start, *free_applier(context), do.WaitApplied())
+    return LocalPlan(actions, note="applies received transactions before it changes its source")
 
 
 def _is_to_be_seeded(state: ClusterState, seen: MySQLObservation, primary_executed: GTIDSet) -> bool:

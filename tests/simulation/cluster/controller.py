@@ -214,6 +214,10 @@ class Controller:
                     self.memory.failed(action, "no answer")
                     self.task = None
                     return
+            case do.PointTo(keeps_relay_log=True) if not self.mysqld.applier_running:
+                self.memory.failed(action, "the applier has stopped")
+                self.task = None
+                return
             case do.Fence() if self._rng.random() < 0.3:
                 self.mysqld.go_offline()  # there was no time for the next fencing step
             case _:

@@ -360,8 +360,10 @@ class Mysqld:
             self.receiver, self.receiver_error = ReceiverState.CONNECTING, 0
 
     def point_to(self, source: Mysqld, *, keeps_relay_log: bool = False) -> None:
-        if keeps_relay_log:
+        if keeps_relay_log and self.applier_running:
             self.stop_receiver()
+        elif keeps_relay_log:  # the applier has stopped at the last moment
+            self.discard_relay_log()
         else:
             self._lose_relay_log("repointed")
         self.channel = source

@@ -170,7 +170,8 @@ def test_a_member_that_was_shut_out_keeps_only_a_backlog_that_the_primary_has(is
     seen = replace(seen, semi_sync=replace(seen.semi_sync, replica_enabled=False), relay_log_synced=False)
     actions = decide_local(state, "db3", seen, a_context(primary_executed=gtids(primary_has))).actions
     assert (do.StartReceiver() in actions) == (primary_has == "A:1-100")
-    assert (do.StartApplier() in actions) == (not is_drained)
+    assert (do.DiscardRelayLog() in actions) == (primary_has == "A:1-95")
+    assert do.StartApplier() not in actions
 
 
 def test_a_crashed_primary_gets_time_if_the_only_replica_has_a_backlog() -> None:
@@ -190,8 +191,9 @@ def test_an_async_member_stays_stopped_in_a_change_of_primary() -> None:
     seen = replace(seen, semi_sync=replace(seen.semi_sync, replica_enabled=False), relay_log_synced=False)
     for changes in ({"phase": Phase.FAILOVER, "primary": ""}, {"primary": "db2"}):
         state = replace(WITH_ASYNC, epoch=2, previous_primary="db1", **changes)
-        assert do.StartApplier() in decide_local(state, "db4", seen, a_context()).actions
-        assert do.StartApplier() not in decide_local(drained(state, "db4"), "db4", seen, a_context()).actions
+        compared = a_context(primary_executed=seen.holds)
+        assert do.StartApplier() in decide_local(state, "db4", seen, compared).actions
+        assert do.StartApplier() not in decide_local(drained(state, "db4"), "db4", seen, compared).actions
 
 
 def pause(state, seconds, at_ms):

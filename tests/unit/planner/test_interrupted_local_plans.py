@@ -81,8 +81,8 @@ class Host:
                 self.mine.forget_source()
             case do.AskPrimary(primary):
                 answer = self.mysqlds[primary].executed_set
-            case do.PointTo(primary):
-                self.mine.point_to(self.mysqlds[primary])
+            case do.PointTo(primary, keeps_relay_log):
+                self.mine.point_to(self.mysqlds[primary], keeps_relay_log=keeps_relay_log)
             case do.SetAcknowledging(on):
                 self.mine.set_acknowledging(on)
                 self.mine.connect(lambda *_: True)

@@ -184,12 +184,12 @@ CASES = {
         ),
         a_context(locked=None, held_up=True),
     ),
-    "sessions that block the applier are ended before a replica changes its source": Case(
+    "sessions that block the applier are ended if a replica must apply before it changes its source": Case(
         a_state(primary="db2", epoch=2),
         "db3",
         a_replica(executed="A:1-90", received="A:1-100", channel=a_channel(receiver="OFF")),
         (do.FreeApplier(), do.WaitApplied()),
-        a_context(held_up=True),
+        a_context(held_up=True, primary_executed=gtids("A:1-95")),
     ),
     "a replica that only lags keeps its client sessions": Case(
         STEADY, "db3", a_replica(executed="A:1-90", received="A:1-100"), (), a_context(held_up=True)
@@ -363,11 +363,11 @@ CASES = {
         SWITCHOVER, "db1", a_source(**HANGING), (do.StopWriting(),)
     ),
     "before a switchover a replica leaves the primary": Case(PREPARING, "db3", a_replica(), (do.StopReceiver(),)),
-    "then it applies everything": Case(
+    "a backlog does not hold it up": Case(
         PREPARING,
         "db3",
         a_replica(executed="A:1-90", received="A:1-100", channel=a_channel(receiver="OFF")),
-        (do.WaitApplied(),),
+        (do.PointTo("db2", keeps_relay_log=True), do.StartReceiver()),
     ),
     "then it follows the target": Case(
         PREPARING,
@@ -474,11 +474,11 @@ CASES = {
         (do.PointTo("db2"), do.StartReceiver(), do.StartApplier()),
     ),
     "a replica first stops receiving from its old source": Case(NEW_REIGN, "db3", a_replica(), (do.StopReceiver(),)),
-    "it applies received transactions before it changes its source": Case(
+    "it compares what it has received before it changes its source": Case(
         NEW_REIGN,
         "db3",
         a_replica(executed="A:1-90", received="A:1-100", channel=a_channel(receiver="OFF")),
-        (do.WaitApplied(),),
+        (do.AskPrimary("db2"),),
     ),
     "it compares itself with the primary before it changes its source": Case(
         NEW_REIGN, "db3", a_replica(channel=a_channel(receiver="OFF")), (do.AskPrimary("db2"),)
