@@ -42,9 +42,13 @@ all:
             automatic: true                    # false: raftctl only does what a person asks for
             cooldown: 1m                       # between two failovers for the same cause, if replicas still hear the primary
             prefer_zone: none                  # a zone: the primary returns there once it has been well for one cooldown
+            max_outage: none                   # a duration: `raftctl check` warns if a failover would now take longer
 
           switchover:
             grace: 3s                          # for open transactions to finish; at most 10m. 0s: switch at once, without a drain
+
+          rebuild:
+            max_bandwidth: none                # bytes a second for a full copy, such as 100M. none: MySQL's clone_max_* settings hold
 
           monitoring:
             enabled: true                      # Prometheus metrics at https://HOST:8008/metrics

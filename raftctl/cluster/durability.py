@@ -9,7 +9,16 @@ from collections.abc import Collection, Iterable
 from raftctl.cluster import vip
 from raftctl.cluster.clients import GRACE_SECONDS_MAX
 from raftctl.cluster.membership import ZONE_LENGTH_MAX
-from raftctl.cluster.state import DEFAULT_ENGINE, ZONE_DURABILITY, ClusterState, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import (
+    BANDWIDTH_MAX,
+    DEFAULT_ENGINE,
+    ZONE_DURABILITY,
+    ClusterState,
+    Engine,
+    Member,
+    MemberRole,
+    Settings,
+)
 from raftctl.cluster.zones import by_zone, is_zoned, zones_of
 from raftctl.errors import UsageError
 
@@ -79,6 +88,8 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     if not all(map(math.isfinite, times)) or settings.failover_cooldown < 0:
         return False
     if not 0 <= settings.switchover_grace <= GRACE_SECONDS_MAX:
+        return False
+    if not (0 <= settings.max_outage < math.inf and 0 <= settings.rebuild_max_bandwidth <= BANDWIDTH_MAX):
         return False
     if not 0 < settings.heartbeat_interval < settings.election_timeout:
         return False

@@ -123,7 +123,10 @@ SETTING_VERSIONS = {
     "vip_interface": 3,
     "failover_prefer_zone": 4,
     "switchover_grace": 4,
+    "max_outage": 5,
+    "rebuild_max_bandwidth": 5,
 }
+BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_data_bandwidth takes
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -150,6 +153,9 @@ class Settings(msgspec.Struct, frozen=True):
 
     failover_prefer_zone: str = ""  # where the primary should be; "" if anywhere
     switchover_grace: float = 3.0  # for open transactions (`raftctl.cluster.clients`); 0: no sessions are drained
+
+    max_outage: float = 0.0  # `check` warns if a failover would take longer; 0: not set
+    rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
 
     @property
     def needs_version(self) -> int:

@@ -17,7 +17,7 @@ from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.errors import LaterFormatError
 
-CLUSTER_VERSION: Final = 4  # the highest that this program knows
+CLUSTER_VERSION: Final = 5  # the highest that this program knows
 FIRST_RELEASE: Final = "1.0.0"  # it knows only the first cluster version, and does not look for a later one
 _TOO_OLD: Final = "this cluster needs raftctl 1.1.0 or later"
 

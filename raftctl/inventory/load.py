@@ -18,7 +18,7 @@ from raftctl.cluster.clients import GRACE_SECONDS_MAX
 from raftctl.cluster.durability import default_policy
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
-from raftctl.cluster.state import DEFAULT_ENGINE, Engine, MemberRole, Settings
+from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, Engine, MemberRole, Settings
 from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, default_heartbeat, times_of, with_times
 from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
@@ -49,7 +49,9 @@ SETTINGS = {
     "failover.automatic": "failover_automatic",
     "failover.cooldown": "failover_cooldown",
     "failover.prefer_zone": "failover_prefer_zone",
+    "failover.max_outage": "max_outage",
     "switchover.grace": "switchover_grace",
+    "rebuild.max_bandwidth": "rebuild_max_bandwidth",
     "raft.election_timeout": "election_timeout",
     "raft.heartbeat_interval": "heartbeat_interval",
     "vip.address": "vip_address",
@@ -60,6 +62,7 @@ GROUP_SETTINGS = {f"group.{name}": f"group_{name}" for name in CHANGEABLE}  # on
 _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
+_BANDWIDTH = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*([MGmg])(?:i?B)?(?:/s)?")  # not Mb, which means bits
 _HOOKS = ("before_switchover", "after_demote", "after_promote", "fence", "on_event")
 
 
@@ -246,6 +249,8 @@ def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...])
 def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str, str | bool | int | None]:
     """Return the changeable settings, with names and values as in the inventory. None: not set."""
     values = {name: getattr(settings, field) for name, field in _changeable(engine).items()}
+    values["failover.max_outage"] = settings.max_outage or None
+    values["rebuild.max_bandwidth"] = f"{settings.rebuild_max_bandwidth}M" if settings.rebuild_max_bandwidth else None
     values |= {name: None for name, value in values.items() if value == ""}
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
 
@@ -329,6 +334,8 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
             failover_automatic=failover.boolean("automatic", True),
             failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
             failover_prefer_zone="" if is_unset(failover.raw("prefer_zone")) else _zone(failover, "prefer_zone"),
+            max_outage=0.0 if is_unset(failover.raw("max_outage")) else failover.duration("max_outage", 0.0, low=0.001),
+            rebuild_max_bandwidth=_bandwidth(top.section("rebuild")),
             switchover_grace=_grace(top.section("switchover")),
             election_timeout=election_timeout,
             heartbeat_interval=raft.duration(
@@ -358,6 +365,20 @@ def _grace(switchover: Fields) -> float:
         switchover.fault("grace", f"must be at most {format_duration(GRACE_SECONDS_MAX)}")
     switchover.done()
     return seconds
+
+
+def _bandwidth(rebuild: Fields) -> int:
+    """Return `max_bandwidth` in MiB a second, MySQL's unit for it. 0 if it is not set."""
+    value = rebuild.raw("max_bandwidth")
+    rebuild.done()
+    if is_unset(value):
+        return 0
+    size = _BANDWIDTH.fullmatch(str(value))
+    mebibytes = int(float(size[1]) * (1024 if size[2] in "Gg" else 1)) if size else 0
+    if not 1 <= mebibytes <= BANDWIDTH_MAX:
+        what = f"must be a size from 1M to {BANDWIDTH_MAX >> 10}G, in bytes a second"
+        rebuild.fault("max_bandwidth", what, hint="write 100M or 1G, or none for no limit")
+    return mebibytes
 
 
 def _acknowledge_from(top: Fields, engine: Engine) -> str:

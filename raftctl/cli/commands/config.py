@@ -30,9 +30,15 @@ DECISION_SECONDS = 10.0
 SYNC_SECONDS = 30.0  # for the replicas to follow `acknowledge_from: disk`
 ZONE_SECONDS = 60.0  # for the right replicas to acknowledge after a change to or from `durability: zone`
 MEMBER_SECONDS = 3.0  # how long to wait for a member's answer; the member may be down
-_REMOVABLE = ("vip.address=", "vip.interface=", "failover.prefer_zone=")
+_REMOVABLE = (
+    "vip.address=",
+    "vip.interface=",
+    "failover.prefer_zone=",
+    "failover.max_outage=",
+    "rebuild.max_bandwidth=",
+)
 UNCHANGED = "nothing to do: the cluster already uses these settings"
-_EARLIER_RELEASES = {"1.0.0": 2, "1.1.0": 3}  # with the highest cluster version that each knows
+_EARLIER_RELEASES = {"1.0.0": 2, "1.1.0": 3, "1.2.0": 4}  # with the highest cluster version that each knows
 
 Changes = Annotated[
     list[str],
@@ -93,7 +99,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     """Change settings of the running cluster.
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
-    failover.prefer_zone, switchover.grace, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
+    failover.prefer_zone, failover.max_outage, switchover.grace, rebuild.max_bandwidth, raft.election_timeout,
+    raft.heartbeat_interval, vip.address, vip.interface.
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
     write the new values into it yourself.
@@ -101,6 +108,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     A change to or from durability=zone returns when it is in force. durability_policy follows its default then, unless
     you have chosen one. failover.prefer_zone=none removes the preference. Setting the same zone again brings the
     primary back after your own switchover out of it.
+
+    failover.max_outage=none and rebuild.max_bandwidth=none remove these limits.
 
     vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
 

@@ -52,6 +52,24 @@ def test_the_grace_of_a_switchover_has_limits(inventory):
             changed(inventory, switchover__grace=wrong)
 
 
+@pytest.mark.parametrize(
+    ("name", "field", "right", "wrong"),
+    [
+        ("failover.max_outage", "max_outage", {"500ms": 0.5, "2m": 120}, ("0s", 5, "soon")),
+        ("rebuild.max_bandwidth", "rebuild_max_bandwidth", {"1.5G": 1536, "8 MiB/s": 8}, ("0M", 9, "9Mb", "1025G")),
+    ],
+)
+def test_a_limit_is_set_kept_and_removed(inventory, name, field, right, wrong):
+    for text, value in right.items():
+        limited = changed(inventory, **{name: text})
+        assert (getattr(limited, field), limited.needs_version) == (value, 5)
+        assert changed_settings(inventory, "orders", limited, {}) == limited
+        assert changed_settings(inventory, "orders", limited, {name: "none"}) == RUNNING
+    for text in wrong:
+        with pytest.raises(UsageError):
+            changed(inventory, **{name: text})
+
+
 @pytest.mark.parametrize(("heartbeat", "after"), [(0.3, 0.09), (0.05, 0.05)])
 def test_only_a_default_heartbeat_follows_the_election_timeout(inventory: Path, heartbeat: float, after: float) -> None:
     found = changed_settings(
@@ -69,7 +87,9 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "failover.automatic": True,
         "failover.cooldown": "30s",
         "failover.prefer_zone": None,
+        "failover.max_outage": None,
         "switchover.grace": "3s",
+        "rebuild.max_bandwidth": None,
         "raft.election_timeout": "500ms",
         "raft.heartbeat_interval": "300ms",
         "vip.address": None,
