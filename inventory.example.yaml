@@ -43,6 +43,7 @@ all:
             cooldown: 1m                       # between two failovers for the same cause, if replicas still hear the primary
             prefer_zone: none                  # a zone: the primary returns there once it has been well for one cooldown
             max_outage: none                   # a duration: `raftctl check` warns if a failover would now take longer
+            fast_catch_up: true                # one member may apply a backlog without fsyncs; a power cut then costs its rebuild
 
           switchover:
             grace: 3s                          # for open transactions to finish; at most 10m. 0s: switch at once, without a drain

@@ -29,7 +29,7 @@ from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
-from raftctl.member_files import clone_mark
+from raftctl.member_files import clone_mark, relaxed_mark
 from raftctl.member_files import config as c
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
@@ -296,8 +296,8 @@ def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:
         stop_units(host)
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
-    # Keep the saved transactions, because somebody may still need them. Also keep the mark of an incomplete CLONE.
-    kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", clone_mark.FILE]
+    # Keep the saved transactions, because somebody may still need them. Also keep the marks of incomplete data.
+    kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", clone_mark.FILE, "!", "-name", relaxed_mark.FILE.name]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
     machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=FILES_SECONDS)
     # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.

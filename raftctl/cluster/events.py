@@ -108,6 +108,7 @@ class Event(enum.StrEnum):
     TABLES_EMPTIED = "tables-emptied", Severity.CRITICAL
     RELAY_LOG_DISCARDED = "relay-log-discarded", Severity.INFO
     CAUGHT_UP = "caught-up", Severity.INFO
+    FAST_CATCH_UP = "fast-catch-up", Severity.INFO
     DELAY_REMOVED = "delay-removed", Severity.WARNING
     CHANNEL_STOPPED = "channel-stopped", Severity.WARNING
     APPLIER_STOPPED = "applier-stopped", Severity.WARNING

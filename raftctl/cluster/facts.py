@@ -120,7 +120,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `damage`: InnoDB's message about damaged data, "" if none.
     `saved`: raftctl saves transactions to a file before it removes them. This is the newest such file, "" if none.
     `needs_rebuild`: why only a CLONE can repair this server, else "". Only members of the sync set report this.
-    `incomplete`: a CLONE started here but did not finish. Treat the server as empty, whatever `observation` says.
+    `incomplete`: a CLONE started here but did not finish, or the host lost power while mysqld skipped fsyncs.
+        Treat the server as empty, whatever `observation` says.
     `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement.
     `unreplicated`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16)."""
 
@@ -229,6 +230,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     failed_paths: dict[str, PathFailure] = {}
     backup: BackupReport | None = None  # None if backups are off
     drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
+    relaxed: bool | None = None
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -246,6 +248,10 @@ class MemberReport(msgspec.Struct, frozen=True):
     @property
     def harmless(self) -> GTIDSet:
         return self.mysql.harmless if self.mysql else GTIDSet()
+
+    @property
+    def incomplete(self) -> bool:
+        return self.mysql is not None and self.mysql.incomplete
 
     @property
     def damage(self) -> str:

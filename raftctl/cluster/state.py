@@ -124,6 +124,7 @@ SETTING_VERSIONS = {
     "failover_prefer_zone": 4,
     "switchover_grace": 4,
     "max_outage": 5,
+    "fast_catch_up": 5,
     "rebuild_max_bandwidth": 5,
 }
 BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_data_bandwidth takes
@@ -155,6 +156,7 @@ class Settings(msgspec.Struct, frozen=True):
     switchover_grace: float = 3.0  # for open transactions (`raftctl.cluster.clients`); 0: no sessions are drained
 
     max_outage: float = 0.0  # `check` warns if a failover would take longer; 0: not set
+    fast_catch_up: bool = True  # a member may apply a backlog without fsyncs (rule R21)
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
 
     @property

@@ -96,7 +96,7 @@ class FencingEscalation:
     """Fences one mysqld. Its methods block, so run them on the thread of `executor`."""
 
     def __init__(self, *, endpoint: Endpoint, services: ServiceManager) -> None:
-        self._endpoint = endpoint
+        self.endpoint = endpoint
         self._conn: Connection | None = None
         self.killer = MysqldKiller(services, endpoint.unix_socket, endpoint.listens, unit=endpoint.unit)
         self.executor = ThreadPoolExecutor(1, thread_name_prefix="fencing")
@@ -155,7 +155,7 @@ class FencingEscalation:
 
     def _connect(self) -> None:
         if self._conn is None or self._conn.has_hung_up():
-            self._conn = connect(self._endpoint, connect_timeout=CONNECT_SECONDS, timeout=SESSIONS_SECONDS)
+            self._conn = connect(self.endpoint, connect_timeout=CONNECT_SECONDS, timeout=SESSIONS_SECONDS)
 
     @property
     def _open(self) -> Connection:

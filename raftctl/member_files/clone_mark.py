@@ -20,12 +20,14 @@ class Mark(msgspec.Struct, frozen=True):
     `before`: the last CLONE start time that MySQL showed before this CLONE began, "" if MySQL showed none.
         The value is None as long as this CLONE has not begun.
     `starts`: how often mysqld has started since this CLONE began. More than one start means that the CLONE failed.
-    `replica_epoch`: if the donor is a replica, the epoch in which it was chosen."""
+    `replica_epoch`: if the donor is a replica, the epoch in which it was chosen.
+    `is_cleared`: what only this member had is secured (rule R15). False if a power cut has left the data incomplete."""
 
     donor: str
     before: str | None = None
     starts: int = 0
     replica_epoch: int = 0
+    is_cleared: bool = True
 
 
 _MARK: Final = StateFile(FILE, Mark, if_damaged=Mark(donor=""), must_be_readable=True)

@@ -17,9 +17,9 @@ from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
 
+FSYNCS: Final = ("sync_binlog", "innodb_flush_log_at_trx_commit")
 IN_FORCE: Final[Mapping[str, str]] = {
-    "sync_binlog": "1",
-    "innodb_flush_log_at_trx_commit": "1",
+    **dict.fromkeys(FSYNCS, "1"),
     "rpl_semi_sync_source_timeout": str(SEMI_SYNC_TIMEOUT_MS),
     "rpl_semi_sync_source_wait_point": "AFTER_SYNC",
     "rpl_semi_sync_source_wait_no_replica": "1",

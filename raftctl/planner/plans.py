@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import enum
+
 import msgspec
 
 from raftctl.cluster.commands import AnyCommand
@@ -35,6 +37,21 @@ class Verdict(msgspec.Struct, frozen=True):
         return cls(refusals=tuple(decided)) if isinstance(decided, list) else cls(decided)
 
 
+class CatchUp(enum.Enum):
+    """A member's part in applying a backlog without fsyncs (rule R21)."""
+
+    DURABLE = "durable"  # none
+    GUARD = "guard"  # it syncs its relay log, so that it could replace a new primary that loses power meanwhile
+    BEGIN = "begin"
+    RELAXED = "relaxed"
+    END = "end"
+
+    @property
+    def is_marked(self) -> bool:
+        """Whether a power cut would now cost this member its data."""
+        return self in (CatchUp.RELAXED, CatchUp.END)
+
+
 class LocalContext(msgspec.Struct, frozen=True):
     """What the controller knows besides the cluster state and the observation.
 
@@ -53,7 +70,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     `was_super_read_only`: super_read_only was ON in the previous observation.
     `may_join`: it is time for the next attempt to join a MySQL group.
     `accounts_due`: it is time to check again whether all replication accounts exist.
-    `incomplete`: a CLONE into this server did not finish.
+    `incomplete`: a CLONE into this server did not finish, or it lost power while it skipped fsyncs.
     `unverified`: a CLONE finished, but InnoDB has not checked the data yet.
     `errant`: transactions that somebody wrote to this server while it was a replica. The operator decides about them.
     `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
@@ -95,6 +112,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     lost: GTIDSet = GTIDSet()
     has_given_up: bool = False
     has_twin: bool = False
+    catch_up: CatchUp = CatchUp.DURABLE
 
     # Only in a MySQL group (`planner.group.memory`)
     group_error: str = ""  # the last error of a member that is not ONLINE

@@ -246,6 +246,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.note,
         report.unfit,
         report.unsynced,
+        report.relaxed,
         report.forgot,
         report.failed_paths,
         mysql.unreplicated,

@@ -164,6 +164,8 @@ def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:
             return Event.RELAY_LOG_DISCARDED, "it receives what it lacks from the primary"
         case do.CaughtUp():
             return Event.CAUGHT_UP, "it had lost power or data, and has all acknowledged writes again"
+        case do.SkipFsyncs():
+            return Event.FAST_CATCH_UP, "applies its backlog without fsyncs"
         case do.EnableWrites():
             return Event.OPENED, ""
         case do.KeepSettings():

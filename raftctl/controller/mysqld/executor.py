@@ -20,6 +20,7 @@ from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.rehearsals import local_users
+from raftctl.controller.watchers.relaxed import RelaxedCommits
 from raftctl.controller.watchers.server_certificates import AuthorityFiles, authority_name
 from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
@@ -48,7 +49,7 @@ logger = logging.getLogger(__name__)
 CONNECT_SECONDS: Final = 1.0
 STATEMENT_SECONDS: Final = 5.0
 READ_ONLY_SECONDS: Final = 2.0
-APPLY_SLICE_SECONDS: Final = 0.5  # wait this long for the applier, then probe mysqld again
+APPLY_SLICE_SECONDS: Final = 0.2  # wait this long for the applier, then probe mysqld again
 FLUSH_SECONDS: Final = 1.0
 SKIPPED_SECONDS: Final = 0.2  # an empty transaction that waits longer was probably not sent to any replica
 COMMIT_SLICE_SECONDS: Final = 0.1  # a primary commits empty transactions this long, then probes mysqld again
@@ -81,6 +82,7 @@ class ActionExecutor:
         *,
         authorities: AuthorityFiles,
         unsynced: UnsyncedRelayLog,
+        relaxed: RelaxedCommits,
         spare: Callable[[], Collection[int]],
         cloning: Callable[[str], None],
         kill: Callable[[], None],
@@ -95,6 +97,7 @@ class ActionExecutor:
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
         self._unsynced = unsynced
+        self._relaxed = relaxed
         self._login = _Remembered(context.directory / _SOURCE_LOGIN)
         self._limits = _Remembered(context.directory / _LIMITS_LIFTED)
         self._accounts = _Remembered(context.directory / _ACCOUNTS_MADE)
@@ -114,6 +117,10 @@ class ActionExecutor:
                 return self._repair_accounts(action)
             case do.LeaveGroup(kill=True):  # without _open(): mysqld may not accept connections
                 self._kill(epoch)
+            case do.SkipFsyncs():
+                self._relaxed.begin(self._open(), timeout=STATEMENT_SECONDS)
+            case do.ResumeFsyncs():
+                self._relaxed.end(self._open(), spare=self._spare(), timeout=STATEMENT_SECONDS)
             case _ if type(action) in _FREEING:
                 return tuple(_FREEING[type(action)](self._open(), timeout=STATEMENT_SECONDS))
             case _:

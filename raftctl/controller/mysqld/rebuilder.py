@@ -19,8 +19,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-import msgspec
-
 from raftctl.backoff import doubled
 from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.events import Event
@@ -108,6 +106,11 @@ class CloneWatch:
         """Whether a CLONE began and is not known to be complete."""
         return self._load() is not None
 
+    @property
+    def is_cleared(self) -> bool:
+        """Whether an earlier CLONE was allowed to erase the present data."""
+        return (mark := self._load()) is not None and mark.is_cleared
+
     def _load(self) -> Mark | None:
         """Read the marker file of an incomplete CLONE. On error, return the previous result."""
         with contextlib.suppress(OSError):
@@ -124,7 +127,7 @@ class CloneWatch:
         If the previous CLONE has not been verified yet, treat it as failed. Raises OSError."""
         self.donor, self.why, self.began = donor, why, now
         self.replica_epoch = 0
-        if self.is_marked:
+        if self.is_cleared:
             self._save(Mark(donor))
         self.running, self._sent = True, False
         self._attempts += 1
@@ -157,8 +160,7 @@ class CloneWatch:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
 
         `before`: the start time of the previous CLONE. raftctl uses it to ignore the result of that CLONE."""
-        mark = self._load() or Mark(self.donor)
-        self._save(msgspec.structs.replace(mark, before=before, starts=0, replica_epoch=self.replica_epoch))
+        self._save(Mark(self.donor, before=before, replica_epoch=self.replica_epoch))
         self._sent = True
 
     def clean_copy(self, conn: Connection) -> None:
@@ -322,7 +324,7 @@ class Rebuilder:
         saved, why_not = await self._save(alone, donor, epoch)
         covered = await self._act(self.keeper.covered)
         unsaved = alone - saved - (covered or GTIDSet())
-        if self.clone_watch.is_marked or accepts_rebuild(state, me):  # an earlier CLONE was cleared, or a person asks
+        if self.clone_watch.is_cleared or accepts_rebuild(state, me):  # an earlier CLONE was cleared, or a person asks
             if unsaved:
                 self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
             return clear(unsaved, accepted=True)

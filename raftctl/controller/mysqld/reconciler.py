@@ -40,6 +40,7 @@ from raftctl.controller.watchers.fitness import FitnessWatch
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.relaxed import RelaxedWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.session_drain import SessionDrain
@@ -75,6 +76,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     VipWatch,
     SessionDrain,
     RelayLogWatch,
+    RelaxedWatch,
     DiskWatch,
     ErrantWatch,
     ErrantRepairWatch,
@@ -131,6 +133,7 @@ class MysqldReconciler:
         self.drain = self.watcher(SessionDrain)
         self.keeper = self.watcher(KeptDataWatch)
         self._unsynced = self.watcher(RelayLogWatch).unsynced
+        self._relaxed = self.watcher(RelaxedWatch).commits
 
         self._acting = ThreadPoolExecutor(1, thread_name_prefix="actions")
         kill = self._escalation.killer.kill
@@ -138,6 +141,7 @@ class MysqldReconciler:
             context,
             authorities=self.watcher(CertificateWatch).authorities,
             unsynced=self._unsynced,
+            relaxed=self._relaxed,
             spare=self._own_sessions,
             cloning=self._clone_watch.sending,
             kill=kill,
@@ -237,6 +241,8 @@ class MysqldReconciler:
             raise MySQLError(probe.error)
         if (held := self._rules.holdings(seen)) is None:
             raise MySQLError("mysqld is not the primary of a group that can commit")
+        if for_clone and self._clone_watch.is_marked:
+            raise MySQLError("its own data are incomplete")
         if for_clone and not seen.gtid_received <= seen.gtid_executed:
             raise MySQLError("mysqld must first apply the transactions that it has received")
         if self._log.state.engine is Engine.GROUP:
@@ -283,16 +289,18 @@ class MysqldReconciler:
             await wait_for(self._wake, GIVE_WAY_SECONDS)
 
     async def leave(self) -> None:
-        """Before the controller stops: if mysqld has stopped, sync its relay log. The host may shut down next."""
-        if not self._unsynced.is_marked:
-            return
+        """Before the controller stops, sync what is only in memory (rules R13, R21). The host may shut down next."""
+        marks = [mark for mark in (self._relaxed, self._unsynced) if mark.is_marked]
+        act = partial(asyncio.get_running_loop().run_in_executor, self._acting)
         try:
             async with asyncio.timeout(LEAVE_SECONDS):
-                if (await self._probe())[0].state is MySQLState.DOWN:
-                    sync = partial(self._unsynced.mysqld_stopped, timeout=LEAVE_SECONDS)
-                    await asyncio.get_running_loop().run_in_executor(self._acting, sync)
+                if marks and (await self._probe())[0].state is MySQLState.DOWN:
+                    for mark in marks:
+                        await act(partial(mark.mysqld_stopped, timeout=LEAVE_SECONDS))
+                elif self._relaxed.is_marked:
+                    await act(partial(self._executor.carry_out, do.ResumeFsyncs()))
         except (MySQLError, OSError) as error:
-            logger.warning("after a reboot, this member must catch up before it counts: %s", str(error) or "timeout")
+            logger.warning("a reboot will count as a loss of power: %s", str(error) or "timeout")
 
     def poke(self) -> None:
         """Probe again now."""

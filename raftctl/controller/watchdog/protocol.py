@@ -57,6 +57,7 @@ class WatchdogFiles:
         self.controller_socket = directory / "watchdog-acks.sock"  # for the watchdog's answers
         self.memory = directory / "watchdog.json"  # the length of a lease, for the next watchdog process
         self.failsafe = directory / "failsafe.json"  # the primary's terms (`controller/failsafe.py`)
+        self.relaxed = directory / "relaxed"  # exists while mysqld may skip fsyncs (`member_files/relaxed_mark.py`)
         self.fencings = directory / "fencings.jsonl"  # fencings not yet in the history; one JSON object per line
 
 

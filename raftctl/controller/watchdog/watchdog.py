@@ -43,8 +43,10 @@ from raftctl.controller.watchdog.protocol import (
     note_fencing,
 )
 from raftctl.durable_file import write_durably
-from raftctl.errors import HostError
+from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import ServiceManager, Unit, UnitRestarter, local_services
+from raftctl.mysql import kept_settings
+from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.secret import Secret, derive_password, fingerprint
 
@@ -258,6 +260,7 @@ class Watchdog:
         if self._is_free("restarter") and watch.restart_is_due(now):
             watch.restart_tried(now)
             self._busy["restarter"] = self._restarting.submit(self._restart_controller, watch.pid)
+            self._writer.submit(self._resume_fsyncs)
         if self._is_free("files") and watch.ttl != self._remembered:
             self._busy["files"] = self._writer.submit(self._remember, watch.ttl)
 
@@ -321,6 +324,15 @@ class Watchdog:
             logger.warning("the controller %s; started it again", found)
 
     # --- mysqld ----------------------------------------------------------------------------------------
+
+    def _resume_fsyncs(self) -> None:
+        """End a catch-up without fsyncs that no controller watches (rule R21). The next one removes the mark."""
+        try:
+            if self.files.relaxed.exists():
+                with connect(self.escalation.endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+                    kept_settings.restore(conn, kept_settings.FSYNCS, (), timeout=CALL_SECONDS)
+        except (MySQLError, OSError) as error:
+            logger.warning("cannot make mysqld sync its commits again: %s", error)
 
     def _keep_failsafe(self, now: float) -> None:
         watch = self._watch

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from raftctl import untrusted_files
 from raftctl.durable_file import sync_directory
@@ -19,6 +19,8 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
 from raftctl.waiting import Deadline
 
+T = TypeVar("T")
+
 # How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
 UNSYNCED_EVENTS: Final = 10_000
 
@@ -27,6 +29,8 @@ _LOOK_SECONDS: Final = 0.005
 
 # An fsync has no deadline and cannot be cancelled. If a disk stalls, only this thread waits.
 _syncing = ThreadPoolExecutor(1, thread_name_prefix="relay-log")
+# The relay logs as they were before their last sync. A long backlog has many files, and only the last one changes.
+_synced: dict[Path, tuple[int, ...]] = {}
 
 
 @dataclass(frozen=True)
@@ -45,7 +49,7 @@ class RelayLogs:
     def check(self) -> None:
         """Raise OSError if `sync` would not find the files. A sync here could swallow an I/O error (rule R13)."""
         index = self.datadir / self.index
-        if not _names(index, self.owner):
+        if not listed(index, self.owner):
             raise FileNotFoundError(errno.ENOENT, f"{index} lists no relay log")
         _require_all(index, self.owner, lambda name: (self.datadir / name).exists())
 
@@ -53,16 +57,21 @@ class RelayLogs:
         """Sync the files. This is cheap if they are on disk already.
 
         Raises NotVerified after `timeout` seconds, and MySQLError if they cannot be read."""
-        done = _syncing.submit(_sync_all, self.datadir, self.index, self.owner)
-        try:
-            done.result(timeout)
-        except TimeoutError:
-            done.cancel()
-            raise NotVerified(f"syncing the relay log in {self.datadir} took more than {timeout:g} s") from None
-        except OSError as error:
-            why = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
-            hint = "raftctl must be able to read MySQL's files" if isinstance(error, PermissionError) else ""
-            raise MySQLError(f"cannot sync the relay log in {self.datadir}: {why}", hint=hint) from error
+        in_time(lambda: _sync_all(self.datadir, self.index, self.owner), f"the relay log in {self.datadir}", timeout)
+
+
+def in_time(sync: Callable[[], T], what: str, timeout: float) -> T:
+    """Run `sync` with a deadline. Raises NotVerified, and MySQLError with an OSError as its cause."""
+    done = _syncing.submit(sync)
+    try:
+        return done.result(timeout)
+    except TimeoutError:
+        done.cancel()
+        raise NotVerified(f"syncing {what} took more than {timeout:g} s") from None
+    except OSError as error:
+        why = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
+        hint = "raftctl must be able to read MySQL's files" if isinstance(error, PermissionError) else ""
+        raise MySQLError(f"cannot sync {what}: {why}", hint=hint) from error
 
 
 def locate(conn: Connection) -> RelayLogs:
@@ -86,20 +95,32 @@ def sync_each_event(conn: Connection, *, on: bool, timeout: float) -> None:
 
 def _sync_all(datadir: Path, place: str, owner: int | None) -> None:
     index = datadir / place
-    _require_all(index, owner, lambda name: _sync(datadir / name, owner))
+    found: dict[Path, tuple[int, ...]] = {}
+
+    def sync_if_changed(name: str) -> bool:
+        try:
+            now = (path := datadir / name).lstat()
+        except FileNotFoundError:
+            return False
+        found[path] = (now.st_dev, now.st_ino, now.st_size, now.st_ctime_ns)
+        return found[path] == _synced.get(path) or sync_file(path, owner)
+
+    _require_all(index, owner, sync_if_changed)
     sync_directory(index.parent)
+    _synced.clear()
+    _synced.update(list(found.items())[:-1])
 
 
 def _require_all(index: Path, owner: int | None, is_there: Callable[[str], bool]) -> None:
-    missing = {name for name in _names(index, owner) if not is_there(name)}
+    missing = {name for name in listed(index, owner) if not is_there(name)}
     # A file that was applied and removed meanwhile is no longer in the index. Any other missing file may hold
     # transactions that were never applied, so this member cannot report them as durable.
-    if lost := missing.intersection(_names(index, owner)):
+    if lost := missing.intersection(listed(index, owner)):
         raise FileNotFoundError(errno.ENOENT, f"{index} lists missing relay logs: {', '.join(sorted(lost))}")
 
 
-def _names(index: Path, owner: int | None) -> list[str]:
-    """Return the relay logs; none if the server was never a replica.
+def listed(index: Path, owner: int | None) -> list[str]:
+    """Return the files that an index lists; no relay logs if the server was never a replica.
 
     The server replaces its index by deleting it and renaming another file, so the index may be missing for a moment.
     Raises OSError if it stays missing."""
@@ -114,7 +135,7 @@ def _names(index: Path, owner: int | None) -> list[str]:
     raise FileNotFoundError(errno.ENOENT, f"{index} is missing, but relay logs exist")
 
 
-def _sync(path: Path, owner: int | None) -> bool:
+def sync_file(path: Path, owner: int | None) -> bool:
     """Sync one file. Returns False if it does not exist."""
     try:
         with untrusted_files.opened(path, owner=owner) as descriptor:

@@ -100,6 +100,14 @@ class SyncRelayLog(Action, frozen=True):
     each_event: bool
 
 
+class SkipFsyncs(Action, frozen=True):
+    """Write a mark to disk, then let the applier commit without fsyncs (rule R21)."""
+
+
+class ResumeFsyncs(Action, frozen=True):
+    """Make each commit durable again, sync the earlier ones, and only then remove the mark."""
+
+
 class CaughtUp(Action, frozen=True):
     """Record that this member has again every write that it may have acknowledged before it lost power."""
 
@@ -294,6 +302,7 @@ OPENING = (  # the actions that allow writes, replication or acknowledgements
     PointTo,
     DiscardRelayLog,
     CaughtUp,
+    SkipFsyncs,
     SetAcknowledging,
     BecomeSource,
     EnableWrites,
@@ -323,6 +332,8 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     PointTo: "connect replication to the primary",
     DiscardRelayLog: "discard the relay log",
     SyncRelayLog: "change how the relay log is synced",
+    SkipFsyncs: "apply its backlog without fsyncs",
+    ResumeFsyncs: "sync what it has applied without fsyncs",
     CaughtUp: "record that it has caught up",
     ClearDelay: "remove SOURCE_DELAY",
     SetAcknowledging: "configure semi-sync for a replica",

@@ -42,7 +42,8 @@ from raftctl.planner.local.stalls import (
     closed_primary,
     stalled_applier,
 )
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
+from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
 from raftctl.planner.view import receives, version_of
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
@@ -85,6 +86,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     rebuildable: bool = False
     unsynced: bool = False
     forgot: bool = False
+    relaxed: bool = False
+    silent: frozenset[str] = frozenset()  # their `reports` are out of date
 
     killed: bool = False
     rebuilding: bool = False
@@ -102,7 +105,7 @@ class Memory:
     """What a controller remembers about its mysqld. From this, it plans the next actions.
 
     `report` is the latest report for the other members. Times are monotonic seconds.
-    Only tests pass `rules` to the constructor, to replace the planning logic."""
+    Only tests pass `rules` or `limits` to the constructor."""
 
     def __init__(
         self,
@@ -111,6 +114,7 @@ class Memory:
         *,
         held: Held = Held(),  # noqa: B008 (frozen)
         rules: Callable[[Engine], MysqldRules] = rules_for,
+        limits: Limits = Limits(),  # noqa: B008 (frozen)
     ) -> None:
         self._me = me
         self._rules = rules
@@ -142,6 +146,7 @@ class Memory:
         self._applier_backoff = ApplierRetryBackoff()
         self._join_backoff = JoinBackoff()
         self._group = GroupMemory()
+        self._relaxation = Relaxation(limits)
 
     # --- observing -------------------------------------------------------------------------------------
 
@@ -312,6 +317,7 @@ class Memory:
             lost=self.high_water.held.lost,
             has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
             has_twin=bool(self._twin),
+            catch_up=self._catch_up(state, seen, known, now),
             newer_primary=primary.version
             if primary and group and version_of(primary)[:2] > version_of(seen)[:2]
             else "",
@@ -321,6 +327,14 @@ class Memory:
             is_hard_to_reach=group is not None
             and any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me)),
         )
+
+    def _catch_up(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> CatchUp:
+        own = msgspec.structs.replace(self.report, relaxed=known.relaxed)
+        others = {m: report for m, report in known.reports.items() if m != self._me and m not in known.silent}
+        is_able = known.confirmed and not (known.incomplete or known.unverified or self._applier.is_due(now))
+        return self._relaxation.decide(state, own, seen if is_able else None, others, now)
 
     def _make_report(
         self,
@@ -352,6 +366,7 @@ class Memory:
             forgot=known.forgot,
             lost=self.high_water.held.lost,
             failed_paths=known.failed_paths,
+            relaxed=known.relaxed,
         )
 
     def _note(self, plan: LocalPlan, known: Circumstances) -> str:

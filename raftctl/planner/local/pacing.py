@@ -36,6 +36,7 @@ _CLOSING: Final = (
     do.StopReceiver,
     do.StopWriting,
     do.RaiseAcks,
+    do.ResumeFsyncs,
     do.LockAccounts,
     do.LeaveGroup,
     do.HoldWrites,

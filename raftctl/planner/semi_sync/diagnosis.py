@@ -218,7 +218,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         return Refusal(Reason.PRIMARY_ALONE, text + continue_without(state, view, (state.primary,)))
     if loss:
         return loss
-    if not any(state.required_gtids <= report.on_disk for report in up):
+    if not any(state.required_gtids <= report.on_disk and not report.incomplete for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)
     if all(report.unfit for report in up):
@@ -255,7 +255,8 @@ def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primar
     seen = reports[primary].observation if primary in reports else None
     if seen is None:
         return GTIDSet()
-    lost = (state.required_gtids - seen.holds) | reports[primary].lost
+    holds = GTIDSet() if reports[primary].incomplete else seen.holds
+    lost = (state.required_gtids - holds) | reports[primary].lost
     for member, report in reports.items():
         # A newer report alone can make a replica seem ahead. But not if the replica itself has compared its GTIDs
         # (`needs_rebuild`), and the primary is read-only.

@@ -55,7 +55,8 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
 
 def _with_way_out(state: ClusterState, view: ClusterView, diagnosis: Diagnosis, held: Refusal) -> Refusal:
     """A primary that has lost writes never opens by itself. So say what a person can do if no failover follows."""
-    has_required = state.required_gtids <= _executed(view.up(state, state.primary))
+    report = view.up(state, state.primary)
+    has_required = state.required_gtids <= _executed(report) and not (report and report.incomplete)
     way_out = f". To go on without them, run `{FLAG}`" if has_required else choose_data(state)
     if held.reason is Reason.PRIMARY_ALONE:
         return Refusal(Reason.NO_TARGET, f"{diagnosis.why}{way_out}", state.primary)
@@ -369,6 +370,8 @@ def _ineligible(
 ) -> Refusal | None:
     if report.unfit:
         return Refusal(Reason.NO_TARGET, f"{member} is unfit: {report.unfit}", member)
+    if report.incomplete:
+        return Refusal(Reason.NO_TARGET, f"{member} must be rebuilt", member)
     if report.errant:
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if not state.required_gtids <= report.holds:

@@ -11,7 +11,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.housekeeping import free_applier
 
@@ -42,8 +42,10 @@ def why_forgotten(state: ClusterState, reports: Iterable[MemberReport]) -> list[
 def keep_syncing(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Return the action that makes a replica that acknowledges follow `acknowledge_from`.
 
-    A passive one gets the mark too, so that it is not promoted with a relay log that a power cut has torn."""
-    if state.settings.acknowledge_from == "memory" or me in state.passive:
+    A passive one gets the mark too, so that it is not promoted with a relay log that a power cut has torn. During a
+    promotion no other one gets it, because the new primary may rely on a report without the mark (rule R21)."""
+    is_guard = state.phase is Phase.PROMOTING and (not context.unsynced or context.catch_up is CatchUp.GUARD)
+    if (state.settings.acknowledge_from == "memory" and not is_guard) or me in state.passive:
         return (do.SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
     return sync_for_good(context) if seen.relay_log_synced else (do.SyncRelayLog(each_event=True),)
 

@@ -139,7 +139,7 @@ def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the member has applied all that the primary was promoted with, and others could follow it."""
     report = view.up(state, member)
     seen = report.observation if report else None
-    if report is None or seen is None or report.unfit:
+    if report is None or seen is None or report.unfit or report.incomplete:
         return False
     return state.required_gtids <= seen.gtid_executed and can_serve(state, view, member, if_all_return=True)
 

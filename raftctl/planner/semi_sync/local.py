@@ -8,10 +8,12 @@ That is unsafe, because a failover may rely on this replica to stay disconnected
 
 from __future__ import annotations
 
+from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Wait
+from raftctl.planner.semi_sync import catch_up
 from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
 from raftctl.planner.semi_sync.replica import has_lost_its_data, plan_replica, plan_standby, points_to
 
@@ -24,6 +26,11 @@ CHANGE_SECONDS = 5.0
 
 def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Return the actions for member `me`. Its mysqld answers and was just observed."""
+    plan = _plan_role(state, me, catch_up.without_own_settings(seen, context.catch_up), context)
+    return catch_up.amend(plan, context.catch_up)
+
+
+def _plan_role(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
     if state.primary == me:
@@ -39,9 +46,11 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
 
     A replica is fenced when it has stopped receiving. The old primary is fenced when it has stopped writing.
     The caller must observe mysqld (`seen`) after that stop, not before."""
-    if state.primary or context.proofs.stopped_epoch != state.epoch:
+    if state.primary or context.proofs.stopped_epoch != state.epoch or context.catch_up.is_marked:
         return 0
-    if context.incomplete or has_lost_its_data(state, me, seen):
+    # If a person has accepted a loss, an incomplete replica counts as fenced. Its report says that it holds nothing.
+    is_excused = context.incomplete and me != state.previous_primary and accepts_failover(state)
+    if (context.incomplete or has_lost_its_data(state, me, seen)) and not is_excused:
         return 0
     if state.previous_primary == me:
         return state.epoch if seen.is_quiet else 0

@@ -31,7 +31,7 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
         return LocalPlan((do.Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
     if not context.confirmed:
         return LocalPlan(note="waits for a lease")
-    if context.incomplete or context.unverified:  # only `raftctl force-members` promotes such a member (rule R10)
+    if context.incomplete or context.unverified:  # after `raftctl force-members`, or a power cut (rules R10, R21)
         return LocalPlan(note="stays read-only: " + (INCOMPLETE if context.incomplete else "checks the cloned data"))
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")

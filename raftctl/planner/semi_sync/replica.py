@@ -31,7 +31,7 @@ READING_ERRORS = frozenset({1236, 13114})
 # The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
 # exists already; a foreign key fails; a type does not fit.
 DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
-INCOMPLETE = "a CLONE did not finish"
+INCOMPLETE = "its data are incomplete, after an unfinished CLONE or a power cut in a catch-up"
 GIVEN_UP = "it has writes whose loss a person has accepted"
 UNREADABLE = "its relay log cannot be read"
 

@@ -258,8 +258,8 @@ def _cannot_acknowledge_to_target(state: ClusterState, view: ClusterView, member
 def _durable(state: ClusterState, report: MemberReport) -> GTIDSet:
     """Return what the member keeps if it loses power (rule R13). It syncs its relay log only while it acknowledges."""
     seen = report.observation
-    if seen is None:
-        return report.on_disk
+    if seen is None or report.relaxed or report.incomplete:
+        return GTIDSet()
     is_unsynced = report.unsynced or (state.source_acks > 0 and not seen.semi_sync.replica_enabled)
     return seen.gtid_executed if is_unsynced else report.on_disk
 

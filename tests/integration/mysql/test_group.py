@@ -211,7 +211,9 @@ def test_a_complete_outage(mysqld_factory: MySQLFactory, writers: Writers, tmp_p
         log = SimpleNamespace(state=a_state(engine=Engine.GROUP))
         context: Any = SimpleNamespace(endpoint=admin.endpoint, log=log, directory=tmp_path, cluster_id="c1")
         unused: Any = None
-        executor = ActionExecutor(context, authorities=unused, unsynced=unused, spare=list, cloning=unused, kill=unused)
+        executor = ActionExecutor(
+            context, authorities=unused, unsynced=unused, relaxed=unused, spare=list, cloning=unused, kill=unused
+        )
         assert executor.executed()[0] == written
     found_group(db2)
     assert values(db2) == [1]

@@ -42,7 +42,9 @@ def a_new_controller(member: MySQLMember, directory: Path, password: Secret = PA
         ask_leader=unused,
     )
     unsynced = UnsyncedRelayLog(directory, boot="first")
-    return ActionExecutor(context, authorities=unused, unsynced=unsynced, spare=list, cloning=unused, kill=unused)
+    return ActionExecutor(
+        context, authorities=unused, unsynced=unsynced, relaxed=unused, spare=list, cloning=unused, kill=unused
+    )
 
 
 def test_accounts_that_are_right_are_left_alone(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:

@@ -13,12 +13,13 @@ import dataclasses
 from collections.abc import Callable, Iterable
 
 from raftctl.cluster.gtid import GTIDSet, Interval
-from raftctl.cluster.observation import Channel, MySQLObservation, Reader, ReceiverState, SemiSync
+from raftctl.cluster.observation import RELAXED, Channel, MySQLObservation, Reader, ReceiverState, SemiSync
 
 REFUSED = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 UNREACHABLE = 2003  # CR_CONN_HOST_ERROR
 LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
 UNREADABLE = 13121  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE
+NO_ROWS = 0  # no transaction has this content
 
 
 class Violation(AssertionError):
@@ -88,6 +89,7 @@ class Mysqld:
         self.purged = GTIDSet()
         self.relay: list[Transaction] = []
         self.unsynced: list[Transaction] = []  # received, but lost if the host loses power
+        self.unflushed: list[Transaction] = []  # applied without fsyncs: a loss of power leaves only their GTIDs
         self.tear: int | None = None  # the applier can read only so many more transactions of the relay log
         self.received_set = GTIDSet()
         self.channel: Mysqld | None = None
@@ -114,7 +116,7 @@ class Mysqld:
         self.running = 0  # statements that passed the read-only check but are not in the binary log yet
         self.killed_running = 0  # those of them whose client is gone
         self.source_enabled, self.wait_for = False, 0
-        self.acknowledging = False
+        self.acknowledging = self.skips_fsyncs = False
         self.from_memory = False  # it does not sync each event, although it acknowledges
         self.receiver = ReceiverState.OFF
         self.receiver_error = 0
@@ -144,6 +146,8 @@ class Mysqld:
         was_writing = bool(self.unsynced) or (self.alive and self.dump is not None)
         self.kill()
         self.boot += 1
+        self.executed |= {transaction.gtid: NO_ROWS for transaction in self.unflushed}
+        self.unflushed = []
         for transaction in self.unsynced[keep:]:
             if transaction in self.relay:
                 self.relay.remove(transaction)
@@ -339,6 +343,7 @@ class Mysqld:
             self.tear -= 1
         if transaction.gtid not in self.executed:
             self.log(transaction, client=False)
+            self.unflushed += [transaction] * self.skips_fsyncs
 
     # --- actions of controllers -----------------------------------------------------------------------
 
@@ -431,7 +436,7 @@ class Mysqld:
         self.kill()
         self.binlog, self.executed, self.executed_set = [], {}, GTIDSet()
         self.purged, self.received_set, self.relay, self.channel = GTIDSet(), GTIDSet(), [], None
-        self.unsynced, self.tear = [], None
+        self.unsynced, self.unflushed, self.tear = [], [], None
         if renew_uuid:
             self.renew_uuid()
 
@@ -469,6 +474,7 @@ class Mysqld:
             ),
             readers=tuple(self.readers.values()),
             donates=donates,
+            changed_settings=RELAXED if self.skips_fsyncs else (),
             relay_log_synced=self.syncs_each_event,
         )
 

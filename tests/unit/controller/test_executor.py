@@ -57,7 +57,9 @@ def a_new_controller(
         events_of=unused,
         ask_leader=unused,
     )
-    return ActionExecutor(context, authorities=unused, unsynced=unused, spare=list, cloning=cloning, kill=kill)
+    return ActionExecutor(
+        context, authorities=unused, unsynced=unused, relaxed=unused, spare=list, cloning=cloning, kill=kill
+    )
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from raftctl.mysql.replication.replica import (
     HEARTBEAT_SECONDS,
     end_applier,
     forget_source,
+    point_receiver_to,
     point_to,
     receiver_state,
     start_applier,
@@ -44,7 +45,9 @@ LOCKS = "SELECT COUNT(*) FROM performance_schema.data_locks WHERE OBJECT_SCHEMA 
 
 
 @contextlib.contextmanager
-def receiving_through(connection: CutConnection, replica: MySQLMember, source: MySQLMember) -> Iterator[None]:
+def receiving_through(
+    connection: CutConnection, replica: MySQLMember, source: MySQLMember, *, applies: bool = True
+) -> Iterator[None]:
     """Cut the replica's connection in the middle of the transaction that is written."""
     with replica.admin() as admin:
         point_to(admin, replace(source.as_source_of(replica), port=connection.port), timeout=20.0)
@@ -54,7 +57,8 @@ def receiving_through(connection: CutConnection, replica: MySQLMember, source: M
         yield
         wait_until(lambda: receiver_state(admin) == "CONNECTING", what="the receiver to read everything that arrived")
         stop_receiver(admin, spare=(), timeout=DEADLINE_S)
-    wait_until(lambda: has_begun(replica), what="the applier to start the transaction")
+    if applies:
+        wait_until(lambda: has_begun(replica), what="the applier to start the transaction")
 
 
 def with_a_big_table(make: MySQLFactory, *names: str) -> list[MySQLMember]:
@@ -167,6 +171,46 @@ def test_a_half_received_transaction_is_applied_if_the_next_source_has_it(mysqld
     repoint(replica, promoted)
     catch_up(promoted, replica)
     assert len({checksum(server) for server in (promoted, replica)}) == 1
+
+
+@pytest.mark.parametrize("next_has_it", [True, False])
+def test_a_backlog_may_end_in_half_a_transaction(mysqld_factory: MySQLFactory, next_has_it: bool) -> None:
+    """The new source's writes come to lie behind it, and mysqld crashes before the applier gets there."""
+    source, promoted, replica = with_a_big_table(mysqld_factory, "db1", "db2", "db3")
+    small = "INSERT INTO t.big (text) VALUES ('small')"
+    with replica.root() as lock, promoted.admin() as admin:
+        lock.execute("LOCK TABLES t.big READ")
+        with (
+            contextlib.closing(CutConnection(source.server.port)) as connection,
+            receiving_through(connection, replica, source, applies=False),
+            source.root() as root,
+        ):
+            for _ in range(3):
+                root.execute(small)
+                root.execute("UPDATE t.big SET text = CONCAT(text, '+')")
+            catch_up(source, promoted)
+            if not next_has_it:
+                forget_source(admin, timeout=20.0)
+            write(source)
+        if next_has_it:
+            catch_up(source, promoted)
+        source.server.kill()
+        with promoted.root() as root:
+            root.execute("SET GLOBAL read_only = OFF")
+            root.execute(small)
+        with replica.admin() as own:
+            point_receiver_to(own, promoted.as_source_of(replica), timeout=20.0)
+            start_receiver(own, timeout=DEADLINE_S)
+            wait_until(lambda: observe(own).holds == observe(admin).gtid_executed, what="it has received everything")
+            backlog = observe(own).backlog
+        replica.server.kill()
+    replica.server.start()
+    with replica.admin() as own:
+        assert observe(own).backlog == backlog
+        assert backlog.count() == 7 + next_has_it
+        start_applier(own, timeout=DEADLINE_S)
+    catch_up(promoted, replica)
+    assert (executed(replica), checksum(replica)) == (executed(promoted), checksum(promoted))
 
 
 def test_changing_the_source_keeps_our_options_and_a_running_applier(mysqld_factory: MySQLFactory) -> None:

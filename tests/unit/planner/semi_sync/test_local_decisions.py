@@ -14,6 +14,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
+from raftctl.planner.semi_sync.replica import INCOMPLETE
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,
@@ -566,7 +567,7 @@ CASES = {
         ADMITTED,
         "db3",
         a_replica(executed="", received="A:1-100", channel=a_channel(receiver="OFF"), semi_sync=SILENT),
-        (do.Rebuild("db1", "a CLONE did not finish"),),
+        (do.Rebuild("db1", INCOMPLETE),),
         a_context(incomplete=True),
     ),
     "extra transactions are removed by a rebuild": Case(

@@ -1,0 +1,186 @@
+"""Replicas that lag: they acknowledge before they have applied (rule R5), and catch up without fsyncs (rule R21).
+
+The backlogs are updates of a table without a key, so a replica scans it for each of them. Power cuts are real ones."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from raftctl.cluster.events import Event
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.observe.probe import observe
+from raftctl.sandbox.cluster import Target
+from tests.support.dba import dba_of
+from tests.support.faults.disk import can_be_had
+from tests.support.faults.locks import writes_held
+from tests.support.faults.power import unavailable
+from tests.support.faults.power_cuts import cut_power, power_on
+from tests.support.hand_made import sandbox_sql
+from tests.support.stage import CALM, WAIT_SECONDS, start_stage
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns]
+
+NAMES = ("db1", "db2", "db3")
+UPDATES = 1800
+DOUBLINGS = 13
+DURABLE, RELAXED = "1\t1", "0\t2"
+
+
+@pytest.fixture(scope="module")
+def stage(distribution):
+    if unavailable() or not can_be_had():
+        pytest.skip(unavailable() or "no file system on a loop device can be mounted here")
+    with start_stage(settings=(*CALM, "failover.cooldown=1s"), disks=True) as made:
+        yield made
+
+
+class Scene:
+    """A healthy cluster with the tables `gate`, `scanned` and `added`."""
+
+    def __init__(self, stage):
+        self.stage, self.primary = stage, stage.healthy_primary()
+        self.first, self.second = (name for name in NAMES if name != self.primary)
+        self._since = stage.history()[-1].index
+        self.sql(
+            self.primary,
+            "DROP TABLE IF EXISTS gate, scanned, added; CREATE TABLE gate (n INT); CREATE TABLE added (n INT);"
+            "CREATE TABLE scanned (id INT, n INT); INSERT INTO scanned VALUES (0, 0);"
+            + "INSERT INTO scanned SELECT * FROM scanned;" * DOUBLINGS
+            + "INSERT INTO scanned VALUES (1, 0); SET sql_log_bin = 0; CREATE INDEX only_here ON scanned (id)",
+        )
+        stage.wait_equal(self.primary)
+
+    def sql(self, member, statements):
+        return sandbox_sql(self.stage.sandbox)(member, f"USE `{self.stage.database}`; {statements}")
+
+    def seen(self, member):
+        with connect(self.stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as conn:
+            return observe(conn)
+
+    def fsyncs(self, member):
+        return self.sql(member, "SELECT @@sync_binlog, @@innodb_flush_log_at_trx_commit")
+
+    def wait_fsyncs(self, member, wanted):
+        wait_until(lambda: self.fsyncs(member) == wanted, what=f"{member} has {wanted!r}", timeout=WAIT_SECONDS)
+
+    def wait_received(self):
+        written = self.stage.executed(self.primary)
+        wait_until(lambda: all(written <= self.seen(name).holds for name in NAMES), what="all have received")
+
+    @contextlib.contextmanager
+    def backlog_on(self, *members):
+        """Hold the appliers in front of a backlog. A lost row of `added` would stop no applier."""
+        with contextlib.ExitStack() as locks:
+            for member in members:
+                conn = locks.enter_context(connect(self.stage.endpoint(member), connect_timeout=10.0, timeout=60.0))
+                conn.execute(f"LOCK TABLES `{self.stage.database}`.gate READ")
+            one = "BEGIN; UPDATE scanned SET n = n + 1 WHERE id = 1; INSERT INTO added VALUES (1); COMMIT;"
+            self.sql(self.primary, "INSERT INTO gate VALUES (1);" + one * UPDATES)
+            self.wait_received()
+            yield
+
+    def relaxed_replica(self):
+        with self.backlog_on(self.first):
+            wait_until(lambda: self.seen(self.first).apply_lag_seconds > 5, what="it lags", timeout=WAIT_SECONDS)
+            assert self.fsyncs(self.first) == DURABLE, "an applier that stands still gains nothing"
+        return self._applying_relaxed(self.first)
+
+    def relaxed_primary(self):
+        with self.backlog_on(self.first, self.second):
+            cut_power(self.stage, [self.primary])
+            chosen = self.stage.wait(lambda s: s.primary not in (None, self.primary), "a promotion").primary
+        return self._applying_relaxed(chosen)
+
+    def _applying_relaxed(self, member):
+        self.wait_fsyncs(member, RELAXED)
+        before = self.stage.executed(member).count()
+        wait_until(lambda: self.stage.executed(member).count() > before + 20, what="it applies")
+        assert self.fsyncs(self.second if member == self.first else self.first) == DURABLE
+        return member
+
+    def members_with(self, kind):
+        return {entry.member for entry in self.stage.history() if entry.index > self._since and entry.kind == kind}
+
+    def verify(self, *, rebuilt=()):
+        self.stage.wait_equal(self.stage.healthy_primary())
+        for name in NAMES:
+            assert self.sql(name, "SELECT SUM(n) FROM scanned; SELECT SUM(n) FROM added").split() == [str(UPDATES)] * 2
+            self.wait_fsyncs(name, DURABLE)
+        assert self.members_with(Event.REBUILD_STARTED) == set(rebuilt), self.stage.story()
+        assert not self.members_with(Event.SETTINGS_RESTORED)
+
+
+@pytest.fixture
+def scene(stage):
+    return Scene(stage)
+
+
+@pytest.mark.parametrize("change", ["failover", "switchover"])
+def test_a_replica_acknowledges_to_a_new_primary_while_it_applies_nothing(stage, scene, change):
+    """Its name would win the tie. A backup holds its applier, and is left alone."""
+    login = dba_of(stage, scene.first)
+    with stage.writing() as writer, connect(login, connect_timeout=10.0, timeout=60.0) as backup:
+        backup.execute("FLUSH TABLES WITH READ LOCK")
+        wait_until(lambda: scene.seen(scene.first).apply_lag_seconds > 6, what="it lags", timeout=WAIT_SECONDS)
+        applied = stage.executed(scene.first)
+        if change == "switchover":
+            assert stage.raftctl("switchover", "--yes").returncode == 0
+            stage.sandbox.kill(scene.primary, Target.HOST)
+        else:
+            with writes_held(stage, scene.primary):
+                scene.wait_received()
+                stage.sandbox.kill(scene.primary, Target.HOST)
+        assert stage.wait_new_primary(scene.primary).primary == scene.second
+        assert writer.wait_for(50, WAIT_SECONDS), stage.story()
+        assert stage.executed(scene.first) == applied
+        backup.execute("UNLOCK TABLES")
+        power_on(stage, [scene.primary])
+    stage.verify(writer)
+    assert scene.members_with(Event.PROMOTE) == {scene.second}
+
+
+def test_a_replica_that_loses_power_in_a_catch_up_is_rebuilt(stage, scene):
+    replica = scene.relaxed_replica()
+    cut_power(stage, [replica])
+    power_on(stage, [replica])
+    scene.verify(rebuilt=[replica])
+
+
+def test_a_crash_of_mysqld_in_a_catch_up_and_a_power_cut_just_after_it_cost_nothing(stage, scene):
+    replica = scene.relaxed_replica()
+    stage.sandbox.kill(replica, Target.MYSQLD)
+    stage.wait_equal(scene.primary)
+    wait_until(lambda: not any((stage.sandbox.directory / replica).glob("*/state/relaxed")), what="the mark goes")
+    cut_power(stage, [replica])
+    power_on(stage, [replica])
+    scene.verify()
+
+
+def test_the_fsyncs_come_back_without_the_controller(stage, scene):
+    replica = scene.relaxed_replica()
+    assert any((stage.sandbox.directory / replica).glob("*/state/relaxed"))
+    stage.sandbox.kill(replica, Target.CONTROLLER)
+    scene.wait_fsyncs(replica, DURABLE)
+    stage.sandbox.start(replica, Target.CONTROLLER)
+    scene.verify()
+
+
+def test_after_a_blackout_in_a_promotion_the_other_replica_takes_over(stage, scene):
+    chosen = scene.relaxed_primary()
+    cut_power(stage, NAMES)
+    power_on(stage, [scene.first, scene.second])
+    stage.wait(lambda s: s.primary not in (None, chosen) and s.phase == "steady", "writes without a person", 180)
+    power_on(stage, [scene.primary])
+    scene.verify(rebuilt=[chosen])
+
+
+def test_a_new_primary_has_synced_its_backlog_when_it_opens(stage, scene):
+    chosen = scene.relaxed_primary()
+    seen = wait_until(lambda: (s := scene.seen(chosen)).writable and s, what="it opens", timeout=180, pause_max=0.01)
+    cut_power(stage, [chosen])
+    assert not seen.changed_settings
+    power_on(stage, [chosen, scene.primary])
+    scene.verify()
