@@ -345,7 +345,7 @@ def _unsound(probes: Mapping[str, SurvivorProbe], names: Iterable[str], instead:
             without = f", or `--to {instead}` to go on without its last transactions" if instead else ""
             why = f"{name} is unfit: {probes[name].unfit}. To use its data anyway, add `--to {name}`{without}"
         if probes[name].is_half_copied:
-            why = f"{name} has no usable data: a CLONE into it did not finish"
+            why = f"{name} has no usable data: a CLONE did not finish, or it lost power in a catch-up"
         yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
 
 

@@ -63,6 +63,9 @@ class Scene:
     def fsyncs(self, member):
         return self.sql(member, "SELECT @@sync_binlog, @@innodb_flush_log_at_trx_commit")
 
+    def is_marked(self, member):
+        return (self.stage.sandbox.directory / member / "state" / "relaxed").exists()
+
     def wait_fsyncs(self, member, wanted):
         wait_until(lambda: self.fsyncs(member) == wanted, what=f"{member} has {wanted!r}", timeout=WAIT_SECONDS)
 
@@ -153,7 +156,7 @@ def test_a_crash_of_mysqld_in_a_catch_up_and_a_power_cut_just_after_it_cost_noth
     replica = scene.relaxed_replica()
     stage.sandbox.kill(replica, Target.MYSQLD)
     stage.wait_equal(scene.primary)
-    wait_until(lambda: not any((stage.sandbox.directory / replica).glob("*/state/relaxed")), what="the mark goes")
+    wait_until(lambda: not scene.is_marked(replica), what="the mark goes")
     cut_power(stage, [replica])
     power_on(stage, [replica])
     scene.verify()
@@ -161,7 +164,7 @@ def test_a_crash_of_mysqld_in_a_catch_up_and_a_power_cut_just_after_it_cost_noth
 
 def test_the_fsyncs_come_back_without_the_controller(stage, scene):
     replica = scene.relaxed_replica()
-    assert any((stage.sandbox.directory / replica).glob("*/state/relaxed"))
+    assert scene.is_marked(replica)
     stage.sandbox.kill(replica, Target.CONTROLLER)
     scene.wait_fsyncs(replica, DURABLE)
     stage.sandbox.start(replica, Target.CONTROLLER)

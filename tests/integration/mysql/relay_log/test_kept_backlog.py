@@ -74,7 +74,7 @@ def test_the_redo_log_of_a_stopped_mysqld_is_synced_too(standing, tmp_path, monk
     commits, synced = RelaxedCommits(tmp_path, boot="first"), []
     with standing.admin() as admin:
         commits.begin(admin, timeout=DEADLINE_S)
-        monkeypatch.setattr(os, "fsync", lambda file: synced.append(os.readlink(f"/proc/self/fd/{file}")))
+        monkeypatch.setattr(os, "fsync", lambda file: synced.append(os.path.realpath(f"/proc/self/fd/{file}")))
         commits.mysqld_stopped(timeout=DEADLINE_S)
         assert any("ib_redo" in path for path in synced)
         assert not commits.is_marked
