@@ -70,6 +70,20 @@
         quiet: true
       run_once: true
 
+    # Such a server may look healthy, and only this file says that it lacks rows.
+    - name: Look for the mark of incomplete data
+      ansible.builtin.stat:
+        path: "{{ raftctl_directory }}/state/rebuilding"
+      register: incomplete
+
+    - name: Check that no server is left with incomplete data
+      ansible.builtin.assert:
+        that: not incomplete.stat.exists
+        fail_msg: >-
+          {{ inventory_hostname }} has incomplete data, after an unfinished CLONE or a power cut in a catch-up. Wait until raftctl has
+          rebuilt it. If you will not use its data again, delete {{ raftctl_directory }}/state/rebuilding there
+        quiet: true
+
     # Before the units stop: without them, the address would expire within seconds.
     - name: Leave the virtual IP on the primary
       ansible.builtin.command:

@@ -16,8 +16,6 @@ NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST
 TOO_MANY_CONNECTIONS = 1040
 RELAY_LOG_UNREADABLE = (13121, 1594)  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients
 APPLIER_FATAL = 13117  # ER_SERVER_REPLICA_FATAL_ERROR has many causes
-# A catch-up without fsyncs (rule R21). Both logs still reach the page cache, so a crash of mysqld alone loses nothing.
-RELAXED = ("sync_binlog = 0", "innodb_flush_log_at_trx_commit = 2")
 
 
 class Reader(msgspec.Struct, frozen=True):

@@ -30,7 +30,7 @@ class Mark(msgspec.Struct, frozen=True):
     is_cleared: bool = True
 
 
-_MARK: Final = StateFile(FILE, Mark, if_damaged=Mark(donor=""), must_be_readable=True)
+_MARK: Final = StateFile(FILE, Mark, if_damaged=Mark(donor="", is_cleared=False), must_be_readable=True)
 load, save, remove = _MARK.load, _MARK.save, _MARK.remove
 
 

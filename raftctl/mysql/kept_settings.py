@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from raftctl.mysql.connection.client import Connection
+from raftctl.cluster.names import RELAXED
+from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.server_config import SEMI_SYNC_TIMEOUT_MS
@@ -65,3 +66,22 @@ def restore(conn: Connection, settings: Collection[str], persisted: Collection[s
             raise LockWaitTimeout(f"{conn.endpoint}: a running statement blocks SET GLOBAL super_read_only = ON")
     for name in sorted(set(persisted) & set(NEVER_PERSISTED), key=NEVER_PERSISTED.index):
         conn.execute(f"RESET PERSIST IF EXISTS {name}", timeout=timeout)
+
+
+def skip_fsyncs(conn: Connection, *, timeout: float) -> None:
+    """Let commits end before they are on disk. The caller must first write the mark of rule R21."""
+    conn.execute(f"SET GLOBAL {', GLOBAL '.join(RELAXED)}", timeout=timeout)
+
+
+def resume_fsyncs(conn: Connection, *, timeout: float) -> None:
+    """Make commits durable again, and sync the redo log. MySQL syncs the binary log only at the next commit."""
+    restore(conn, FSYNCS, (), timeout=timeout)
+    conn.execute("FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS", timeout=timeout)
+
+
+def log_places(conn: Connection) -> Row:
+    """Return `datadir`, the `index` of the binary logs, and the home of the `redo` log."""
+    return conn.query(
+        "SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS `index`,"
+        " COALESCE(@@GLOBAL.innodb_log_group_home_dir, '') AS redo"
+    )[0]

@@ -316,7 +316,7 @@ class ClusterRestore:
         else:
             text = "no member that answers is known to have applied every acknowledged write"
             raise RefusedError(text, reason="not-archived", hint="see `raftctl status`")
-        holders.sort(key=lambda name: name != self._state.last_primary)
+        holders.sort(key=lambda name: (self._hosts[name].has_given_up(), name != self._state.last_primary))
         try:
             self._archive_on(holders, jobs.Archive(order=self._order(now.gtids), is_salvage=not now.is_all))
         except RefusedError as error:

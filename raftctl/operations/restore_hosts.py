@@ -23,7 +23,7 @@ from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
-from raftctl.member_files import clone_mark
+from raftctl.member_files import clone_mark, relaxed_mark
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.restore_mark import HOLD, RELEASED, Mark
@@ -35,8 +35,15 @@ from raftctl.mysql.replication.replica import reset_binary_logs
 from raftctl.waiting import retry
 
 HOST_SECONDS: Final = 30.0
-# With these, the controller would take the restore for a loss of data (rules R13, R15, R16).
-_ABOUT_OLD_DATA: Final = (high_water.FILE, unsynced.FILE, errant.ERRANT, errant.PROOF, kept_files.REQUEST)
+# With these, the controller would take the restore for a loss of data (rules R13, R15, R16, R21).
+_ABOUT_OLD_DATA: Final = (
+    high_water.FILE,
+    unsynced.FILE,
+    relaxed_mark.FILE,
+    errant.ERRANT,
+    errant.PROOF,
+    kept_files.REQUEST,
+)
 
 
 class RestoredHost:

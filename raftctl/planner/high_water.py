@@ -195,7 +195,7 @@ def missing_text(state: ClusterState, view: ClusterView, reports: Collection[Mem
     if state.engine.traits.elects_primary:  # any member may have been the primary, without an entry in the log
         writer, missing = "the group", missing | GTIDSet.union_of(map(_lost_of_the_group, reports))
     for report in reports:
-        missing = missing - report.on_disk - report.harmless
+        missing = missing - report.harmless - (GTIDSet() if report.incomplete else report.on_disk)
     if not missing:
         return ""
     names = " or ".join(report.member for report in reports)

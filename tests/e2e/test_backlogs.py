@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 NAMES = ("db1", "db2", "db3")
 UPDATES = 1800
-DOUBLINGS = 13
+DOUBLINGS = 12
 DURABLE, RELAXED = "1\t1", "0\t2"
 
 
@@ -76,14 +76,17 @@ class Scene:
     @contextlib.contextmanager
     def backlog_on(self, *members):
         """Hold the appliers in front of a backlog. A lost row of `added` would stop no applier."""
-        with contextlib.ExitStack() as locks:
-            for member in members:
-                conn = locks.enter_context(connect(self.stage.endpoint(member), connect_timeout=10.0, timeout=60.0))
+        with contextlib.ExitStack() as close:
+            locks = {
+                name: close.enter_context(connect(self.stage.endpoint(name), connect_timeout=10.0, timeout=60.0))
+                for name in members
+            }
+            for conn in locks.values():
                 conn.execute(f"LOCK TABLES `{self.stage.database}`.gate READ")
             one = "BEGIN; UPDATE scanned SET n = n + 1 WHERE id = 1; INSERT INTO added VALUES (1); COMMIT;"
             self.sql(self.primary, "INSERT INTO gate VALUES (1);" + one * UPDATES)
             self.wait_received()
-            yield
+            yield locks
 
     def relaxed_replica(self):
         with self.backlog_on(self.first):
@@ -91,11 +94,14 @@ class Scene:
             assert self.fsyncs(self.first) == DURABLE, "an applier that stands still gains nothing"
         return self._applying_relaxed(self.first)
 
+    @contextlib.contextmanager
     def relaxed_primary(self):
-        with self.backlog_on(self.first, self.second):
+        """The other replica stays behind: if it were ready first, it would take over."""
+        with self.backlog_on(self.first, self.second) as locks:
             cut_power(self.stage, [self.primary])
             chosen = self.stage.wait(lambda s: s.primary not in (None, self.primary), "a promotion").primary
-        return self._applying_relaxed(chosen)
+            locks[chosen].close()
+            yield self._applying_relaxed(chosen)
 
     def _applying_relaxed(self, member):
         self.wait_fsyncs(member, RELAXED)
@@ -171,9 +177,21 @@ def test_the_fsyncs_come_back_without_the_controller(stage, scene):
     scene.verify()
 
 
+def test_a_catch_up_ends_beside_a_backup(stage, scene):
+    login = dba_of(stage, scene.first)
+    replica = scene.relaxed_replica()
+    with connect(login, connect_timeout=10.0, timeout=60.0) as backup:
+        backup.execute("FLUSH TABLES WITH READ LOCK")
+        wait_until(lambda: not scene.is_marked(replica), what="the mark goes", timeout=WAIT_SECONDS)
+        assert scene.fsyncs(replica) == DURABLE
+        assert scene.seen(replica).backlog
+        backup.execute("UNLOCK TABLES")
+    scene.verify()
+
+
 def test_after_a_blackout_in_a_promotion_the_other_replica_takes_over(stage, scene):
-    chosen = scene.relaxed_primary()
-    cut_power(stage, NAMES)
+    with scene.relaxed_primary() as chosen:
+        cut_power(stage, NAMES)
     power_on(stage, [scene.first, scene.second])
     stage.wait(lambda s: s.primary not in (None, chosen) and s.phase == "steady", "writes without a person", 180)
     power_on(stage, [scene.primary])
@@ -181,9 +199,11 @@ def test_after_a_blackout_in_a_promotion_the_other_replica_takes_over(stage, sce
 
 
 def test_a_new_primary_has_synced_its_backlog_when_it_opens(stage, scene):
-    chosen = scene.relaxed_primary()
-    seen = wait_until(lambda: (s := scene.seen(chosen)).writable and s, what="it opens", timeout=180, pause_max=0.01)
-    cut_power(stage, [chosen])
+    with scene.relaxed_primary() as chosen:
+        seen = wait_until(
+            lambda: (s := scene.seen(chosen)).writable and s, what="it opens", timeout=180, pause_max=0.01
+        )
+        cut_power(stage, [chosen])
     assert not seen.changed_settings
     power_on(stage, [chosen, scene.primary])
     scene.verify()

@@ -52,7 +52,7 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
-    if mysql is None or mysql.state is not MySQLState.REPLICA or mysql.observation is None:
+    if mysql is None or mysql.state is not MySQLState.REPLICA or mysql.observation is None or mysql.incomplete:
         return False
     lag = mysql.observation.apply_lag_seconds
     return lag is not None and lag <= lag_max
@@ -84,7 +84,7 @@ def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open:
 def replica_verdict(mysql: MySQLFacts, lag_max: float, *, confirmed: bool) -> Verdict:
     if is_healthy_replica(mysql, lag_max):
         return Verdict.YES
-    if mysql.state is MySQLState.DOWN:
+    if mysql.state is MySQLState.DOWN or mysql.incomplete:
         return Verdict.NO
     return Verdict.NO if confirmed and mysql.state is not MySQLState.UNKNOWN else Verdict.UNKNOWN
 

@@ -66,7 +66,7 @@ from raftctl.planner.view import UP_STATES
 logger = logging.getLogger(__name__)
 
 COMMIT_SECONDS: Final = 2.0
-LEAVE_SECONDS: Final = 3.0
+LEAVE_SECONDS: Final = 8.0
 GIVE_WAY_SECONDS: Final = 0.05
 # After these, pause before the next probe.
 _REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions)
@@ -402,7 +402,7 @@ class MysqldReconciler:
             if isinstance(action, do.Rebuild):
                 return done or self._rebuilder.begin(action)
             if not await self._do(action, state):
-                return done
+                return done or (action == do.WaitApplied() and not self.memory.failure)  # it has rested already
             if action == do.LeaveGroup(kill=True):
                 self._context.history.add(Event.MYSQLD_KILLED, f"to take it out of the MySQL group: {plan.note}")
             done = done or not isinstance(action, _REPEATING)
@@ -440,6 +440,8 @@ class MysqldReconciler:
             self._opened_epoch = state.epoch
             self.watcher(VipWatch).poke()  # take the address now
             self._context.report_now()
+        if isinstance(action, do.WaitApplied) and answer:
+            return False  # later actions need all transactions applied
         logger.info("done: %s", action)
         if entry := entry_for(action, answer):
             event, why = entry
@@ -449,7 +451,7 @@ class MysqldReconciler:
         takes_over = isinstance(action, do.EnableWrites) and state.phase is Phase.PROMOTING and state.previous_primary
         if takes_over and self.observation:
             in_background(record_first_write(self._context, self.observation, state.epoch))
-        return not (isinstance(action, do.WaitApplied) and answer)  # later actions need all transactions applied
+        return True
 
     def _fencing_ended(self, why: str, error: str | None) -> None:
         if error is None:

@@ -330,7 +330,7 @@ class Watchdog:
         try:
             if self.files.relaxed.exists():
                 with connect(self.escalation.endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
-                    kept_settings.restore(conn, kept_settings.FSYNCS, (), timeout=CALL_SECONDS)
+                    kept_settings.resume_fsyncs(conn, timeout=CALL_SECONDS)
         except (MySQLError, OSError) as error:
             logger.warning("cannot make mysqld sync its commits again: %s", error)
 

@@ -15,7 +15,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.observation import RELAXED
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import boot_id
@@ -29,8 +28,6 @@ from raftctl.planner.local.memory import Circumstances, ProbeResult
 logger = logging.getLogger(__name__)
 
 SYNC_SECONDS: Final = 1.0  # this bounds what is left to sync in a failover
-_PLACES: Final = """SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS `index`,
-COALESCE(@@GLOBAL.innodb_log_group_home_dir, '') AS redo"""
 _REDO_LOGS: Final = ("#innodb_redo/#ib_redo*", "ib_logfile*")  # from MySQL 8.0.30 on, and before
 
 
@@ -52,21 +49,20 @@ class RelaxedCommits:
         return self._mark is not None
 
     def begin(self, conn: Connection, *, timeout: float) -> None:
-        places, owner = conn.query(_PLACES, timeout=timeout)[0], conn.server_user()
+        places, owner = kept_settings.log_places(conn), conn.server_user()
         first = "".join(listed(Path(places["datadir"], places["index"]), owner)[-1:])
         with self._changing:
             # If the write fails, the file may exist all the same, and `end` must remove it.
             self._mark = Relaxed(donor="", is_cleared=False, boot=self._boot, first=first, owner=owner, **places)
             FILE.save(self._directory, self._mark)
         self._is_answered = False
-        conn.execute(f"SET GLOBAL {', GLOBAL '.join(RELAXED)}", timeout=timeout)
+        kept_settings.skip_fsyncs(conn, timeout=timeout)
         self._is_answered = True
 
     def end(self, conn: Connection, *, spare: Collection[int], timeout: float) -> None:
         if not self._is_answered:
             end_own_sessions(conn, spare=spare, timeout=timeout)
-        kept_settings.restore(conn, kept_settings.FSYNCS, (), timeout=timeout)
-        conn.execute("FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS", timeout=timeout)
+        kept_settings.resume_fsyncs(conn, timeout=timeout)
         self._sync_and_remove(timeout, with_redo=False)
 
     def mysqld_stopped(self, *, timeout: float) -> None:
@@ -75,9 +71,14 @@ class RelaxedCommits:
 
     def sync(self, timeout: float, *, with_redo: bool = False) -> None:
         with self._changing:
-            if (mark := self._mark) is not None:
+            if (mark := self._mark) is None:
+                return
+            try:
                 last = in_time(lambda: self._sync_logs(mark, with_redo), f"the logs in {mark.datadir}", timeout)
                 self._mark = msgspec.structs.replace(mark, first=last)
+            finally:
+                if self._is_spoiled:  # perhaps by an earlier sync, which has failed after its deadline
+                    self._give_up()
 
     def _sync_logs(self, mark: Relaxed, with_redo: bool) -> str:
         """Return the name of the active binary log."""
@@ -96,9 +97,8 @@ class RelaxedCommits:
     def _sync_and_remove(self, timeout: float, *, with_redo: bool) -> None:
         with self._changing:
             self.sync(timeout, with_redo=with_redo)
-            if self._is_spoiled:
-                self._give_up()
-                raise OSError(errno.EIO, "an earlier sync of mysqld's logs has failed")
+            if self._mark is None:
+                raise OSError(errno.EIO, "a sync of mysqld's logs has failed")
             FILE.remove(self._directory)
             self._mark = None
 

@@ -10,8 +10,10 @@ from collections.abc import Callable
 from typing import Final
 
 from raftctl.cluster.facts import Violated
+from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Engine
 from raftctl.mysql.connection.version import MINIMUM
+from raftctl.mysql.kept_settings import FSYNCS
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements import access, data, equal, replication, server
 from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Seen, Server, Violation
@@ -142,6 +144,8 @@ def _judge(setting: Setting, server: Server, _: Others) -> Seen | None:
         return None  # this version or distribution does not have it
     if name.startswith("performance_schema_") and server.value("performance_schema") == "OFF":
         return None  # then all sizes read 0
+    if name in FSYNCS and _catches_up(server):
+        return None
     actual, expected = server.value(name), _expected(setting)
     if setting.when is When.NEXT_START:
         if name not in server.options and not _shows_start_value(name, server):
@@ -152,6 +156,12 @@ def _judge(setting: Setting, server: Server, _: Others) -> Seen | None:
     is_pending = setting.when in CAN_WAIT and _is_same(server.options.get(name, ""), expected)
     fix = "restart mysqld: its option file has the right value" if is_pending else RUN_BOOTSTRAP
     return Seen(f"{name} is {actual or 'not set'}, but must be {expected}", fix, needs_only_restart=is_pending)
+
+
+def _catches_up(server: Server) -> bool:
+    """Whether its controller has turned the fsyncs off, and will turn them on again (rule R21)."""
+    is_relaxed = {f"{name} = {server.value(name)}" for name in FSYNCS} == set(RELAXED)
+    return is_relaxed and server.facts.own_account and server.value("super_read_only") == "ON"
 
 
 def _shows_start_value(name: str, server: Server) -> bool:

@@ -5,6 +5,7 @@ Therefore a member relaxes only while the cluster could lose it in a blackout, a
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping
 from itertools import takewhile
 from typing import Final, NamedTuple
@@ -12,8 +13,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import RELAXED, MySQLObservation
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import RELAXED
+from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.plans import CatchUp, LocalPlan
@@ -22,6 +25,7 @@ from raftctl.planner.view import LAG_SECONDS_MAX, UP_STATES, receives, version_o
 replace = msgspec.structs.replace
 
 TURN_SECONDS: Final = 2.0  # by then, another replica has probed its mysqld, has begun, and has reported it
+RECEIVED_SECONDS: Final = 1.8  # a report of a replica that keeps up names what this one had received so long ago
 
 
 class Limits(NamedTuple):
@@ -39,6 +43,7 @@ class Relaxation:
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._waiting = Stopwatch()
+        self._received: deque[tuple[float, GTIDSet]] = deque()  # the first is RECEIVED_SECONDS old, or younger
 
     def decide(
         self,
@@ -51,7 +56,7 @@ class Relaxation:
         """`own`: this member's last report. `others`: those of the members that it hears.
 
         Pass no `seen` while the log is not confirmed, or the applier stands still."""
-        wanted = seen is not None and _is_wanted(state, own, seen, others, self._limits)
+        wanted = seen is not None and self._is_wanted(state, own, seen, others, now)
         waited = self._waiting.note(wanted and not own.relaxed, now)
         if own.relaxed:
             # Other values mean that mysqld has restarted, or that the watchdog or a DBA has set them.
@@ -60,6 +65,26 @@ class Relaxation:
             return CatchUp.BEGIN
         is_needed = state.phase is Phase.PROMOTING and _backlog(others.get(state.primary)) >= self._limits.promotion
         return CatchUp.GUARD if is_needed else CatchUp.DURABLE
+
+    def _is_wanted(
+        self,
+        state: ClusterState,
+        own: MemberReport,
+        seen: MySQLObservation,
+        others: Mapping[str, MemberReport],
+        now: float,
+    ) -> bool:
+        left, limits = seen.backlog.count(), self._limits
+        self._received.append((now, seen.gtid_received))
+        while now - self._received[0][0] > RECEIVED_SECONDS:
+            self._received.popleft()
+        if own.member == state.primary:
+            is_due = left >= (1 if own.relaxed else limits.promotion) and _can_be_replaced(state, others)
+        else:
+            is_far = left >= limits.replica and (seen.apply_lag_seconds or 0.0) >= limits.lag_seconds
+            is_behind = left >= limits.caught_up if own.relaxed else is_far
+            is_due = is_behind and _can_be_spared(state, own.member, others, self._received[0][1])
+        return is_due and not any(r.relaxed for r in others.values()) and _may_be_rebuilt(state, own, seen, others)
 
     def _turn_seconds(self, state: ClusterState, me: str, others: Mapping[str, MemberReport]) -> float:
         """Replicas often fall behind together, so they queue by name. If two still begin at once, both end again."""
@@ -71,18 +96,6 @@ def _backlog(report: MemberReport | None) -> int:
     return report.observation.backlog.count() if report and report.observation else 0
 
 
-def _is_wanted(
-    state: ClusterState, own: MemberReport, seen: MySQLObservation, others: Mapping[str, MemberReport], limits: Limits
-) -> bool:
-    left = seen.backlog.count()
-    if own.member == state.primary:
-        is_due = left >= (1 if own.relaxed else limits.promotion) and _can_be_replaced(state, others)
-    else:
-        is_far = left >= limits.replica and (seen.apply_lag_seconds or 0.0) >= limits.lag_seconds
-        is_due = (left >= limits.caught_up if own.relaxed else is_far) and _can_be_spared(state, own.member, others)
-    return is_due and not any(r.relaxed for r in others.values()) and _may_be_rebuilt(state, own, seen, others)
-
-
 def _may_be_rebuilt(
     state: ClusterState, own: MemberReport, seen: MySQLObservation, others: Mapping[str, MemberReport]
 ) -> bool:
@@ -92,6 +105,8 @@ def _may_be_rebuilt(
     is_applying = seen.is_read_only and seen.channel is not None and seen.channel.applier_running
     if not (state.settings.fast_catch_up and is_ordinary and is_applying and _is_sound(own)):
         return False
+    if any(report.knows_version < SETTING_VERSIONS["fast_catch_up"] for report in others.values()):
+        return False  # as the leader, an earlier release would not replace a new primary that has lost power
     series = {version_of(others[m].observation)[:2] for m in state.sync_set if m in others}
     return series - {()} == {version_of(seen)[:2]} and not (shared and shared.uncopied_tables)
 
@@ -107,7 +122,7 @@ def _is_sound(report: MemberReport) -> bool:
 def _reserves(state: ClusterState, others: Mapping[str, MemberReport]) -> list[MemberReport]:
     """Return the other replicas on whose word and data a failover could rely."""
     reports = [others[m] for m in state.unlocked_acknowledgers if m in others and not state.is_to_go(m)]
-    return [r for r in reports if r.epoch == state.epoch and r.relaxed is False and not r.forgot and _is_sound(r)]
+    return [r for r in reports if r.epoch == state.epoch and not r.forgot and _is_sound(r)]
 
 
 def _can_be_replaced(state: ClusterState, others: Mapping[str, MemberReport]) -> bool:
@@ -122,15 +137,16 @@ def _can_be_replaced(state: ClusterState, others: Mapping[str, MemberReport]) ->
     return len(synced) >= state.fence_quorum() and any(state.required_gtids <= r.on_disk for r in synced)
 
 
-def _can_be_spared(state: ClusterState, me: str, others: Mapping[str, MemberReport]) -> bool:
-    """Whether writes go on, and keep a second copy, while this replica is rebuilt."""
+def _can_be_spared(state: ClusterState, me: str, others: Mapping[str, MemberReport], received: GTIDSet) -> bool:
+    """Whether writes go on while this replica is rebuilt, and others have what it had `received` a moment ago."""
     if state.phase is not Phase.STEADY or state.paused is not None:
         return False
-    if me in state.sync_set and state.settings.acknowledge_from == "disk":
+    if me in state.sync_set and (state.settings.acknowledge_from == "disk" or state.is_async):
         return False  # its word must count after a blackout
     if state.primary not in others or not _is_sound(others[state.primary]):
         return False
-    return sum(receives(state, report) for report in _reserves(state, others)) >= max(state.source_acks, 1)
+    current = [r for r in _reserves(state, others) if receives(state, r) and received <= r.on_disk]
+    return len(current) >= max(state.source_acks, 1)
 
 
 def without_own_settings(seen: MySQLObservation, part: CatchUp) -> MySQLObservation:
@@ -140,7 +156,7 @@ def without_own_settings(seen: MySQLObservation, part: CatchUp) -> MySQLObservat
     return replace(seen, changed_settings=tuple(one for one in seen.changed_settings if one not in RELAXED))
 
 
-def amend(plan: LocalPlan, part: CatchUp) -> LocalPlan:
+def with_catch_up(plan: LocalPlan, part: CatchUp) -> LocalPlan:
     """Add the change of the mode to a role's plan. No server opens before its fsyncs are back."""
     actions = plan.actions
     if part in (CatchUp.DURABLE, CatchUp.GUARD) or any(isinstance(action, do.Fence) for action in actions):

@@ -13,7 +13,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Wait
-from raftctl.planner.semi_sync import catch_up
+from raftctl.planner.semi_sync.catch_up import with_catch_up, without_own_settings
 from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
 from raftctl.planner.semi_sync.replica import has_lost_its_data, plan_replica, plan_standby, points_to
 
@@ -26,8 +26,8 @@ CHANGE_SECONDS = 5.0
 
 def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Return the actions for member `me`. Its mysqld answers and was just observed."""
-    plan = _plan_role(state, me, catch_up.without_own_settings(seen, context.catch_up), context)
-    return catch_up.amend(plan, context.catch_up)
+    plan = _plan_role(state, me, without_own_settings(seen, context.catch_up), context)
+    return with_catch_up(plan, context.catch_up)
 
 
 def _plan_role(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:

@@ -34,6 +34,7 @@ DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091
 INCOMPLETE = "its data are incomplete, after an unfinished CLONE or a power cut in a catch-up"
 GIVEN_UP = "it has writes whose loss a person has accepted"
 UNREADABLE = "its relay log cannot be read"
+_DISCARD = LocalPlan((do.DiscardRelayLog(),), note="discards its relay log")
 
 
 def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -288,7 +289,7 @@ def _repoint(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         actions = (do.PointTo(source), do.StartReceiver(), *accounts, do.StartApplier())
         return LocalPlan(actions, note=f"follows {source}")
     if channel.applier_error_code:  # MySQL keeps the relay log only while the applier runs
-        return _apply_first(seen, context)
+        return _DISCARD if is_held and me not in state.sync_set else _apply_first(seen, context)
     start = () if channel.applier_running else (do.StartApplier(),)
     return LocalPlan((*start, do.PointTo(source, keeps_relay_log=True), do.StartReceiver()), note=f"follows {source}")
 
@@ -307,7 +308,7 @@ def _mend(
         # that may have been acknowledged are applied, so that the rebuild saves them from the binary log.
         if me in state.sync_set or ((only_here or state.may_lack_writes) and not is_held):
             return _apply_first(seen, context)
-        return LocalPlan((do.DiscardRelayLog(),), note="discards its relay log")
+        return _DISCARD
     if only_here:
         why = f"it has {only_here.count()} transactions that {state.primary} lacks: {only_here}"
         return _rebuild(state, me, why, errant=only_here)

@@ -7,11 +7,12 @@ import os
 
 import pytest
 
-from raftctl.cluster.observation import RELAXED
+from raftctl.cluster.names import RELAXED
 from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchers.relaxed import RelaxedCommits
 from raftctl.errors import MySQLError
+from raftctl.mysql import kept_settings
 from raftctl.mysql.connection.errors import NotApplied, NotVerified
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication import relay_log, replica
@@ -78,7 +79,7 @@ def test_the_redo_log_of_a_stopped_mysqld_is_synced_too(standing, tmp_path, monk
         commits.mysqld_stopped(timeout=DEADLINE_S)
         assert any("ib_redo" in path for path in synced)
         assert not commits.is_marked
-        commits.end(admin, spare=(), timeout=DEADLINE_S)
+        kept_settings.resume_fsyncs(admin, timeout=DEADLINE_S)
 
 
 @pytest.mark.parametrize("loss", ["power", "write"])
@@ -90,7 +91,8 @@ def test_after_a_loss_the_data_count_as_incomplete_and_are_not_cleared(standing,
     with standing.admin() as admin:
         commits.begin(admin, timeout=DEADLINE_S)
         if loss == "power":
-            RelaxedCommits(tmp_path, boot="second").end(admin, spare=(), timeout=DEADLINE_S)
+            RelaxedCommits(tmp_path, boot="second")
+            kept_settings.resume_fsyncs(admin, timeout=DEADLINE_S)
         else:
             with monkeypatch.context() as broken, pytest.raises(MySQLError):  # noqa: PT012
                 broken.setattr(os, "fsync", fail)

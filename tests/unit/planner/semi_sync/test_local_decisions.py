@@ -12,7 +12,7 @@ from raftctl.cluster.observation import MySQLObservation, ReplicationOptions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
 from raftctl.planner.semi_sync.replica import INCOMPLETE
 from tests.support.builders.planner_builders import (
@@ -191,6 +191,16 @@ CASES = {
         a_replica(executed="A:1-90", received="A:1-100", channel=a_channel(receiver="OFF")),
         (do.FreeApplier(), do.WaitApplied()),
         a_context(held_up=True, primary_executed=gtids("A:1-95")),
+    ),
+    "a replica far behind skips its fsyncs": Case(
+        a_state(), "db3", a_replica(), (do.SkipFsyncs(),), a_context(catch_up=CatchUp.BEGIN)
+    ),
+    "in a failover it stops receiving before it syncs": Case(
+        a_change(Phase.FAILOVER),
+        "db3",
+        a_replica(),
+        (do.StopReceiver(), do.ResumeFsyncs()),
+        a_context(catch_up=CatchUp.END),
     ),
     "a replica that only lags keeps its client sessions": Case(
         STEADY, "db3", a_replica(executed="A:1-90", received="A:1-100"), (), a_context(held_up=True)
