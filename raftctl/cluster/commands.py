@@ -232,7 +232,9 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
 
     @property
     def needs_version(self) -> int:
-        return ZONES_VERSION if self.promoted or self.demoted or self.settings else FIRST_CLUSTER_VERSION
+        if self.settings:
+            return max(ZONES_VERSION, self.settings.needs_version)
+        return ZONES_VERSION if self.promoted or self.demoted else FIRST_CLUSTER_VERSION
 
 
 class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):
