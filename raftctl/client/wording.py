@@ -6,6 +6,7 @@ from typing import Final
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import NO_END
+from raftctl.planner.estimates import about, backlog_text
 from raftctl.status.advice import problems
 from raftctl.status.issues import zone_text
 from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow
@@ -51,6 +52,23 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
     if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
         return MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
     return state
+
+
+def forecast_text(status: ClusterStatus) -> str:
+    """Say how long a failover would take. "" if the cluster has no working primary, or no member to take over."""
+    seconds = status.failover_forecast_seconds
+    is_open = not any(issue.code.critical for issue in status.issues) and not status.unasked
+    return f"a failover would take {about(seconds)}" if seconds or (is_open and catch_ups(status)) else ""
+
+
+def catch_ups(status: ClusterStatus) -> list[str]:
+    """Say what is left on each member that applies a backlog."""
+    return [
+        f"{row.name}: {backlog_text(mysql.backlog or 0, mysql.backlog_seconds)}"
+        + ("; it applies without fsyncs" if mysql.relaxed else "")
+        for row in status.members
+        if (mysql := row.mysql) and (mysql.is_catching_up or (mysql.relaxed and mysql.backlog))
+    ]
 
 
 def zones_text(status: ClusterStatus) -> str:

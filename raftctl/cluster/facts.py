@@ -139,6 +139,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
     unreplicated: GTIDSet = GTIDSet()
     stall: Stall | None = None
+    backlog_seconds: float | None = None  # to apply what it has received; None if unknown, and before release 1.3.0
+    starting: bool = False  # it is DOWN, but its service is at work: in the pre-start check, or in crash recovery
 
     @property
     def errant_writes(self) -> GTIDSet:
@@ -199,6 +201,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
     `unsynced`: it may have acknowledged writes that are only in its host's memory (rule R13).
     `forgot`: it has lost that memory or anything else that it held, and has not caught up with a primary since.
+    `relaxed`: it applies without fsyncs now. None if its release cannot.
     `lost`: the transactions that it had executed, and has lost (rule R16).
     `failed_paths`: the members whose binary logs it could not get; under its own name, its own mysqld (rule R17)."""
 
@@ -229,6 +232,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     failed_paths: dict[str, PathFailure] = {}
     backup: BackupReport | None = None  # None if backups are off
     drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
+    relaxed: bool | None = None
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -279,6 +283,21 @@ class ZoneTolerance(msgspec.Struct, frozen=True):
     cause: str | None = None
 
 
+class Forecast(msgspec.Struct, frozen=True):
+    """How long writes would stop in a failover. `cause`: what takes longest, "" if no failover is sure to succeed.
+
+    If the time for a backlog is unknown, `seconds` is None, and `stood_seconds` is the age of that backlog."""
+
+    seconds: float | None = None
+    cause: str = ""
+    stood_seconds: float = 0.0
+
+    @property
+    def judged_seconds(self) -> float:
+        """What counts against `failover.max_outage`."""
+        return self.stood_seconds if self.seconds is None else self.seconds
+
+
 class FaultTolerance(msgspec.Struct, frozen=True):
     """What the planner expects of the next faults (`planner/fault_tolerance.py`).
 
@@ -289,6 +308,7 @@ class FaultTolerance(msgspec.Struct, frozen=True):
     single_points: dict[str, str] = {}
     transactions_at_risk: int | None = None
     zones: tuple[ZoneTolerance, ...] = ()  # releases before 1.2.0 tell none
+    forecast: Forecast | None = None  # None if the primary takes no writes, and before release 1.3.0
 
 
 class MemberFacts(msgspec.Struct, frozen=True):

@@ -213,6 +213,12 @@ class MySQLObservation(msgspec.Struct, frozen=True):
         return held | self.group.gtid_received if self.group else held
 
     @property
+    def backlog(self) -> GTIDSet:
+        """The transactions that this server has received, and has yet to apply."""
+        received = self.gtid_received | self.group.gtid_received if self.group else self.gtid_received
+        return received - self.gtid_executed
+
+    @property
     def apply_lag_seconds(self) -> float | None:
         """How far this replica is behind in applying what it received, None if unknown."""
         source = self.group if self.group and self.group.members else self.channel

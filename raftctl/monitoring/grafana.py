@@ -179,6 +179,13 @@ def _over_time() -> list[Panel]:
         Panel("timeseries", "Voters", 8, voters, "Without the required number of controllers, nothing fails over."),
         Panel("timeseries", "Replicas that may acknowledge", 8, replicas),
         Panel("timeseries", "Failovers and elections in 5 minutes", 8, changes),
+        Panel(
+            "timeseries",
+            "Failover forecast",
+            queries={"forecast": f"max(raftctl_failover_forecast_seconds{_ONE} >= 0)"},
+            about="How long writes would stop if the primary's host were lost. The line has a gap while it is unknown.",
+            unit="s",
+        ),
     ]
 
 

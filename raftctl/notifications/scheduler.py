@@ -19,7 +19,7 @@ from raftctl.notifications import occurrences
 from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
 from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
 from raftctl.status.advice import problems
-from raftctl.status.catalogue import entry_of
+from raftctl.status.catalogue import Topic, entry_of
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
@@ -175,7 +175,7 @@ class Scheduler:
         returning = {member for code, member in found if code in RETURNING}
 
         def is_hidden(code: str, member: str) -> bool:
-            if not entry_of(code).concerns_availability:
+            if entry_of(code).belongs_to(Topic.BACKUP):
                 return _hides_backups(look)
             if code in CRITICAL and member != look.status.primary:
                 return False

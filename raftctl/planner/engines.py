@@ -67,6 +67,12 @@ class EngineRules(MysqldRules, ForceRules, Protocol):
 
     def explain_losses(self, state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation: ...
 
+    def detection_seconds(self, state: ClusterState, view: ClusterView, /) -> float:
+        """Return the time from the silence of the primary's host until another member may take over."""
+
+    def awaited_appliers(self, state: ClusterState, view: ClusterView, loss: Explanation, /) -> Collection[str]:
+        """Return the members whose backlog delays the first write after this loss."""
+
     def should_survive(self, state: ClusterState, name: str, *, voters: int) -> bool:
         """Whether the configuration promises that writes survive the loss of `name`, if all others are well."""
 

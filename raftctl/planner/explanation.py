@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterable
 
 import msgspec
+from msgspec.structs import replace
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal, not_now
-from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
+from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, receives
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -39,6 +41,7 @@ class Explanation(msgspec.Struct, frozen=True):
     refusals: tuple[Refusal, ...] = ()
     candidates: tuple[Candidate, ...] = ()
     cause: str = ""
+    failover_forecast_seconds: float | None = None  # None if unknown, or if nobody takes over
 
 
 class ZoneExplanation(Explanation, frozen=True):
@@ -63,6 +66,19 @@ def cannot_explain(state: ClusterState, member: str) -> Refusal | None:
     if member not in state.members:
         return Refusal(Reason.UNKNOWN_MEMBER, f"{member} is not a member", member)
     return None
+
+
+def with_observations(
+    view: ClusterView, names: Iterable[str], change: Callable[[MySQLObservation], MySQLObservation]
+) -> ClusterView:
+    """Return `view` with other observations of these members."""
+    members = dict(view.members)
+    for name in names:
+        report = members[name].report
+        if report.mysql is not None and report.observation is not None:
+            mysql = replace(report.mysql, observation=change(report.observation))
+            members[name] = replace(members[name], report=replace(report, mysql=mysql))
+    return replace(view, members=members)
 
 
 def role_of(state: ClusterState, member: str) -> str:
@@ -104,10 +120,18 @@ def is_applying(report: MemberReport) -> bool:
     return bool(seen and seen.channel and seen.channel.applier_running and not seen.channel.applier_error_code)
 
 
-def why_not_ready(report: MemberReport) -> Refusal | None:
-    """Return why writes would wait long for this member after a change of primary, None if they would not.
+def work_seconds(report: MemberReport) -> float | None:
+    """Return how long the member needs to apply what it has received, None if unknown."""
+    if report.mysql is not None and report.mysql.backlog_seconds is not None:
+        return report.mysql.backlog_seconds
+    lag = report.observation.apply_lag_seconds if report.observation else None
+    return 0.0 if lag is not None and lag < CAUGHT_UP_SECONDS else None
 
-    A new primary, and each replica that follows it, first applies all that it has received (rules R4, R5)."""
+
+def why_not_ready(report: MemberReport) -> Refusal | None:
+    """Return why writes would wait long for this member as the new primary, None if they would not.
+
+    A new primary first applies all that it has received (rule R4)."""
     name, seen = report.member, report.observation
     if report.mysql is None or seen is None:
         return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {name} is not observed", name)

@@ -14,6 +14,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import by_zone, is_zoned
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
+from raftctl.planner.forecast import forecast
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView, Seen, receives
 
@@ -45,6 +46,7 @@ def _of_members(state: ClusterState, view: ClusterView) -> FaultTolerance:
         failures_tolerated=0 if fatal else _tolerated(state, view, at_least=int(state.is_failover_automatic)),
         single_points={name: cause for name, cause in fatal.items() if _should_survive(state, view, name)},
         transactions_at_risk=at_risk,
+        forecast=forecast(automatic, view, (state.primary,)),
     )
 
 

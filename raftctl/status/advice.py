@@ -11,12 +11,19 @@ from msgspec.structs import replace
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole
+from raftctl.planner.estimates import backlog_text
 from raftctl.planner.refusal import START_AFRESH
 from raftctl.status.catalogue import Loss, Topic, Wait
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
 
 STILL_SECONDS: Final = 15.0
 _LOGS: Final = "see `raftctl logs {member}`"
+_END_WITH_THE_BACKLOG: Final = (
+    IssueCode.PRIMARY_NOT_WRITABLE,
+    IssueCode.JOINING,
+    IssueCode.FENCED,
+    IssueCode.NOT_IN_SYNC_SET,
+)
 
 # What to do instead of waiting, if nothing makes progress.
 AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
@@ -29,6 +36,12 @@ FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
 STILL: Final = "nothing has moved for {seconds:.0f} s, so do not wait: see `raftctl logs {member}`"
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
+
+# What to expect of work that grows with the data.
+APPLYING: Final = "wait: {member} has {left}"
+LONG_STATEMENT: Final = ". If that number stays, SHOW PROCESSLIST there shows the long statement, or what blocks it"
+STARTING: Final = "let mysqld go on: crash recovery can take long, and a restart begins it again"
+START_WAITS: Final = "mysqld's start shows no progress: find out what it waits for before you restart it"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,7 +104,9 @@ def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
         return Problem(causes, tuple(filter(follows, status.issues)), finish)
     steps: dict[str, list[str]] = {}
     for issue in causes:
-        steps.setdefault(issue.code.entry.revive, []).append(str(issue.member))
+        steps.setdefault(_while_starting(lost[str(issue.member)]) or issue.code.entry.revive, []).append(
+            str(issue.member)
+        )
     revive = "; ".join(f"on {' and '.join(names)}, {step}" for step, names in steps.items())
     silent = [zone.name for zone in status.zones if all(m in lost and not lost[m].via for m in zone.members)]
     if silent and any(row.via for row in status.members):
@@ -184,6 +199,8 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
         remove = f"If {row.name} or its Raft log is lost for good, run `raftctl member remove {row.name}`"
         has_logs = any(one.via for one in lost.values())  # something on that host answers
         return f"{logs}. {remove}" if has_logs else remove
+    if any(map(_while_starting, lost.values())):
+        return f"For its progress, {_LOGS.format(member=' '.join(lost))}"
     are_down = all(row.mysql and row.mysql.state == MySQLState.DOWN for row in lost.values())
     if are_down and status.primary and not any(row.in_sync_set for row in lost.values()):
         return f"If it does not start, see its error log{START_AFRESH}"
@@ -199,7 +216,31 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
     instead = entry.waits_for and (_without_progress(issue, status) or _stands_still(issue, status))
-    return (instead or entry.advice).format(member=issue.member or "")
+    return (instead or _work_left(issue, status) or entry.advice).format(member=issue.member or "")
+
+
+def _while_starting(row: MemberRow) -> str | None:
+    if row.mysql is None or not row.mysql.starting:
+        return None
+    return STARTING if (row.mysql.still_seconds or 0.0) < STILL_SECONDS else START_WAITS
+
+
+def _work_left(issue: Issue, status: ClusterStatus) -> str | None:
+    """Say what is left, if the issue ends when a member has applied its backlog or has recovered."""
+    rows = [row for row in status.members if row.name == issue.member]
+    if issue.code is IssueCode.MYSQLD_DOWN:
+        return _while_starting(rows[0]) if rows else None
+    if issue.code in (IssueCode.ACKS_SHORT, IssueCode.NO_PRIMARY, IssueCode.CHANGE_UNDER_WAY):
+        on_the_way = (MySQLState.JOINING, MySQLState.FENCED)
+        rows += [row for row in status.members if row.in_sync_set and row.mysql and row.mysql.state in on_the_way]
+    elif issue.code not in _END_WITH_THE_BACKLOG:
+        return None
+    for row in rows:
+        mysql = row.mysql
+        if mysql and mysql.is_catching_up and not mysql.error and (mysql.still_seconds or 0.0) < STILL_SECONDS:
+            text = APPLYING.format(member=row.name, left=backlog_text(mysql.backlog or 0, mysql.backlog_seconds))
+            return text + (LONG_STATEMENT if mysql.backlog_seconds is None else "")
+    return None
 
 
 def _stands_still(issue: Issue, status: ClusterStatus) -> str | None:
@@ -227,9 +268,12 @@ def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:
         return f"it cannot return before you have solved: {', '.join(hindrances)}"
     if row.mysql.state == MySQLState.DOWN:
         is_replaceable = status.primary not in (None, row.name) and not row.in_sync_set
-        return f"start its mysqld. If it does not start, {_LOGS}{START_AFRESH if is_replaceable else ''}"
+        start = f"start its mysqld. If it does not start, {_LOGS}{START_AFRESH if is_replaceable else ''}"
+        return _while_starting(row) or start
     if row.mysql.error:
         return FAILING_PRIMARY if row.name == status.primary else FAILING
-    is_fed = row.mysql.replicating_from is not None or row.mysql.state == MySQLState.REBUILDING
+    is_fed = (
+        row.mysql.replicating_from is not None or row.mysql.state == MySQLState.REBUILDING or row.mysql.is_catching_up
+    )
     # A new primary applies what it has received.
     return IDLE if waits_for is Wait.REPLICATION and not is_fed and row.name != status.primary else None

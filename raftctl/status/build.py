@@ -18,7 +18,7 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.cluster.zones import by_zone
 from raftctl.status.backups import judge_backups
 from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
-from raftctl.status.issues import find_issues, needed_zones, single_points, vip_reports
+from raftctl.status.issues import find_issues, needed_zones, single_points, slow_failover, vip_reports
 from raftctl.status.model import (
     MULTI_PRIMARY,
     SINGLE_PRIMARY,
@@ -73,6 +73,7 @@ def build_status(
     issues += (
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
+    issues += slow_failover(state, tolerance.forecast)
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -99,6 +100,7 @@ def build_status(
         vip=_vip_row(evidence),
         backup=backup,
         zones=tolerance.zones or _unjudged_zones(evidence),
+        failover_forecast_seconds=tolerance.forecast.seconds if tolerance.forecast else None,
     )
 
 
@@ -144,10 +146,13 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
     if not isinstance(answer, MemberFacts):
         return row
     raft = answer.raft
+    mysql = row.mysql and msgspec.structs.replace(
+        row.mysql, kept=answer.kept, still_seconds=answer.still_seconds, relaxed=answer.report.relaxed
+    )
     return msgspec.structs.replace(
         row,
         raft=RaftRow(raft.state, raft.term, raft.commit_index, raft.applied_index, raft.log_index),
-        mysql=row.mysql and msgspec.structs.replace(row.mysql, kept=answer.kept, still_seconds=answer.still_seconds),
+        mysql=mysql,
         lease_seconds=answer.report.lease_seconds,
         note=answer.report.note or None,
         raftctl_version=answer.version,
@@ -181,6 +186,8 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         disk_full=mysql.disk_full,
         damage=mysql.damage,
         saved=mysql.saved,
+        starting=mysql.starting,
+        backlog_seconds=mysql.backlog_seconds,
     )
     seen = mysql.observation
     if seen is None:
@@ -200,6 +207,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         connections=seen.connections,
         connections_max=seen.connections_max or None,
         restart_pending=seen.restart_pending,
+        backlog=None if row.state == MySQLState.REBUILDING else seen.backlog.count(),
         error=row.error or _group_error(seen),
         applier_running=False if _group_error(seen) else None,
     )
@@ -213,6 +221,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
             semi_sync=seen.semi_sync.source_enabled and seen.semi_sync.source_status,
             acknowledging_replicas=seen.semi_sync.clients,
             waiting_commits=seen.semi_sync.wait_sessions,
+            applier_running=seen.channel.applier_running if seen.channel and row.backlog else row.applier_running,
         )
     channel, ahead = seen.channel, evidence.observation(primary)
     if channel is not None and channel.receiver is ReceiverState.ON:
@@ -226,7 +235,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         replicating_from=source,
         lag_seconds=lag,
         delay_seconds=seen.by_hand.delay_seconds or None,
-        error=row.error or _channel_error(seen),
+        error=row.error or _channel_error(seen, evidence.members[primary].mysql if primary else None),
         applier_running=channel.applier_running and not channel.applier_error if channel else row.applier_running,
         gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
         receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,
@@ -274,7 +283,7 @@ def _group_error(seen: MySQLObservation) -> str | None:
     return f"the group's applier has stopped with MySQL error {', '.join(map(str, codes))}" if codes else None
 
 
-def _channel_error(seen: MySQLObservation) -> str | None:
+def _channel_error(seen: MySQLObservation, primary_address: str | None) -> str | None:
     channel = seen.channel
     if channel is None:
         return None
@@ -282,6 +291,8 @@ def _channel_error(seen: MySQLObservation) -> str | None:
         return f"applier: {channel.applier_error}"
     if not channel.applier_running:
         return "the applier is stopped"
+    if channel.receiver is ReceiverState.OFF and primary_address not in (None, channel.source):
+        return None  # MySQL keeps the error with which the receiver lost the former primary
     # Keep only REASON from MySQL's "Error reconnecting to source 'u@h:p'. This was attempt 1/9, ... Message: REASON".
     message = channel.receiver_error.rpartition(" Message: ")[2]
     return f"receiver: {message}" if message else None
@@ -318,7 +329,7 @@ def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> FaultT
         return FaultTolerance()
     told = leader.outlook if leader is not None and leader.state.version == state.version else None
     zones = by_zone(state.members.values())
-    is_complete = told is not None and {zone.name: zone.members for zone in told.zones} == zones
+    is_complete = told and told.forecast and {zone.name: zone.members for zone in told.zones} == zones
     if is_calm and is_complete and told and told.failures_tolerated and told.transactions_at_risk == 0:
         return told
     # The leader can use only members that it hears. Without a leader, it remains open who will hear whom.

@@ -22,7 +22,7 @@ class Topic(enum.StrEnum):
     LAG = "lag"
     CONTROLLERS = "controllers"
     BACKUP = "backup"
-    AVAILABILITY = "availability"  # all but `backup`
+    AVAILABILITY = "availability"  # all but `backup` and the forecast
 
 
 class Urgency(enum.Enum):
@@ -67,6 +67,7 @@ class Entry:
     topics: tuple[Topic, ...] = ()  # besides `all` and `availability`
     stops_writes: bool = False
     hinders_writes: bool = False  # if its member is writable
+    is_forecast: bool = False  # it may last on a cluster whose members are all well
 
     advice: str = ""  # "" if the issue's own text says what to do
     manual: str = ""  # further advice, only for the reference page
@@ -93,7 +94,7 @@ class Entry:
     @property
     def concerns_availability(self) -> bool:
         """If not, no operation waits for the issue's end, or is refused because of it."""
-        return Topic.BACKUP not in self.topics
+        return Topic.BACKUP not in self.topics and not self.is_forecast
 
     def belongs_to(self, topic: Topic) -> bool:
         return self.concerns_availability if topic is Topic.AVAILABILITY else topic in (Topic.ALL, *self.topics)
@@ -455,6 +456,18 @@ class IssueCode(enum.StrEnum):
         advice="repair the members that this line names. `raftctl explain {member}` shows the steps",
         follows=(Loss.REDUNDANCY,),
         alert_after="5m",
+    )
+    FAILOVER_TOO_SLOW = Entry(
+        "failover-too-slow",
+        meaning="a failover would stop writes for longer than `failover.max_outage`. Also if the time is unknown, and "
+        "the backlog that it would wait for is older than that",
+        topics=(Topic.REPLICATION, Topic.LAG),
+        is_forecast=True,
+        advice="if a replica is behind, throttle bulk writes, and look for long transactions, tables without a primary "
+        "key, or a slow disk. If none is, failover.max_outage is shorter than the detection: raise it",
+        begun="a failover would take too long",
+        ended="a failover would no longer take too long",
+        alert_after="1m",
     )
     PATH_FAILS = Entry(
         "path-fails",

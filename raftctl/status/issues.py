@@ -8,6 +8,7 @@ from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import (
     NO_BINARY_LOG,
     STALLED_SECONDS,
+    Forecast,
     MemberFacts,
     MemberReport,
     MySQLState,
@@ -19,6 +20,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
 from raftctl.cluster.zones import commits_leave_zone, is_zoned
+from raftctl.planner.estimates import about
 from raftctl.planner.rehearsal import describe_path
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
@@ -215,6 +217,7 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
 def _mysqld_issues(row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
     if mysql.state in _BY_STATE:
         code, text = _BY_STATE[mysql.state]
+        text = "mysqld accepts no connections" if mysql.starting else text
         error = mysql.error or ""
         is_told = error.rpartition(": ")[2] in (row.note or "")  # the controller's note often includes the error
         why = "; ".join(filter(None, [row.note, "" if is_told else error]))
@@ -406,6 +409,14 @@ def single_points(causes: Mapping[str, str], others: tuple[Issue, ...]) -> tuple
         Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
         for name, cause in causes.items()
     )
+
+
+def slow_failover(state: ClusterState | None, forecast: Forecast | None) -> tuple[Issue, ...]:
+    if state is None or forecast is None or not 0 < state.settings.max_outage < forecast.judged_seconds:
+        return ()
+    limit = f"failover.max_outage is {state.settings.max_outage:g} s"
+    text = f"a failover would take {about(forecast.seconds)} ({limit}): {forecast.cause}"
+    return (Issue(IssueCode.FAILOVER_TOO_SLOW, None, text),)
 
 
 def needed_zones(evidence: Evidence, zones: tuple[ZoneTolerance, ...], others: tuple[Issue, ...]) -> tuple[Issue, ...]:

@@ -87,6 +87,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `delay_seconds`: a replica's SOURCE_DELAY.
     `kept`: what raftctl has copied on this host before it erased the original.
     `still_seconds`: how long this mysqld has neither reached a new state, nor applied or copied anything.
+    `backlog`: how many received transactions it has yet to apply. `backlog_seconds`: how long that takes.
+    `relaxed`: it applies them without fsyncs. `starting`: it is down, but in its pre-start check or crash recovery.
     `applier_running`: whether a replica's SQL thread runs. In a group, it is False after an error, else None."""
 
     address: str
@@ -117,6 +119,18 @@ class MySQLRow(msgspec.Struct, frozen=True):
     kept: tuple[Kept, ...] | None = None
     still_seconds: float | None = None
     applier_running: bool | None = None
+    backlog: int | None = None
+    backlog_seconds: float | None = None
+    relaxed: bool | None = None
+    starting: bool | None = None
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether its applier works on more than the transactions of the last moment."""
+        if not self.backlog or self.applier_running is False or self.delay_seconds:
+            return False
+        seconds = self.lag_seconds if self.backlog_seconds is None else self.backlog_seconds
+        return seconds is None or seconds >= 1
 
 
 class MemberRow(msgspec.Struct, frozen=True):
@@ -240,6 +254,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     """The status of the whole cluster.
 
     `failures_tolerated`: how many more members can fail, in the worst case, while writes go on or resume by themselves.
+    `failover_forecast_seconds`: how long writes would stop if the primary's host were lost now.
     `group_mode`: single-primary or multi-primary; None with semi-sync."""
 
     cluster: str
@@ -267,10 +282,11 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     vip: VipRow | None = None
     backup: BackupRow | None = None  # None if no member that answers has backups turned on
     zones: tuple[ZoneTolerance, ...] = ()
+    failover_forecast_seconds: float | None = None
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:
-        """The issues that an operation may wait for: all but those of backups, and of the layout of zones."""
+        """The issues that an operation may wait for: all but those of backups, the forecast and the layout of zones."""
         issues = (issue for issue in self.issues if issue.code is not IssueCode.ZONE_CANNOT_BE_LOST)
         return tuple(issue for issue in issues if issue.code.entry.concerns_availability)
 

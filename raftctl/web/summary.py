@@ -11,6 +11,7 @@ from raftctl.client.wording import (
     UNREACHABLE,
     archive_lag,
     backup_work,
+    catch_ups,
     count,
     last_backup,
     member_address,
@@ -19,6 +20,7 @@ from raftctl.client.wording import (
 )
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole, Phase
+from raftctl.planner.estimates import about
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider
 
 _PHASES: Final[dict[str | None, str]] = {
@@ -124,6 +126,7 @@ def figures(status: ClusterStatus) -> list[Figure]:
         *([_zones(status)] if status.zones and is_known else []),
         _at_risk(status),
         _failover(status),
+        _forecast(status),
     ]
     if vip := status.vip:
         holder = f"on {vip.holder or 'no known host'}"
@@ -175,9 +178,18 @@ def _failover(status: ClusterStatus) -> Figure:
     return Figure("Failover", value, note, Tone.PLAIN if value == "automatic" else Tone.WARNING)
 
 
+def _forecast(status: ClusterStatus) -> Figure:
+    seconds = status.failover_forecast_seconds
+    value = "unknown" if seconds is None else about(seconds)
+    if any(issue.code is IssueCode.FAILOVER_TOO_SLOW for issue in status.issues):
+        return Figure("A failover takes", value, "above max_outage", Tone.WARNING)
+    return Figure("A failover takes", value)
+
+
 def activity(status: ClusterStatus) -> list[str]:
     """Say what raftctl is doing: in the whole cluster, then on each member that has work."""
-    return [_in_the_cluster(status), *(f"{row.name}: {row.note}" for row in status.members if row.note)]
+    notes = [f"{row.name}: {row.note}" for row in status.members if row.note]
+    return [_in_the_cluster(status), *notes, *catch_ups(status)]
 
 
 def _in_the_cluster(status: ClusterStatus) -> str:
@@ -302,6 +314,7 @@ def _tags(row: MemberRow, status: ClusterStatus, state: str) -> list[str]:
         "no controller": bool(row.via) and IssueCode.MEMBER_UNREACHABLE in codes,
         "not in sync set": IssueCode.NOT_IN_SYNC_SET in codes,
         "passive": row.passive,
+        "no fsync": bool(mysql and mysql.relaxed),
         "no vote": not row.should_vote,
         "drained": row.drained_until is not None,
         "disk full": IssueCode.DISK_FULL in codes,

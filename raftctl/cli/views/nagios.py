@@ -210,6 +210,9 @@ def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Ran
     if every or topic is Topic.LAG:
         for name, lag in _lags(status).items():
             yield f"{name}_lag={lag:.3f}s;{warning};{critical};0"
+    if every:
+        forecast = status.failover_forecast_seconds
+        yield f"failover_forecast={'U' if forecast is None else f'{forecast:.1f}s'};;;0"
     if every or topic is Topic.CONTROLLERS:
         yield f"controllers={_controllers(status)};;;0;{len(status.members)}"
     if status.backup and topic in (Topic.ALL, Topic.BACKUP):

@@ -110,7 +110,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
         for one in status.outsiders
         if not (one.acknowledges and any(issue.code is IssueCode.OUTSIDER_ACKNOWLEDGES for issue in status.issues))
     ]
-    notices = [Text(text) for text in wording.notices(status)]
+    notices = [Text(text) for text in (*wording.catch_ups(status), *wording.notices(status))]
     notices += [prose(text) for text in (*wording.needed_zones(status), *wording.without_zone(status))]
     unfinished = (*wording.drains(status), *wording.mixed_versions(status), *wording.pending_restarts(status))
     pending = [prose(text, "yellow") for text in unfinished]
@@ -120,7 +120,8 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
     backup = [prose(wording.backup_text(status.backup))] if status.backup else []
     has_zones = status.zones and status.primary
     zones = [prose(f"{wording.zones_text(status)}; {wording.acknowledgers_text(status)}")] if has_zones else []
-    return Group(summary, *zones, *backup, note, Text(""), members, *([Text(""), *below] if below else []))
+    forecast = [Text(text)] if (text := wording.forecast_text(status)) else []
+    return Group(summary, *zones, *backup, *forecast, note, Text(""), members, *([Text(""), *below] if below else []))
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
@@ -224,6 +225,8 @@ def _raft(row: MemberRow) -> Cell:
 
 def _state(row: MemberRow, status: ClusterStatus) -> Cell:
     state = wording.member_state(row, status)
+    if state and row.mysql and row.mysql.relaxed:
+        return Cell(f"{state} (no fsync)", "yellow")
     return _ABSENT if state is None else Cell(state, _STATE_STYLE.get(state, ""))
 
 

@@ -230,6 +230,9 @@ def _of_tolerance(sample: Sample) -> Iterator[Metric]:
         "raftctl_single_points_of_failure", "Members whose loss would stop writes, but should not; leader only", weak
     )
     yield _gauge("raftctl_transactions_at_risk", "As in `status`, NaN if unknown; leader only", at_risk)
+    seconds = tolerance.forecast.seconds if tolerance.forecast else None
+    text = "How long writes would stop if the primary's host were lost now, NaN if unknown; leader only"
+    yield _gauge("raftctl_failover_forecast_seconds", text, math.nan if seconds is None else seconds)
 
 
 def _of_failovers(sample: Sample) -> Iterator[Metric]:

@@ -64,6 +64,7 @@ from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body, with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import explain_zone, tolerance_of_answers
+from raftctl.planner.forecast import with_forecast
 from raftctl.planner.refusal import not_now
 from raftctl.planner.reports import news
 from raftctl.status.build import build_status
@@ -256,16 +257,20 @@ class Api:
         node, state = self._node, self._node.state
         if not node.leader.is_current:
             return self._not_leader(node.raft.status().leader)
+        view = node.leader.view()
         if (zone := request.query.get("zone")) is not None:
             _refuse_parameters(request, "zone")
             if refusal := not_now(state):
                 return _refused(refused([refusal]))
             if zone not in by_zone(state.members.values()):
                 return _answer(409, reason="unknown-zone", text=f"no member is in zone {zone!r}")
-            return _json(explain_zone(state, node.leader.view(), zone))
+            of_zone = explain_zone(state, view, zone)
+            return _json(with_forecast(state, view, of_zone, of_zone.members))
         member = request.query.get("member") or state.primary
-        found = rules_for(state.engine).explain_loss(state, node.leader.view(), member, leader=node.name)
-        return _refused(refused(found)) if isinstance(found, list) else _json(found)
+        found = rules_for(state.engine).explain_loss(state, view, member, leader=node.name)
+        if isinstance(found, list):
+            return _refused(refused(found))
+        return _json(with_forecast(state, view, found, (member,)))
 
     # --- changes ---------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ loss and calls `decide` to see what the leader would do."""
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Final
 
 import msgspec
 
@@ -33,6 +34,8 @@ from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView
 
 replace = msgspec.structs.replace
+
+EXPEL_SECONDS: Final = 6.3  # MySQL suspects a member after a fixed 5 s, then expels it and elects (measured)
 
 
 def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader: str) -> Explanation | list[Refusal]:
@@ -83,6 +86,15 @@ def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
     group = _working(state, view)
     ranks = {name_of(state, view, member): _rank(state, view, member) for member in (group.members if group else ())}
     return sorted(able, key=lambda name: ranks.get(name, ()))
+
+
+def detection_seconds(state: ClusterState, _view: ClusterView) -> float:
+    return EXPEL_SECONDS + state.settings.group_member_expel_timeout
+
+
+def awaited_appliers(state: ClusterState, _view: ClusterView, loss: Explanation) -> Collection[str]:
+    """The other members acknowledge what they receive. In multi-primary mode, all are writable already."""
+    return (loss.promoted,) if state.settings.group_single_primary_mode else ()
 
 
 def _working(state: ClusterState, view: ClusterView) -> GroupView | None:

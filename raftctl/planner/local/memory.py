@@ -30,6 +30,7 @@ from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.apply_rate import ApplyRate
 from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
@@ -138,6 +139,7 @@ class Memory:
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self._applier = stalled_applier()
+        self._rate = ApplyRate()
         self._closed = closed_primary()
         self._applier_backoff = ApplierRetryBackoff()
         self._join_backoff = JoinBackoff()
@@ -165,6 +167,7 @@ class Memory:
             self._commits,
             self._closed,
             self._applier,
+            self._rate,
             self._applier_backoff,
             self._join_backoff,
         ):
@@ -367,6 +370,8 @@ class Memory:
         if seen is None:
             word = probe.state or (before.state if before else MySQLState.UNKNOWN)
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
+            if word is MySQLState.DOWN and known.note:
+                facts = msgspec.structs.replace(facts, starting=True)
             # These belong to `last`.
             return msgspec.structs.replace(
                 facts, harmless=self.report.harmless, unreplicated=self._unreplicated(state, last, known)
@@ -386,6 +391,7 @@ class Memory:
             incomplete=known.incomplete,
             saved=known.saved,
             commits_wait_seconds=self._commits.seconds,
+            backlog_seconds=self._rate.backlog_seconds,
             keeps_failing=bool(self._backoff.trouble(plan.note)),
             unreplicated=self._unreplicated(state, seen, known),
             stall=known.stall,

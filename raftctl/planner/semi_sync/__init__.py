@@ -1,6 +1,12 @@
 """The rules of semi-synchronous replication. Other modules use them through `engines.py`."""
 
-from raftctl.planner.semi_sync.explain import explain_loss, explain_losses, successors
+from raftctl.planner.semi_sync.explain import (
+    awaited_appliers,
+    detection_seconds,
+    explain_loss,
+    explain_losses,
+    successors,
+)
 from raftctl.planner.semi_sync.forced import continues_by_itself, hears_mysqld, proves_all_acknowledged
 from raftctl.planner.semi_sync.leader import decide, membership_rules, should_survive
 from raftctl.planner.semi_sync.local import decide_local, decide_start, describe, promised_epoch

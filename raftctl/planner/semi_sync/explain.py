@@ -4,7 +4,7 @@ This module pretends that the member is lost. It then calls the leader's real de
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -16,6 +16,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.zones import is_zoned, zones_of
+from raftctl.planner.estimates import about
 from raftctl.planner.explanation import (
     Candidate,
     Explanation,
@@ -26,16 +27,19 @@ from raftctl.planner.explanation import (
     role_of,
     votes_without,
     why_not_ready,
+    with_observations,
+    work_seconds,
 )
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import failures_in
-from raftctl.planner.semi_sync.failover import choose, consider_failover, eligibility
+from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
-from raftctl.planner.view import BEHIND_SECONDS, ClusterView, receives
+from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
 
 replace = msgspec.structs.replace
 
 _BACKLOG: Final = (Reason.APPLIER_STOPPED, Reason.LAGGING)
+_FOLLOWS_AT_ONCE: Final = 5  # the cluster version of the first release whose replicas all keep their relay logs
 _LAST_WRITE: Final = GTIDSet.parse("00000000-0000-0000-0000-000000000001:1")  # stands for a write that is yet to come
 
 
@@ -48,6 +52,7 @@ def explain_loss(state: ClusterState, view: ClusterView, member: str, *, leader:
         # Name the member that the present reports favour, unless writes would wait for it.
         present = _failover(state, view, (member,), _without(state, view, (member,)))
         found = present if present.serving and present.promoted else found
+        found = replace(found, outcome=(*found.outcome, *_unlucky(state, view, found.promoted)))
     _, left, needed = votes_without(state, view, (member,))
     if member == leader and left >= needed:
         election = f"{member} leads the controllers: another one is elected, within about a second"
@@ -73,6 +78,45 @@ def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
     return [one.name for one in _promotion(state, after, began)[1] if one.eligible]
 
 
+def detection_seconds(state: ClusterState, view: ClusterView) -> float:
+    """Return the time from the primary's silence until a promotion is safe (see `failover.lease_is_over`)."""
+    settings, primary = state.settings, view.members.get(state.primary)
+    silence = settings.silence_deadline if state.is_async else settings.election_timeout
+    if state.is_async or (primary is not None and primary.report.has_outside_acks):
+        return silence + LEASE_MARGIN * (2 * settings.lease_ttl + settings.election_timeout)
+    return silence
+
+
+def awaited_appliers(state: ClusterState, view: ClusterView, loss: Explanation) -> Collection[str]:
+    """Return the new primary, and the replicas that it needs and that apply their backlog before they follow it."""
+    others = [view.members[one.name].report for one in loss.candidates if one.eligible and one.name != loss.promoted]
+    late = {one.member: work_seconds(one) for one in others if not _follows_at_once(state, one)}
+    needed = max(state.required_acks - (len(others) - len(late)), 0)
+    return [loss.promoted, *sorted(late, key=lambda m: (late[m] is None, late[m] or 0.0))[:needed]]
+
+
+def _follows_at_once(state: ClusterState, report: MemberReport) -> bool:
+    """Whether this replica would acknowledge to a new primary before it has applied its backlog (rule R5)."""
+    channel = report.observation.channel if report.observation else None
+    keeps_relay_log = report.knows_version >= _FOLLOWS_AT_ONCE or report.member in state.drains
+    return keeps_relay_log and channel is not None and not channel.applier_error_code
+
+
+def _only_lags(report: MemberReport) -> bool:
+    slow = why_not_ready(report)
+    return slow is not None and slow.reason is Reason.LAGGING and report.knows_version >= _FOLLOWS_AT_ONCE
+
+
+def _unlucky(state: ClusterState, view: ClusterView, promoted: str) -> list[str]:
+    """Say what it costs if only replicas with a backlog have the last write: rule R4 then chooses one of them."""
+    work = {m: work_seconds(report) for m, report in _receiving(state, view).items() if m != promoted}
+    return [
+        f"if only {name} has received the last write, it is promoted instead, and applies for {about(seconds)} first"
+        for name, seconds in work.items()
+        if name not in state.passive and (seconds is None or seconds > LAG_SECONDS_MAX)
+    ]
+
+
 def _no_quorum(state: ClusterState, view: ClusterView, lost: tuple[str, ...], why: str) -> Explanation:
     member, cause = lost[0], f"the controllers have no majority: {why}"
     stop = f"{cause}. So {state.primary} is fenced within {state.settings.lease_ttl:g} s"
@@ -87,19 +131,6 @@ def _no_quorum(state: ClusterState, view: ClusterView, lost: tuple[str, ...], wh
 # --- views of what may be -----------------------------------------------------------------------------
 
 
-def _changed(
-    view: ClusterView, names: Iterable[str], change: Callable[[MySQLObservation], MySQLObservation]
-) -> ClusterView:
-    """Return `view` with other observations of these members."""
-    members = dict(view.members)
-    for name in names:
-        report = members[name].report
-        if report.mysql is not None and report.observation is not None:
-            mysql = replace(report.mysql, observation=change(report.observation))
-            members[name] = replace(members[name], report=replace(report, mysql=mysql))
-    return replace(view, members=members)
-
-
 def _without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> ClusterView:
     """Return what the leader would see some seconds after the members in `lost` fail."""
     sources = {state.members[name].mysql for name in lost}
@@ -111,7 +142,7 @@ def _without(state: ClusterState, view: ClusterView, lost: Collection[str]) -> C
 
     members = {name: seen for name, seen in view.members.items() if name not in lost}
     later = replace(view, members=members, listening_seconds=float("inf"), version_seconds=float("inf"))
-    return _changed(later, members, cut)
+    return with_observations(later, members, cut)
 
 
 def _receiving(state: ClusterState, view: ClusterView) -> dict[str, MemberReport]:
@@ -138,7 +169,9 @@ def _levelled(state: ClusterState, view: ClusterView, lost: Collection[str] = ()
 
 
 def _receive(view: ClusterView, names: Iterable[str], gtids: GTIDSet) -> ClusterView:
-    return _changed(view, names, lambda seen: replace(seen, gtid_received=seen.gtid_received | (gtids - seen.holds)))
+    return with_observations(
+        view, names, lambda seen: replace(seen, gtid_received=seen.gtid_received | (gtids - seen.holds))
+    )
 
 
 def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
@@ -161,7 +194,9 @@ def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
 
 
 def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Explanation:
-    """Explain the worst case: each replica that receives may be the only one with the last write."""
+    """Explain the worst case: each replica that receives may be the only one with the last write.
+
+    That does not count against a replica that only lags: writes resume by themselves, and `_unlucky` says when."""
     if (primary := view.members.get(state.primary)) and primary.report.unreplicated and not state.is_async:
         cause = f"no automatic failover: only {state.primary} has {primary.report.unreplicated.count()} transactions"
         return Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(cause,), cause=cause)
@@ -182,6 +217,8 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     has_substitute = state.required_acks > len((slow | (receiving.keys() & lost)) - set(state.passive))
     for one in others:
         if one.name not in receiving or one in well[1:] or (one.eligible and one.name in slow and has_substitute):
+            continue
+        if one.eligible and _only_lags(receiving[one.name]) and not failures_in(state, view, one.name):
             continue
         ahead = _receive(level, (one.name,), _LAST_WRITE)
         worst = _failover(state, ahead, lost, _without(state, ahead, gone))
@@ -282,9 +319,7 @@ def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one:
     if failed := failures_in(state, view, chosen.target).get(one.name):
         return failed
     report = view.members[one.name].report
-    channel = report.observation.channel if report.observation else None
-    keeps_backlog = one.name in state.drains and channel is not None and not channel.applier_error_code
-    if (slow := why_not_ready(report)) and not (keeps_backlog and slow.reason in _BACKLOG):
+    if (slow := why_not_ready(report)) and not (_follows_at_once(state, report) and slow.reason in _BACKLOG):
         return slow.text
     # While the primary is down, no replica receives. That says nothing against them.
     return _cannot_acknowledge(state, view, one.name) if view.up(state, state.primary) else None
