@@ -55,7 +55,7 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
 
 
 def forecast_text(status: ClusterStatus) -> str:
-    """Say how long a failover would take. "" if the cluster has no working primary, or no member to take over."""
+    """Say how long a failover would take. "" if that is unknown for another reason than a backlog."""
     seconds = status.failover_forecast_seconds
     is_open = not any(issue.code.critical for issue in status.issues) and not status.unasked
     return f"a failover would take {about(seconds)}" if seconds or (is_open and catch_ups(status)) else ""

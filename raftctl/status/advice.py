@@ -104,9 +104,8 @@ def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
         return Problem(causes, tuple(filter(follows, status.issues)), finish)
     steps: dict[str, list[str]] = {}
     for issue in causes:
-        steps.setdefault(_while_starting(lost[str(issue.member)]) or issue.code.entry.revive, []).append(
-            str(issue.member)
-        )
+        name = str(issue.member)
+        steps.setdefault(_while_starting(lost[name]) or issue.code.entry.revive, []).append(name)
     revive = "; ".join(f"on {' and '.join(names)}, {step}" for step, names in steps.items())
     silent = [zone.name for zone in status.zones if all(m in lost and not lost[m].via for m in zone.members)]
     if silent and any(row.via for row in status.members):

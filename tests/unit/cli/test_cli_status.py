@@ -47,6 +47,7 @@ def test_table_of_a_healthy_cluster(orders, raftctl):
     done = raftctl("status")
     assert stripped(done.stdout) == dedent("""
         orders: ok; quorum 3/3, primary db1, can take 1 failure, 0 transactions at risk
+        a failover would take about 1.2 s
 
         MEMBER  ADDRESS         ROLE  STATE    RAFT      TERM   LAG  GTID GAP  SEMI-SYNC    LEASE  VIA
         db1     192.0.2.1:3306  data  primary  follower     5     -         -  2 (needs 1)   3.8s  api
@@ -84,13 +85,14 @@ def test_table_of_a_mysql_group(orders, raftctl):
     orders.serve(healthy_group())
     assert stripped(raftctl("status").stdout) == dedent("""
         orders: ok; quorum 3/3, primary db1, can take 1 failure, 0 transactions at risk
+        a failover would take about 6.5 s
 
         MEMBER  ADDRESS         ROLE  STATE    RAFT      TERM   LAG  GTID GAP  GROUP       TO CERTIFY  TO APPLY  VIA
         db1     192.0.2.1:3306  data  primary  follower     5     -         -  ONLINE 3/3           0         0  api
         db2     192.0.2.2:3306  data  replica  leader       5  0.0s         0  ONLINE 3/3           0         2  api
         db3     192.0.2.3:3306  data  replica  follower     5  0.0s         0  ONLINE 3/3           0         2  api
     """)
-    assert raftctl("status", "-o", "wide").stdout.splitlines()[3].split()[-2:] == ["VIEW", "CONFLICTS"]
+    assert raftctl("status", "-o", "wide").stdout.splitlines()[4].split()[-2:] == ["VIEW", "CONFLICTS"]
 
 
 def test_table_of_a_cluster_in_trouble(orders, raftctl):

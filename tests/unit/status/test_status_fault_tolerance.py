@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftctl.cli.views.nagios import Level, Topic, judge
-from raftctl.cluster.facts import FaultTolerance, Fitness, MemberFacts, MySQLState
+from raftctl.cluster.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLState
 from raftctl.cluster.group_view import GroupMember, GroupState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Engine, Pause, Settings
@@ -143,7 +143,7 @@ def test_an_acknowledgement_of_a_member_that_cannot_take_over_protects_nothing(r
 def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
     asked = []
     answers = healthy()
-    answers["db2"] = replace(answers["db2"], outlook=FaultTolerance(1, {}, 0))
+    answers["db2"] = replace(answers["db2"], outlook=FaultTolerance(1, {}, 0, forecast=Forecast(1.2)))
 
     def tolerated(found: Mapping[str, Answer]) -> int:
         return build_status(
@@ -152,6 +152,8 @@ def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
 
     assert (tolerated(answers), asked) == (1, [])
     assert (tolerated(answers | {"db3": "timed out"}), asked) == (0, [1]), "the leader may not have noticed yet"
+    answers["db2"] = replace(answers["db2"], outlook=FaultTolerance(1, {}, 0))
+    assert status(answers).failover_forecast_seconds == 1.2, "a leader of an earlier release tells none"
 
 
 def test_an_unfit_replica_counts_for_nothing_before_its_lockout():

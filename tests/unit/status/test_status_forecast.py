@@ -32,11 +32,20 @@ def behind(answers, names, seconds, *, lag=120.0, version=5, state=MySQLState.RE
     return answers
 
 
+def group_behind(name):
+    answers = build.healthy_group()
+    mysql, seen = answers[name].report.mysql, answers[name].report.observation
+    seen = replace(seen, gtid_executed=build.gtids(40), group=replace(seen.group, apply_lag_seconds=120))
+    return answers | {name: with_mysql(answers[name], replace(mysql, observation=seen, backlog_seconds=90))}
+
+
 @pytest.mark.parametrize(
     ("answers", "seconds", "warns"),
     [
         pytest.param(healthy(), 1.2, False, id="idle"),
         pytest.param(build.healthy_group(), 6.5, False, id="idle group"),
+        pytest.param(group_behind("db2"), 90.2, True, id="a group elects without regard to the backlog"),
+        pytest.param(group_behind("db3"), 6.5, False, id="it waits for no other member"),
         pytest.param(healthy(state=build.cluster_state(required_acks=0)), 13.4, True, id="async waits for the lease"),
         pytest.param(behind(healthy(), ["db3"], 90), 1.2, False, id="one lags"),
         pytest.param(behind(healthy(), ["db3"], None, version=4), None, True, id="one of an older release lags"),
