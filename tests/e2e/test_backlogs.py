@@ -151,6 +151,27 @@ def test_a_replica_acknowledges_to_a_new_primary_while_it_applies_nothing(stage,
     assert scene.members_with(Event.PROMOTE) == {scene.second}
 
 
+def test_the_old_primary_takes_over_again_from_a_lagging_replica_that_alone_had_the_last_write(stage, scene):
+    slow, quick = scene.first, scene.second
+    scene.sql(scene.primary, "CREATE TABLE naps (n INT)")
+    nap = f"INSERT INTO naps VALUES (SLEEP(IF(@@server_id = {scene.seen(slow).server_id}, 0.2, 0)));"
+    scene.sql(scene.primary, "SET binlog_format = STATEMENT;" + nap * 200)
+    scene.wait_received()
+    stage.sandbox.freeze(quick, Target.CONTROLLER)  # it would start the receiver again
+    scene.sql(quick, "STOP REPLICA IO_THREAD")
+    scene.sql(scene.primary, "INSERT INTO added VALUES (1)")
+    stage.sandbox.kill(scene.primary, Target.MYSQLD, restart=False)
+    stage.sandbox.thaw(quick, Target.CONTROLLER)
+    stage.wait(lambda s: s.primary == slow, "the replica with the last write is promoted")
+    assert scene.fsyncs(slow) == DURABLE, "it has the last sound copy"
+    stage.sandbox.start(scene.primary, Target.MYSQLD)
+    wait_until(lambda: stage.takes_a_write(scene.primary), what="the old primary takes writes", timeout=WAIT_SECONDS)
+    stage.wait_equal(stage.healthy_primary())
+    assert {scene.sql(name, "SELECT COUNT(*) FROM added") for name in NAMES} == {"1"}
+    assert scene.members_with(Event.OPENED) == {scene.primary}
+    assert not scene.members_with(Event.REBUILD_STARTED)
+
+
 def test_a_replica_that_loses_power_in_a_catch_up_is_rebuilt(stage, scene):
     replica = scene.relaxed_replica()
     cut_power(stage, [replica])

@@ -14,7 +14,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_zoned, passive_under, rank, zones_of
-from raftctl.planner.explanation import why_not_ready
+from raftctl.planner.explanation import why_not_ready, work_seconds
 from raftctl.planner.forced import choose_data
 from raftctl.planner.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.local.errant_repair import dispensable
@@ -142,10 +142,15 @@ def _may_join(state: ClusterState, report: MemberReport) -> bool:
 def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
     """Give the primary's dead mysqld time to restart if all candidates lag far behind.
 
-    A new primary must catch up before it accepts writes. One large ALTER TABLE can delay that by 20 minutes."""
+    A new primary must catch up before it accepts writes. One large ALTER TABLE can delay that by 20 minutes.
+    A backlog of known length needs no wait if it is short, or if the old primary can take over again after its
+    restart (`leader.reconsider_target`)."""
     up = {m: report for m in state.sync_set if m != state.primary and (report := view.up(state, m))}
     since = min((view.members[m].receiving_age for m in up), default=RESTART_SECONDS)
     if since >= RESTART_SECONDS or not all(is_far_behind(r) or _is_held_behind(state, r) for r in up.values()):
+        return None
+    known = [seconds for report in up.values() if (seconds := work_seconds(report)) is not None]
+    if known and (min(known) < RESTART_SECONDS or len(up) > max(state.required_acks, 1)):
         return None
     why = f"{diagnosis.why}, but replication lags on {', '.join(up)}. So raftctl waits for the primary to restart"
     return Refusal(Reason.LAGGING, why, state.primary)

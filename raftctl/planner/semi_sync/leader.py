@@ -12,6 +12,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_zoned
+from raftctl.planner.explanation import work_seconds
 from raftctl.planner.lease import better_leaders
 from raftctl.planner.member_changes import keep_members
 from raftctl.planner.membership import Membership
@@ -27,6 +28,7 @@ from raftctl.planner.view import ClusterView
 
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
 FAILING_SECONDS: Final = 10.0  # the same for one whose controller cannot make it writable
+SLOW_SECONDS: Final = 10.0  # with so much left to apply, even a member outside the sync set may replace it
 
 
 def decide(state: ClusterState, view: ClusterView) -> Verdict:
@@ -96,7 +98,8 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
         return None
     is_promoting, stuck = state.phase is Phase.PROMOTING, _why_stuck(state, view, report, seen)
     left = 0 if seen.writable else (seen.gtid_received - seen.gtid_executed).count()
-    if not stuck and not (left and is_promoting and view.waited_seconds >= APPLY_SECONDS):
+    is_slow = bool(left) and (work_seconds(report) or 0.0) >= SLOW_SECONDS and state.is_failover_automatic
+    if not (stuck or is_slow) and not (left and is_promoting and view.waited_seconds >= APPLY_SECONDS):
         return None
     ready = [m for m in state.data_members if m != state.primary and _is_ready(state, view, m)]
     if target := min((m for m in ready if m in state.sync_set), key=lambda m: m in state.drains, default=""):
@@ -107,7 +110,8 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
         why = stuck or f"{state.primary} still has {left} received transactions to apply"
         why = f"{why}, but {target} has applied all"
         return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
-    outside = [m for m in ready if _may_join(state, view, m, seen)] if stuck else []
+    is_worth_it = stuck or (is_slow and infeasible(state, view) is None)
+    outside = [m for m in ready if _may_join(state, view, m, seen)] if is_worth_it else []
     if outside and is_promoting:
         return CompletePromotion(based_on=state.version)  # only then may the sync set change
     admitted = next((m for m in outside if m not in state.locked), "")

@@ -54,8 +54,12 @@ def gives_way(state=PROMOTING, **facts):
 
 @pytest.mark.parametrize(
     ("facts", "successor", "kept"),
-    [({"db3": READY}, "db3", "A:1-100"), ({"db1": replace(READY, gtid_executed=gtids("A:1-102"))}, "db1", "A:1-102")],
-    ids=["to a replica", "to the old primary"],
+    [
+        ({"db3": READY}, "db3", "A:1-100"),
+        ({"db1": replace(READY, gtid_executed=gtids("A:1-102"))}, "db1", "A:1-102"),
+        ({"db2": AT_WORK, "closed": 0.0, "backlog_seconds": 120.0}, "db1", "A:1-100"),
+    ],
+    ids=["to a replica", "to the old primary", "one that is only slow"],
 )
 def test_a_stuck_promotion_gives_way_and_loses_nothing(facts, successor, kept):
     state = PROMOTING
@@ -71,6 +75,7 @@ def test_a_stuck_promotion_gives_way_and_loses_nothing(facts, successor, kept):
         pytest.param({"closed": APPLY_SECONDS}, True, id="an idle applier"),
         pytest.param({"closed": APPLY_SECONDS - 1}, False, id="a short pause"),
         pytest.param({"db2": AT_WORK, "closed": 3600.0}, False, id="a long transaction"),
+        pytest.param({"db2": AT_WORK, "backlog_seconds": 9.0}, False, id="a short backlog"),
         pytest.param({"db2": AT_WORK, "stall": Stall("innodb", 9, "")}, True, id="a stalled transaction"),
         pytest.param({"db2": AT_WORK, "stall": Stall("innodb", 1, "")}, False, id="one slow test write"),
         pytest.param({"db2": replace(AT_WORK, channel=a_channel(applier_running=False))}, True, id="a stopped applier"),

@@ -14,8 +14,9 @@ from raftctl.controller.api.role import Verdict, replica_verdict
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import CatchUp
+from raftctl.planner.refusal import Refusal
 from raftctl.planner.semi_sync.catch_up import TURN_SECONDS, Limits, Relaxation
-from raftctl.planner.semi_sync.failover import choose
+from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.local import promised_epoch
 from tests.support.builders.planner_builders import (
     a_change,
@@ -122,3 +123,14 @@ def test_a_member_with_spoiled_data_counts_as_fenced_only_for_an_accepted_loss_a
 
 def test_an_answer_from_while_it_received_is_no_reason_for_a_rebuild():
     assert Proofs().done(do.AskPrimary("db1"), 1, gtids(ALL)).done(do.StopReceiver(), 1).primary_executed is None
+
+
+@pytest.mark.parametrize(
+    ("data", "seconds", "waits"), [(3, None, True), (3, 600.0, False), (2, 600.0, True), (2, 3.0, False)]
+)
+def test_a_crashed_primary_is_awaited_for_seconds_of_work_and_not_of_lag(data, seconds, waits):
+    state = a_state(data=data)
+    replicas = [a_report(name, state=state, seen=behind()) for name in state.acknowledgers]
+    reports = [replace(one, mysql=replace(one.mysql, backlog_seconds=seconds)) for one in replicas]
+    view = a_view(state, reports=[a_report("db1", state=state, mysql=MySQLState.DOWN), *reports])
+    assert isinstance(consider_failover(state, view), Refusal) == waits
