@@ -1,24 +1,63 @@
-"""Deadlines, and waiting for a condition. Blocking; standard library only."""
+"""Deadlines, and waiting for a condition. Blocking; standard library only.
+
+Work that grows with the data gets a `Patience` instead of a fixed time, and tells its deadline how far it is:
+
+    for deadline in Deadline(options.timeout or Patience(600)).tries():
+        ...
+        deadline.note(bytes_copied)
+    raise RaftctlError(f"the copy has not finished after {deadline}")"""
 
 from __future__ import annotations
 
+import math
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from typing import Final, TypeVar
 
 T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.1
+# For a blocking call whose progress somebody else watches. poll(2) takes no more than 24 days.
+WATCHED_SECONDS: Final = 20 * 86400.0
+
+
+class Patience(float):
+    """Seconds without progress. Progress renews a deadline made of these, but never one made of a plain number."""
 
 
 class Deadline:
     """The moment `seconds` from now. Several calls can share it."""
 
     def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._position: object = None
+        self._least: dict[str, float] = {}
         self.restart(seconds)
 
+    def __str__(self) -> str:
+        return f"{self._seconds:g} s{' without progress' if isinstance(self._seconds, Patience) else ''}"
+
+    def renew(self, ago: float = 0.0) -> None:
+        """The work has advanced, `ago` seconds before now."""
+        if isinstance(self._seconds, Patience):
+            self._at = max(self._at, time.monotonic() - ago + self._seconds)
+
+    def note(self, position: object) -> None:
+        """Count it as progress if the work is at another position than before. None means unknown."""
+        if position is not None and position != self._position:
+            self._position = position
+            self.renew()
+
+    def note_backlog(self, amount: float, of: str = "") -> None:
+        """Count it as progress if less is left than ever before. A replica can be busy and still never catch up."""
+        if amount < self._least.get(of, math.inf):
+            self._least[of] = amount
+            self.renew()
+
     def restart(self, seconds: float) -> None:
-        """Allow `seconds` from now on, for example after progress."""
+        """Allow `seconds` from now on."""
         self._at = time.monotonic() + seconds
 
     @property
@@ -36,6 +75,20 @@ class Deadline:
         while not self.has_passed:
             time.sleep(every)
             yield self
+
+
+def in_background(work: Callable[[], T]) -> Future[T]:
+    """Start a blocking call, so that the caller can watch it. If the caller gives up, the program can still end."""
+    outcome: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work())
+        except Exception as error:  # noqa: BLE001 (the caller gets it)
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return outcome
 
 
 def wait_until(condition: Callable[[], object], *, timeout: float, every: float = POLL_SECONDS) -> bool:
