@@ -53,7 +53,7 @@
     backup_as_owner: "{{ ['runuser', '-u', backup_owner, '--'] if backup_become | default(true) else [] }}"
     backup_step_seconds: 86400               # time limit of each long step: copy, check, pack, delete
     backup_programs: "{{ mysql_found }}"     # the paths of mysql, mysqladmin, mysqlcheck and mysqld
-    backup_start_seconds: 300
+    backup_start_seconds: "{{ backup_step_seconds }}"  # the mysqld on the copy begins with a crash recovery
     backup_mysqld_options: []                # further options for the mysqld on the copy
     copy_socket: "{{ backup_work }}/copy.sock"
     to_copy: ["--no-defaults", "--host=localhost", "--socket={{ copy_socket }}", "--user={{ mysql_admin }}"]
@@ -218,7 +218,7 @@
           ansible.builtin.wait_for:
             path: "{{ backup_work }}/copy.pid"
             state: absent
-            timeout: "{{ backup_start_seconds }}"
+            timeout: "{{ backup_start_seconds if ended is changed else 300 }}"  # a crash leaves the file
           timeout: "{{ backup_step_seconds }}"
 
         - name: Describe the backup in a file

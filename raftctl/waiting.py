@@ -32,9 +32,9 @@ class Deadline:
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
+        self._at = time.monotonic() + seconds
         self._position: object = None
         self._least: dict[str, float] = {}
-        self.restart(seconds)
 
     def __str__(self) -> str:
         return f"{self._seconds:g} s{' without progress' if isinstance(self._seconds, Patience) else ''}"

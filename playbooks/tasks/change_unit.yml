@@ -11,16 +11,13 @@
   when: not ansible_check_mode
   vars:
     unit_shown: "{{ dict(unit_watched.stdout_lines | map('split', '=', 1)) }}"
-    unit_settled: "{{ unit_shown.Job | default('') == '' and unit_shown.ActiveState in ['active', 'inactive', 'failed'] }}"
-    unit_loops: "{{ unit_state == 'started' and unit_shown.NRestarts | default(0) | int >= 3 }}"
   block:
     - name: Wait until MySQL has {{ unit_state }}
       ansible.builtin.command:
-        argv: [systemctl, show, "--property=ActiveState,SubState,Job,NRestarts,StatusText", "{{ mysql_unit }}"]
+        argv: [sh, -s, "{{ mysql_unit }}", "{{ unit_state }}", "{{ mysql_wait_seconds | int }}", "{{ mysql_still_seconds | int }}"]
+        stdin: "{{ lookup('file', 'watch_unit.sh') }}"
       register: unit_watched
-      until: unit_watched.rc != 0 or unit_settled | bool or unit_loops | bool
-      retries: "{{ [mysql_wait_seconds | int // 3, 1] | max }}"
-      delay: 3
+      timeout: 0
       changed_when: false
       failed_when: unit_watched.rc != 0 or (unit_shown.ActiveState == 'active') != (unit_state == 'started')
   rescue:
@@ -35,5 +32,5 @@
       ansible.builtin.fail:
         msg:
           - "{{ mysql_unit }} has not {{ unit_state }}: {{ unit_watched.stdout_lines | default([]) | join(', ') }}"
-          - MySQL's error log says why. If it only needs more time, wait and run this playbook again, or raise mysql_wait_seconds
+          - MySQL's error log says why. If it only needs more time, wait and run this playbook again, or set a larger mysql_wait_seconds
           - "{{ unit_journal.stdout_lines | default([]) }}"

@@ -4,8 +4,10 @@
 # Time limits. A task that exceeds its limit fails.
 step_seconds: 300          # each task without a limit of its own
 package_seconds: 3600      # installing or upgrading packages
-mysql_wait_seconds: 3600   # a start or stop of MySQL
-bootstrap_seconds: 86400   # `raftctl bootstrap`, which may clone the primary
+mysql_wait_seconds: 0      # a start or stop of MySQL; 0: as long as it advances
+mysql_still_seconds: 3600  # a start or stop that does not advance
+bootstrap_seconds: 0       # `raftctl bootstrap`; 0: as long as it advances
+first_health_retries: 60   # checks of the cluster's health, after which only a member that catches up is waited for
 
 raftctl_command: [raftctl, -i, "{{ ansible_inventory_sources[0] }}"]
 raftctl_cluster: "{{ ['-c', cluster] if cluster is defined else [] }}"

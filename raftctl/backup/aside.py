@@ -28,12 +28,14 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import ConnectFailed
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.connection.watching import watched
 from raftctl.secret import Secret
+from raftctl.waiting import Patience
 
 Progress = Callable[[str, float | None], None]  # a phase, and how much of it is done
 
 SOCKET_BYTES_MAX: Final = 107
-SERVER_STALL_SECONDS: Final = 1800.0
+SERVER_STALL_SECONDS: Final = Patience(1800.0)
 _CALL_SECONDS: Final = 600.0
 _PIPE_BYTES: Final = 1 << 20
 _ALONE: Final = (
@@ -212,10 +214,13 @@ class Aside:
     def check_tables(self, conn: Connection, progress: Progress) -> list[copies.Table]:
         """Check the tables of InnoDB, and return the others: CLONE has copied them without their rows."""
         tables = copies.tables(conn)
+        server = self.server
+        assert server is not None
         for number, table in enumerate(tables):
             progress("checking the tables", number / len(tables))
             if table.engine == "InnoDB":
-                copies.check_table(conn, table)
+                with watched(conn, f"the check of {table}", SERVER_STALL_SECONDS, server.look):
+                    copies.check_table(conn, table)
         return [table for table in tables if table.engine not in ("InnoDB", "BLACKHOLE")]
 
     def _connect(self, server: Child, endpoint: Endpoint) -> Connection:

@@ -25,13 +25,15 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.watching import work_done
 from raftctl.mysql.observe.files import innodb_bytes
-from raftctl.waiting import Deadline, wait_until
+from raftctl.waiting import Deadline, Patience, wait_until
 
 logger = logging.getLogger(__name__)
 
 PRIMARY_SECONDS: Final = 60.0
-CATCH_UP_SECONDS: Final = 600.0
+CATCH_UP_SECONDS: Final = Patience(600.0)
+COPY_SECONDS: Final = Patience(3600.0)  # a CLONE shows no progress while it syncs
 KEPT_SECONDS: Final = 60.0
 LOCK_SECONDS: Final = 60.0
 ROOM: Final = "free some space, or set backup.work_dir to a larger disk"
@@ -81,9 +83,12 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
         size = aside.size()
         progress("storing the copy", 0.0)
         with aside.tar(packs=True) as (tar, pipe):
-            copy = site.repository.put(
-                Copy(at=at), pipe, lambda: progress("storing the copy", min((tar.moved("w") or 0) / size, 1.0))
-            )
+
+            def tick() -> int | None:
+                progress("storing the copy", min((tar.moved("w") or 0) / size, 1.0))
+                return tar.moved("r")  # restic gets nothing while tar searches a large file for holes
+
+            copy = site.repository.put(Copy(at=at), pipe, tick)
     except RepositoryError:
         with contextlib.suppress(RaftctlError):  # it may be full
             maintain(site, link, progress, only_for_a_base=True)
@@ -114,26 +119,43 @@ def _copy(site: Site, link: Link, aside: Aside, progress: Progress) -> tuple[str
     """Return the options that the copy needs. Give up at once if the CLONE could harm the cluster."""
     with site.connect() as conn, ThreadPoolExecutor(1) as thread:
         committed = link.with_primary(PRIMARY_SECONDS).kept
-        if not wait_until(lambda: committed <= variables.gtid_executed(conn), timeout=CATCH_UP_SECONDS):
+        for deadline in Deadline(CATCH_UP_SECONDS).tries():
+            if not (left := (committed - variables.gtid_executed(conn)).count()):
+                break
+            deadline.note((left, work_done(conn)))
+            progress(f"waiting: {left} transactions are left to apply", None)
+        else:
             raise RefusedError("this replica does not catch up", reason="lagging", hint="see `raftctl status`")
         size, options = innodb_bytes(conn), copies.read_setup(conn).data
         require_room(aside.directory, size, hint=ROOM)
         progress("copying the data", 0.0)
         cloning, measure = thread.submit(copies.clone_into, conn, aside.data), Deadline(0.0)
+        deadline = Deadline(COPY_SECONDS)
         try:
             while wait([cloning], 0.1).not_done:
                 require_room(aside.directory, hint=ROOM)
                 if (order := link.ask()) and not order.may_copy:
                     raise RefusedError("the cluster needs this member for something else", reason="interrupted")
                 if measure.has_passed:
-                    progress("copying the data", min(aside.size() / size, 1.0))
+                    deadline.note((copied := aside.size(), _cloned_bytes(site)))
+                    progress("copying the data", min(copied / size, 1.0))
                     measure.restart(2.0)
+                if deadline.has_passed:
+                    raise RefusedError(f"gave up the copy after {deadline}", reason="stalled", hint="check the disk")
         except BaseException:
             with contextlib.suppress(RaftctlError), site.connect() as other:
                 copies.end_own_clones(other)
+            conn.hang_up()
             raise
         cloning.result()
     return options
+
+
+def _cloned_bytes(site: Site) -> int | None:
+    """The copy's size is not enough: a CLONE ends by overwriting the pages that have changed."""
+    with contextlib.suppress(RaftctlError), site.connect() as conn:
+        return copies.cloned_bytes(conn)
+    return None
 
 
 def _require_kept(link: Link, gtids: GTIDSet, *, since: Order) -> Order:

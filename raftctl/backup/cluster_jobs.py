@@ -29,6 +29,9 @@ from raftctl.cluster.backups import Lineage, Order
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
+from raftctl.hosts.activity import MysqldActivity
+from raftctl.hosts.local import LocalHost
+from raftctl.hosts.services import local_services
 from raftctl.member_files import clone_mark
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql import accounts, copies, restoring
@@ -39,7 +42,7 @@ from raftctl.mysql.observe.files import innodb_bytes
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.replica import Source
-from raftctl.waiting import Deadline, retry
+from raftctl.waiting import WATCHED_SECONDS, Deadline, retry
 
 _NAME: Final = "restore"
 _LOOPBACK: Final = "127.0.0.1"
@@ -235,7 +238,7 @@ class Install(Job[Installed], frozen=True, kw_only=True):
                 clone_mark.save(directory, clone_mark.Mark(donor=""))
                 _clone(site, conn, donor, progress)
             progress("starting mysqld on the restored data", None)
-            with _restarted(site, process) as conn:
+            with _restarted(site, process, progress) as conn:
                 last, mark = clone.clone_progress(conn), clone_mark.load(directory)
                 # After an interrupted first start, MySQL reports success although the data may be damaged.
                 if not (last and last.state == "Completed" and last.began != before and mark and mark.starts == 1):
@@ -249,16 +252,15 @@ class Install(Job[Installed], frozen=True, kw_only=True):
 def _clone(site: Site, conn: Connection, donor: Source, progress: Progress) -> None:
     clearance = clear(variables.gtid_executed(conn), accepted=True)  # the plan has named the loss
     thread = ThreadPoolExecutor(1)
-    cloning = thread.submit(clone.clone_from, conn, donor, clearance, timeout=copies.LONG_SECONDS)
+    cloning = thread.submit(clone.clone_from, conn, donor, clearance, timeout=WATCHED_SECONDS)
     thread.shutdown(wait=False)  # an interrupted job does not wait for the CLONE
     progress("installing the copy", 0.0)
-    stalled, last = Deadline(SERVER_STALL_SECONDS), None
+    stalled = Deadline(SERVER_STALL_SECONDS)
     while wait([cloning], 1.0).not_done:
         with contextlib.suppress(MySQLError), site.connect() as other:
-            if (now := clone.clone_progress(other)) and now != last:
+            if now := clone.clone_progress(other):
                 progress("installing the copy", min(now.bytes_done / max(now.bytes_estimated, 1), 1.0))
-                stalled.restart(SERVER_STALL_SECONDS)
-                last = now
+                stalled.note(now)
             clone.discard_prepared_xa(other)
         if stalled.has_passed:
             raise RaftctlError("the CLONE of the restored copy makes no progress", hint=_AGAIN)
@@ -266,8 +268,11 @@ def _clone(site: Site, conn: Connection, donor: Source, progress: Progress) -> N
         raise RaftctlError("mysqld runs outside its service, and has ended", hint="run the same command again")
 
 
-def _restarted(site: Site, process: int | None) -> Connection:
-    for _ in Deadline(SERVER_STALL_SECONDS).tries():
+def _restarted(site: Site, process: int | None, progress: Progress) -> Connection:
+    services = local_services(socket_path=site.member.services.socket, mysqld_unit=site.member.services.mysqld_unit)
+    activity = MysqldActivity(LocalHost(site.member.node), services)
+    for deadline in Deadline(SERVER_STALL_SECONDS).tries():
+        progress(f"waiting: {activity.look(deadline)}", None)
         with contextlib.suppress(MySQLError):
             if (conn := site.connect()).server_pid() != process:
                 return conn

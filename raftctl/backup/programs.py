@@ -14,11 +14,12 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from raftctl.errors import HostError, RefusedError
+from raftctl.hosts.activity import BLIND_SECONDS, moved_bytes
 from raftctl.hosts.hook_process import memory_file
 from raftctl.untrusted_files import groups_of
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
-Tick = Callable[[], object]  # called often during a wait. It may raise
+Tick = Callable[[], object]  # called often during a wait. It may raise. A result that changes is progress
 Stream = IO[bytes] | int
 
 STALL_SECONDS: Final = 90.0
@@ -53,6 +54,7 @@ class Child:
     ) -> None:
         self.name, self._ending = Path(argv[0]).name, ending
         self._errors = in_memory()
+        self._moved, self._blind = 0, Deadline(BLIND_SECONDS)
         try:
             self.process = subprocess.Popen(
                 argv,
@@ -86,30 +88,39 @@ class Child:
         size = os.fstat(self._errors.fileno()).st_size
         return os.pread(self._errors.fileno(), 4096, max(0, size - 4096)).decode(errors="replace").strip()
 
-    def moved(self, direction: str = "[rw]") -> int | None:
+    def moved(self, direction: str) -> int | None:
         """Return the bytes that it has read (`r`) or written (`w`). None if the kernel does not tell."""
-        try:
-            return sum(
-                map(int, re.findall(rf"{direction}char: (\d+)", Path(f"/proc/{self.process.pid}/io").read_text()))
-            )
-        except OSError:
-            return None
+        found = re.search(rf"{direction}char: (\d+)", self._counters())
+        return int(found[1]) if found else None
 
-    def watch(self, stall_seconds: float = STALL_SECONDS, every: float = _POLL_SECONDS) -> Iterator[None]:
+    def _counters(self) -> str:
+        try:
+            return Path(f"/proc/{self.process.pid}/io").read_text()
+        except OSError:
+            return ""
+
+    def look(self, deadline: Deadline) -> None:
+        """Renew `deadline` if it has moved more than a little data."""
+        if (now := moved_bytes(self._counters())) is None:
+            if not self._blind.has_passed:
+                deadline.renew()
+        elif now - self._moved >= _PROGRESS_BYTES:
+            self._moved = now
+            deadline.renew()
+
+    def watch(self, stall_seconds: float = STALL_SECONDS, every: float = _POLL_SECONDS) -> Iterator[Deadline]:
         """Yield for as long as it runs. Raises HostError once it has moved almost no data for `stall_seconds`."""
-        before = self.moved()
-        deadline = Deadline(86400.0 if before is None else stall_seconds)
+        deadline = Deadline(Patience(stall_seconds))
+        self._blind.restart(BLIND_SECONDS)
         while not self._has_ended(every):
-            if (now := self.moved()) is not None and now - (before or 0) >= _PROGRESS_BYTES:
-                before = now
-                deadline.restart(stall_seconds)
-            elif deadline.has_passed:
+            yield deadline
+            self.look(deadline)
+            if deadline.has_passed:
                 raise HostError(f"{self.name} has made no progress for {stall_seconds:g} s")
-            yield
 
     def wait(self, tick: Tick = lambda: None, stall_seconds: float = STALL_SECONDS) -> int:
-        for _ in self.watch(stall_seconds):
-            tick()
+        for deadline in self.watch(stall_seconds):
+            deadline.note(tick())
         return self.process.returncode
 
     def _has_ended(self, seconds: float) -> bool:

@@ -275,7 +275,7 @@ class Adoption:
         if server in self._acknowledging:
             self.progress(f"{server.host.name}: starting to replicate from {self._primary.host.name}")
             server.is_redirected = True
-            attach(server.host, source=self._primary.host, secrets=self.secrets)
+            attach(server.host, source=self._primary.host, secrets=self.secrets, progress=self.progress)
 
     def _catch_up(self, server: ServerChange) -> None:
         if server.host.role is MemberRole.DATA:

@@ -12,6 +12,7 @@ import msgspec
 from raftctl import __version__
 from raftctl.bootstrap.primary import ExistingGroup, kept_priorities, kept_settings
 from raftctl.client.api import ApiClient
+from raftctl.client.catching_up import CatchUp
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
 from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import InitCluster
@@ -211,16 +212,18 @@ def wait_until_healthy(
 
     After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
     problems: list[str] = []
-    for _ in Deadline(timeout).tries():
+    catch_up = CatchUp(deadline := Deadline(timeout))
+    for _ in deadline.tries():
         status = read_status(api, members)
         issues = [issue for issue in status.availability_issues if (issue.code, issue.member) not in tolerated]
         # A single point of failure follows from other issues, and moves with the primary.
         issues = [issue for issue in issues if issue.code is not IssueCode.SINGLE_POINT_OF_FAILURE]
         if not issues:
             return status
+        catch_up.note(status, {issue.member for issue in issues})
         found = [f"{issue.member}: {issue.text}" if issue.member else issue.text for issue in issues]
         if found != problems:
             progress(f"waiting: {'; '.join(found)}")
             problems = found
     hint = "see `raftctl status`; you can run the same command again"
-    raise RaftctlError(f"{what} not healthy after {timeout:g} s", causes=problems, hint=hint)
+    raise RaftctlError(f"{what} not healthy after {deadline}", causes=problems, hint=hint)

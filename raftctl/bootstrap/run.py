@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 
@@ -38,7 +39,7 @@ from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.repository import BackupSurvey
 from raftctl.bootstrap.rolling import change_in_turn
-from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
+from raftctl.bootstrap.seed import CLONE_SECONDS, RESTART_SECONDS
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import HostPlan, PreflightError, install, plan_host, remove_old_controller, start
@@ -50,15 +51,17 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
+from raftctl.hosts.activity import MysqldActivity
+from raftctl.hosts.reach import reach, services_of
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.inventory.relations import require_layout
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
 from raftctl.runner.steps import Runner, Step, operation, plan_of
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
-TIMEOUT_SECONDS = 120.0
+TIMEOUT_SECONDS = Patience(120.0)
 MYSQLD_START_SECONDS = 20.0
 _POLL_SECONDS = 0.5
 _WAITING = "waiting until the cluster is healthy"
@@ -101,13 +104,15 @@ def begin(cluster: ClusterInventory, *, dry_run: bool) -> contextlib.AbstractCon
     return operation(cluster, "bootstrap", dry_run=dry_run)
 
 
-def examine(cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS) -> list[Finding]:
+def examine(
+    cluster: ClusterInventory, *, timeout: float = GATHER_SECONDS, progress: Callable[[str], None] = lambda _: None
+) -> list[Finding]:
     """Run the checks of bootstrap on a new or a running cluster. Changes nothing.
 
     A host that does not answer within `timeout` seconds fails. Raises UsageError if the operator's own files are
     invalid."""
     credentials, new = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))
-    facts = gather_all(cluster, credentials.secrets, admin_secret(cluster.admin), timeout=timeout)
+    facts = gather_all(cluster, credentials.secrets, admin_secret(cluster.admin), timeout=timeout, progress=progress)
     cluster = as_found(cluster, facts)
     try:
         has_cluster = is_formed(cluster, facts)
@@ -314,20 +319,29 @@ class _Bootstrap:
 
         Does not wait for a starting mysqld if another host has already failed the checks."""
         secrets = self._credentials.secrets
-        for deadline in Deadline(MYSQLD_START_SECONDS).tries(_POLL_SECONDS):
-            facts = gather_all(self._cluster, secrets, self._admin_password)
+        copies: dict[str, MysqldActivity] = {}
+        deadline, copying = Deadline(MYSQLD_START_SECONDS), Deadline(CLONE_SECONDS)
+        while True:
+            facts = gather_all(self._cluster, secrets, self._admin_password, progress=self._progress)
             cloning = [name for name, found in facts.items() if found.mysql is not None and found.mysql.cloning]
             silent = [name for name, found in facts.items() if found.mysql_error and not found.mysql_denied]
             findings = check_cluster(self._cluster, facts, secrets, repairs=True)
             failed = {finding.host for finding in failures(findings)} & facts.keys() - {*silent}
+            for host in map(self._cluster.host, set(cloning) - copies.keys()):
+                copies[host.name] = MysqldActivity(reach(host), services_of(host))
+            for name in copies.keys() & {*cloning, *silent}:
+                self._progress(f"waiting: {name}: {copies[name].look(copying if name in cloning else deadline)}")
+            if cloning and copying.has_passed:
+                what = f"the copy of data to {', '.join(cloning)} has not finished after {copying}"
+                raise RaftctlError(what, hint="restart mysqld there, and run the same command again")
             if cloning:
                 self._progress(f"waiting for the copy of data to {', '.join(cloning)}")
-                deadline.restart(RESTART_SECONDS_MAX)
+                deadline = Deadline(RESTART_SECONDS)
             elif silent and not failed and not deadline.has_passed:
                 self._progress(f"waiting for mysqld of {', '.join(silent)}")
             else:
-                break
-        return facts, findings
+                return facts, findings
+            time.sleep(_POLL_SECONDS)
 
     def _existing(self, facts: Mapping[str, HostFacts]) -> ClusterState | None:
         """Return the state of the cluster if it exists.

@@ -7,9 +7,8 @@ always does (`planner.local.errant_repair`), so bootstrap writes nothing that it
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections.abc import Callable, Mapping
-from functools import reduce
+from functools import partial, reduce
 from typing import Final
 
 from raftctl.bootstrap.on_host import run_on_host
@@ -20,6 +19,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
 from raftctl.controller.watchers.errant import SEARCH_SECONDS, proof_mark
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
+from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
@@ -31,6 +31,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.certificates import read_certificate
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.variables import gtid_executed
+from raftctl.mysql.connection.watching import watched, work_done
 from raftctl.mysql.erasing import clear
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.server_facts import ServerFacts
@@ -39,10 +40,11 @@ from raftctl.mysql.replication import replica as replication
 from raftctl.mysql.replication.clone import AfterClone, CloneProgress, clone_from, clone_progress
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
-from raftctl.waiting import Deadline, poll
+from raftctl.waiting import WATCHED_SECONDS, Deadline, Patience
 
-CLONE_SECONDS_MAX: Final = 24 * 3600.0  # enough for 500 GB at 6 MB/s
-RESTART_SECONDS_MAX: Final = 600.0  # mysqld opens the copied tablespaces and recovers
+CLONE_SECONDS: Final = Patience(3600.0)  # MySQL shows no progress while it deletes the old data and syncs the new
+RESTART_SECONDS: Final = Patience(600.0)
+APPLY_SECONDS: Final = Patience(600.0)
 _PROGRESS_SECONDS: Final = 2.0
 _LAG_SECONDS_MAX: Final = 0.5  # writes pause for as long as the replicas lag when the controllers take over
 
@@ -60,15 +62,27 @@ def prove_login(host: InventoryHost, *, source: InventoryHost, secrets: Secrets)
         ) from None
 
 
-def attach(host: InventoryHost, *, source: InventoryHost, secrets: Secrets) -> None:
+def attach(host: InventoryHost, *, source: InventoryHost, secrets: Secrets, progress: Callable[[str], None]) -> None:
     """Start replication from `source`, without acknowledgements. Raises RaftctlError."""
     with log_in(own_endpoint(host, secrets)) as conn:
         if left := replication.unapplied(conn):
             replication.start_applier(conn, timeout=CALL_SECONDS)
-            replication.wait_applied(conn, left, timeout=RESTART_SECONDS_MAX)
+            apply_relay_log(host.name, conn, left, progress)
         replication.point_to(conn, trusted_source(host, source, secrets), timeout=CALL_SECONDS)
         replication.start_receiver(conn, timeout=CALL_SECONDS)
         replication.start_applier(conn, timeout=CALL_SECONDS)
+
+
+def apply_relay_log(name: str, conn: Connection, gtids: GTIDSet, progress: Callable[[str], None]) -> None:
+    """Wait until the running applier has executed `gtids`. Raises RaftctlError."""
+    for deadline in Deadline(APPLY_SECONDS).tries():
+        if replication.wait_applied(conn, gtids, timeout=_PROGRESS_SECONDS):
+            return
+        left = (gtids - gtid_executed(conn)).count()
+        deadline.note((left, work_done(conn)))
+        progress(f"waiting: {name}: {left} transactions of its relay log are left")
+    what = f"{name} has not applied its relay log after {deadline}"
+    raise RefusedError(what, reason="lagging", hint=f"see SHOW PROCESSLIST on {name}")
 
 
 def catch_up(
@@ -77,8 +91,8 @@ def catch_up(
     """Wait until the replica is connected, and less than half a second behind.
 
     Raises RefusedError if its replication stops, or if it gets no closer for `timeout` seconds."""
-    smallest, quiet = float("inf"), Deadline(_PROGRESS_SECONDS)
-    for deadline in Deadline(timeout).tries(0.02):
+    quiet, executed, worked, large = Deadline(_PROGRESS_SECONDS), None, None, 0
+    for deadline in Deadline(Patience(timeout)).tries(0.02):
         target = gtid_executed(source)
         is_close = replication.wait_applied(replica, target, timeout=_LAG_SECONDS_MAX)
         seen = observe(replica)
@@ -90,10 +104,12 @@ def catch_up(
         if is_close and channel.receiver is ReceiverState.ON:
             return
         what = channel.receiver_error or f"it is {gap} transactions behind"
-        if gap < smallest:
-            smallest = gap
-            deadline.restart(timeout)
+        deadline.note_backlog(gap, of=str(large))
         if quiet.has_passed:
+            work = work_done(replica)
+            if seen.gtid_executed == executed and seen.gtid_owned and work != worked:
+                large += 1  # one large transaction advances. The gap grows meanwhile, so measure it anew
+            executed, worked = seen.gtid_executed, work
             quiet.restart(_PROGRESS_SECONDS)
             progress(f"waiting: {name}: {what}")
     hint = "commits would wait for it. Run the same command again when there are fewer writes"
@@ -116,20 +132,19 @@ def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets)
 def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progress: Callable[[str], None]) -> None:
     """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
     endpoint, source = own_endpoint(host, secrets), trusted_source(host, donor, secrets)
-    done = threading.Event()
-    reporter = threading.Thread(target=_report, args=(host.name, endpoint, done, progress), daemon=True)
     with log_in(endpoint) as conn:
         stop_replica(conn, timeout=CALL_SECONDS)
-        reporter.start()
-        try:
-            clearance = clear(gtid_executed(conn), accepted=True)  # bootstrap's plan has named the copy
-            after = clone_from(conn, source, clearance, timeout=CLONE_SECONDS_MAX)
-        finally:
-            done.set()
+        clearance = clear(gtid_executed(conn), accepted=True)  # bootstrap's plan has named the copy
+        with watched(conn, f"the CLONE to {host.name}", CLONE_SECONDS, partial(_report, host.name, endpoint, progress)):
+            after = clone_from(conn, source, clearance, timeout=WATCHED_SECONDS)
     if after is AfterClone.MUST_BE_STARTED:
         services_of(host).start(Unit.MYSQLD, timeout=CALL_SECONDS)
     hint = f"see mysqld's error log on {host.name}, then run the same command again"
-    last = poll(lambda: _result(endpoint), timeout=RESTART_SECONDS_MAX)
+    activity = MysqldActivity(reach(host), services_of(host))
+    for deadline in Deadline(RESTART_SECONDS).tries():
+        if not isinstance(last := _result(endpoint), str):
+            break
+        progress(f"waiting: {host.name} starts on the copy: {activity.look(deadline)}")
     if isinstance(last, str):
         raise RaftctlError(f"{host.name}: cannot confirm that the CLONE has finished", causes=[last], hint=hint)
     if last.state != "Completed":
@@ -150,17 +165,12 @@ def _result(endpoint: Endpoint) -> CloneProgress | str:
     return "mysqld reports that it is still in progress" if progress.state == "In Progress" else progress
 
 
-def _report(name: str, endpoint: Endpoint, done: threading.Event, progress: Callable[[str], None]) -> None:
-    """Report the progress of the CLONE until `done` is set. Ignores errors."""
-    while not done.wait(_PROGRESS_SECONDS):
-        try:
-            with log_in(endpoint) as conn:
-                state = clone_progress(conn)
-        except MySQLError:
-            continue
-        if state is not None and state.bytes_estimated:
-            percent = 100 * state.bytes_done // state.bytes_estimated
-            progress(f"waiting: {name}: {state.stage.lower()} {percent} % of {state.bytes_estimated >> 20} MiB")
+def _report(name: str, endpoint: Endpoint, progress: Callable[[str], None], deadline: Deadline) -> None:
+    with log_in(endpoint) as conn:
+        deadline.note(state := clone_progress(conn))
+    if state is not None and state.bytes_estimated:
+        percent = 100 * state.bytes_done // state.bytes_estimated
+        progress(f"waiting: {name}: {state.stage.lower()} {percent} % of {state.bytes_estimated >> 20} MiB")
 
 
 def without_row_changes(login: Endpoint, suspects: GTIDSet) -> GTIDSet:

@@ -16,12 +16,14 @@ from raftctl.bootstrap.formation import refuse_writes
 from raftctl.bootstrap.install.mysqld_options import overridden
 from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
-from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in
+from raftctl.client.mysql_login import despite_brief_locks, log_in
 from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
+from raftctl.inventory.model import InventoryHost
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.kept_settings import IN_FORCE, NEVER_PERSISTED
@@ -30,12 +32,14 @@ from raftctl.mysql.replication import existing_setup, replica
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
-from raftctl.waiting import Deadline
+from raftctl.waiting import WATCHED_SECONDS, Deadline, Patience, in_background
 
-RESTART_SECONDS: Final = 3600.0  # with a large buffer pool, mysqld writes many dirty pages before it stops
+RESTART_SECONDS: Final = Patience(3600.0)  # the unit's commands before a stop and a start show no progress
+_SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
 SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
 _DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start; the pre-start check takes 20 s
 _FOR_EVER_MS: Final = 3_600_000  # with such a timeout, a DBA wants no fallback to asynchronous replication
+_HOST_SECONDS: Final = 30.0
 _STARTS_MAX: Final = 3
 _SHOWN_LENGTH_MAX: Final = 1024  # SHOW VARIABLES cuts longer values
 _HEAD_START_SECONDS: Final = 0.02
@@ -211,17 +215,16 @@ class ServerChange:
                     self._progress(f"{self.host.name}: {name} is back at its configured value: {error}")
 
     def _restarted(self) -> Connection:
-        services, self.is_down = services_of(self.host), True
+        self.is_down = True
         what = f"{self.host.name}: mysqld does not start"
         try:
-            services.restart(Unit.MYSQLD, timeout=RESTART_SECONDS)
-            for _ in while_starting(partial(services.main_pid, Unit.MYSQLD, timeout=CALL_SECONDS), RESTART_SECONDS):
+            for _ in while_restarting(self.host, deadline := Deadline(RESTART_SECONDS), self._progress):
                 if (conn := self._answering()) is not None:
                     self.is_down = False
                     return conn
         except HostError as error:
             raise HostError(what, causes=[error], hint=self._where_to_look()) from None
-        raise HostError(what, hint=self._where_to_look())
+        raise HostError(what, causes=[f"it does not answer after {deadline}"], hint=self._where_to_look())
 
     def _answering(self) -> Connection | None:
         try:
@@ -338,14 +341,32 @@ class ServerChange:
             replace_file(reach(self.host), file.path, file.old)
 
 
-def while_starting(new_pid: Callable[[], int | None], timeout: float) -> Iterator[int | None]:
-    """For `timeout` seconds, yield mysqld's new process, None while it has none. The caller tries whether it answers.
+def while_restarting(host: InventoryHost, deadline: Deadline, progress: Callable[[str], None]) -> Iterator[int | None]:
+    """Restart mysqld. Until the deadline, yield its new process, None while it has none, for the caller to try.
 
-    Raises HostError as soon as it is clear that mysqld does not start."""
+    A shutdown or recovery that advances renews the deadline. Raises HostError once mysqld clearly does not start."""
+    services = services_of(host)
+    activity = MysqldActivity(reach(host), services)
+    main_pid = partial(services.main_pid, Unit.MYSQLD, timeout=_HOST_SECONDS)
+    old = main_pid()
+
+    def tries() -> Iterator[None]:
+        for _ in deadline.tries():
+            yield
+            progress(f"waiting: {host.name} restarts: {activity.look(deadline)}")
+
+    if host.services:  # systemd finishes a restart that nobody waits for. In a sandbox, mysqld would stay stopped
+        services.restart(Unit.MYSQLD, timeout=_SANDBOX_SECONDS)
+    else:
+        job = in_background(partial(services.restart, Unit.MYSQLD, timeout=WATCHED_SECONDS))
+        if not any(job.done() for _ in tries()):
+            raise HostError(f"systemd has not restarted it after {deadline}")
+        job.result()
     processes: set[int] = set()
     absent = Deadline(_DOWN_SECONDS)
-    for _ in Deadline(timeout).tries():
-        yield (pid := new_pid())
+    for _ in tries():
+        pid = None if (found := main_pid()) == old else found
+        yield pid
         if pid:
             absent.restart(_DOWN_SECONDS)
             processes.add(pid)

@@ -293,21 +293,24 @@ def dial_directly(member: Member, timeout: float) -> socket.socket:
     return connection
 
 
-def in_parallel(members: Mapping[str, M], ask: Callable[[M], T | str], timeout: float) -> dict[str, T | str]:
-    """Call `ask` for all members at once, and return within `timeout` seconds.
+def in_parallel(members: Mapping[str, M], ask: Callable[[M], T | str], timeout: float | Deadline) -> dict[str, T | str]:
+    """Call `ask` for all members at once, and return within `timeout`: seconds, or a deadline that `ask` renews.
 
     The result of a late member is an error text. Uses daemon threads, not an executor: a thread that hangs in a name
     lookup must not keep the program from ending."""
     answers: queue.SimpleQueue[tuple[str, T | str]] = queue.SimpleQueue()
     for name, member in members.items():
         threading.Thread(target=lambda n, m: answers.put((n, ask(m))), args=(name, member), daemon=True).start()
-    deadline = Deadline(timeout)
+    deadline = timeout if isinstance(timeout, Deadline) else Deadline(timeout)
     found: dict[str, T | str] = {}
-    with contextlib.suppress(queue.Empty):
-        while len(found) < len(members):
+    while len(found) < len(members):
+        try:
             name, answer = answers.get(timeout=deadline.left)
             found[name] = answer
-    return {name: found.get(name, f"no answer within {timeout:g} s") for name in members}
+        except queue.Empty:
+            if deadline.has_passed:
+                break
+    return {name: found.get(name, f"no answer within {deadline}") for name in members}
 
 
 def decode(body: bytes, kind: type[T]) -> T:

@@ -10,13 +10,14 @@ from typing import Final, Literal, NamedTuple
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
-from raftctl.waiting import Deadline
+from raftctl.mysql.connection.watching import scan
+from raftctl.waiting import Deadline, Patience
 
 Job = Literal["dump", "load"]
 
 # The percentage that limits each job. In a full pool, loaded pages push each other out of the "old" part.
 SHARES: Final = {"dump": "innodb_buffer_pool_dump_pct", "load": "innodb_old_blocks_pct"}
-STALL_SECONDS: Final = 120.0  # a load reports every 32 MB
+STALL_SECONDS: Final = Patience(120.0)  # a load reports every 32 MB
 _RUNNING: Final = ("Dumping buffer", "Loading buffer", "Loaded ")
 
 
@@ -41,10 +42,10 @@ def describe(conn: Connection) -> Pool:
 
 def tablespaces(conn: Connection) -> dict[str, Tablespace]:
     """Return those that hold tables, by name. The undo logs of two servers have nothing in common."""
-    rows = conn.query(
+    rows = scan(
+        conn,
         "SELECT NAME, SPACE, FILE_SIZE DIV IF(ZIP_PAGE_SIZE, ZIP_PAGE_SIZE, PAGE_SIZE) AS pages"
         " FROM information_schema.INNODB_TABLESPACES WHERE SPACE_TYPE IN ('Single', 'General')",
-        timeout=STALL_SECONDS,
     )
     return {row["NAME"]: Tablespace(row["SPACE"], row["pages"] or 0) for row in rows}
 
@@ -75,7 +76,7 @@ def run(conn: Connection, job: Job, percent: int) -> Iterator[str]:
             if not status.startswith(_RUNNING):
                 break
             before = status
-            stall.restart(STALL_SECONDS)
+            stall.renew()
         yield status
     raise MySQLError(f"the buffer pool {job} has stopped: {status}")
 

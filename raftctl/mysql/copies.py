@@ -17,6 +17,7 @@ from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.table_definitions import quoted
 from raftctl.secret import Secret
+from raftctl.waiting import WATCHED_SECONDS
 
 RESTORE_USER: Final = "raftctl_restore"  # exists only on a copy, and only while raftctl works on it
 CHANNEL: Final = "restore"
@@ -97,7 +98,11 @@ def encrypts_logs(conn: Connection) -> bool:
 
 
 def clone_into(conn: Connection, directory: Path) -> None:
-    conn.execute("CLONE LOCAL DATA DIRECTORY = %s", (str(directory),), timeout=LONG_SECONDS)
+    conn.execute("CLONE LOCAL DATA DIRECTORY = %s", (str(directory),), timeout=WATCHED_SECONDS)
+
+
+def cloned_bytes(conn: Connection) -> int:
+    return int(conn.scalar("SELECT SUM(DATA) FROM performance_schema.clone_progress") or 0)
 
 
 def end_own_clones(conn: Connection) -> None:
@@ -131,7 +136,7 @@ def needs_keys(conn: Connection) -> bool:
 def check_table(conn: Connection, table: Table) -> None:
     """Read all pages of all its indexes."""
     name = ".".join(map(quoted, table[:2]))
-    rows = conn.query(f"CHECK TABLE {name} QUICK", timeout=LONG_SECONDS)
+    rows = conn.query(f"CHECK TABLE {name} QUICK", timeout=WATCHED_SECONDS)
     texts = [row["Msg_text"] for row in rows]
     if texts[-1] != "OK" and not any("discarded" in text for text in texts):
         raise MySQLError(f"the table {table} is damaged: {'; '.join(texts)}")

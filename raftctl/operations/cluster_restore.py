@@ -28,6 +28,7 @@ from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
 from raftctl.bootstrap.formation import read_status, wait_for_zones
 from raftctl.bootstrap.on_host import run_on_host
+from raftctl.client.catching_up import CatchUp
 from raftctl.client.dial import api_of
 from raftctl.client.known_servers import revoked_here, with_known_ports
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
@@ -43,7 +44,8 @@ from raftctl.cluster.zones import is_zoned
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import to_stored
-from raftctl.hosts.reach import services_of
+from raftctl.hosts.activity import MysqldActivity
+from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import load_secrets
@@ -57,11 +59,11 @@ from raftctl.operations.restore_hosts import HOST_SECONDS, RestoredHost
 from raftctl.planner.backup_duties import lineage_of
 from raftctl.runner.steps import Step
 from raftctl.status.model import ClusterStatus, IssueCode
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
 R = TypeVar("R")
 
-TIMEOUT_SECONDS: Final = 360.0  # without progress. A rebuild that had to wait for its donor pauses for up to 300 s
+TIMEOUT_SECONDS: Final = Patience(360.0)  # a rebuild that had to wait for its donor pauses for up to 300 s
 SETTLE_SECONDS: Final = 30.0  # for a failover or a restart that is under way
 _PASSING: Final = (
     *(IssueCode.MEMBER_UNREACHABLE, IssueCode.CHANGE_UNDER_WAY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.ACKS_SHORT),
@@ -305,8 +307,16 @@ class ClusterRestore:
 
     def _archive(self) -> None:
         """Archive every acknowledged write, unless the plan has said that this is impossible."""
+        hosts = {name: one.host for name, one in self._hosts.items() if one.host.has_mysql}
+        activities = {name: MysqldActivity(reach(host), services_of(host)) for name, host in hosts.items()}
         for deadline in Deadline(self._timeout).tries(0.5):  # fencing may have killed a mysqld
             seen = self._observe()
+            for name, activity in activities.items():
+                if name not in seen:
+                    self.progress(f"waiting: {name}: {activity.look(deadline)}", None)
+                elif backlog := (seen[name].holds - seen[name].gtid_executed).count():
+                    deadline.note_backlog(backlog, of=name)
+                    self.progress(f"waiting: {name} has {backlog} transactions to apply", None)
             now = rules.written(self._state, seen)
             holders = [name for name in sorted(seen) if now.gtids <= seen[name].gtid_executed]
             is_strict = self._written.is_all or now.is_all  # the primary may have come back
@@ -430,8 +440,9 @@ class ClusterRestore:
         self._is_open = True
 
     def _wait(self) -> None:
-        api, told = api_of(self._cluster), set[str]()
-        for deadline in Deadline(self._timeout).tries(0.5):
+        api, deadline = api_of(self._cluster), Deadline(Patience(self._timeout))
+        catch_up = CatchUp(deadline)
+        for _ in deadline.tries(0.5):
             status = read_status(api, self._cluster.members())
             if not (late := self._late(status)):
                 if is_zoned(self._state) and set(self._away).isdisjoint(self._state.data_members):
@@ -439,9 +450,7 @@ class ClusterRestore:
                 self._on_each(lambda one: one.remove(RELEASED))
                 return
             copying = {f"{one.member}: {one.text}" for one in status.issues if one.code is IssueCode.REBUILDING}
-            if not copying <= told:
-                told |= copying
-                deadline.restart(self._timeout)
+            catch_up.note(status, self._hosts.keys())
             self.progress(f"waiting: {'; '.join(sorted(copying) or late)}", None)
         raise RaftctlError("not all members work yet", causes=late, hint="see `raftctl status`")
 

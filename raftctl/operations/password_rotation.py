@@ -42,9 +42,9 @@ from raftctl.planner.explanation import is_applying
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import fingerprint
 from raftctl.status.model import IssueCode
-from raftctl.waiting import Deadline, poll, retry
+from raftctl.waiting import Deadline, Patience, poll, retry
 
-TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new passwords
+TIMEOUT_SECONDS: Final = Patience(60.0)  # for one member to use its new passwords
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
 BUSY_SECONDS: Final = 10.0  # how long another change of accounts may be in the way
 _PAUSE_SECONDS: Final = 0.5

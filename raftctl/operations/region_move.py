@@ -20,9 +20,9 @@ from raftctl.planner import region
 from raftctl.planner.refusal import Reason
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
-STEP_SECONDS: Final = 3600.0  # a distant member may be far behind
+STEP_SECONDS: Final = Patience(3600.0)
 _REFUSED_SECONDS: Final = 60.0  # the last step's effects may keep the leader from accepting the next one
 _POLL_SECONDS: Final = 0.5
 
@@ -167,7 +167,7 @@ class RegionMove:
 
     def _switch_over(self, candidates: Sequence[str]) -> None:
         plan = partial(_first_accepted, self._cluster, self._status, candidates, self._timeout)
-        self._when_accepted(plan).carry_out()
+        self._when_accepted(plan).carry_out(self._progress)
 
     def _when_accepted(self, ask: Callable[[], T]) -> T:
         for _ in Deadline(self._timeout or _REFUSED_SECONDS).tries(_POLL_SECONDS):

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final, Self
 from msgspec.structs import replace
 
 from raftctl.client.api import CallError
+from raftctl.client.catching_up import CatchUp, backlog
 from raftctl.client.cluster import Cluster, open_cluster, requester
 from raftctl.client.selection import Selection
 from raftctl.client.waiting import wait_for_durability
@@ -22,10 +23,11 @@ from raftctl.cluster.state import ZONES_VERSION, ClusterState, HistoryEntry, Mem
 from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
-from raftctl.waiting import POLL_SECONDS, Deadline
+from raftctl.waiting import POLL_SECONDS, Deadline, Patience
 
 DECISION_SECONDS: Final = 10.0
-CHANGE_SECONDS: Final = 60.0  # for a whole change of the primary
+CHANGE_SECONDS: Final = Patience(60.0)  # for a change of the primary
+_LOOK_SECONDS: Final = 2.0  # between two looks at how far the members are
 _ANSWER_SECONDS: Final = 1.0
 _FOLLOW: Final = "follow it with `raftctl status --watch` and `raftctl history`"
 
@@ -89,13 +91,13 @@ class PrimaryChange(Request):
 
     default_seconds = CHANGE_SECONDS
 
-    def carry_out(self) -> ClusterState:
+    def carry_out(self, progress: Callable[[str], None] = lambda _: None) -> ClusterState:
         """After `plan`: request the change, and return the state once another primary accepts writes."""
         began, deadline, named = time.monotonic(), Deadline(self.seconds), self.body.target
         if isinstance(self.body, SwitchoverRequest):  # a request that arrives twice must not change the primary twice
             self.body = replace(self.body, target=named or self.target)
         self.send()
-        after = self._wait(Deadline(self.seconds) if self._delay else deadline)
+        after = self._wait(Deadline(self.seconds) if self._delay else deadline, progress)
         may_stay = getattr(self.body, "accept_data_loss", False)  # a primary that has lost writes may still be the best
         if (after.primary == self.before.primary and not may_stay) or (named and after.primary != named):
             what = f"{self.kind} to {self.body.target}" if self.body.target else self.kind
@@ -103,10 +105,10 @@ class PrimaryChange(Request):
             raise self._not_achieved(text, otherwise="raftctl chose another member")
         return after
 
-    def _wait(self, deadline: Deadline) -> ClusterState:
+    def _wait(self, deadline: Deadline, progress: Callable[[str], None]) -> ClusterState:
         """Wait until the change has failed or the new primary is writable."""
         members = self.cluster.in_order(self.before)
-        order = list(members.values())
+        order, look = list(members.values()), Deadline(_LOOK_SECONDS)
         time.sleep(POLL_SECONDS)  # most changes finish within this time; asking would take CPU time from them
         for _ in deadline.tries():
             try:
@@ -114,13 +116,31 @@ class PrimaryChange(Request):
             except CallError:  # this may be the failed primary: ask another member
                 order.append(order.pop(0))
                 continue
+            if look.has_passed:
+                self._note_backlogs(facts, deadline, progress)
+                look.restart(_LOOK_SECONDS)
             if facts.raft.applied_index < self.index or facts.state.phase is not Phase.STEADY:
                 continue
             primary = facts.state.primary
             if primary == self.before.primary or _is_writable(self.cluster, members.get(primary), facts, deadline.left):
                 return facts.state
-        what = f"the {self.kind} of {self.cluster.name} has not finished after {self.seconds:g} s"
+        what = f"the {self.kind} of {self.cluster.name} has not finished after {deadline}"
         raise RaftctlError(f"{what}; it continues in the background", hint=_FOLLOW)
+
+    def _note_backlogs(self, told: MemberFacts, deadline: Deadline, progress: Callable[[str], None]) -> None:
+        """Renew the deadline while the new primary applies its relay log, or any member until one is chosen."""
+        is_chosen = told.state.phase in (Phase.PROMOTING, Phase.STEADY)
+        names = [told.state.primary] if is_chosen else [told.node, *told.connected]
+        members = {name: one for name, one in self.cluster.in_order(self.before).items() if name in names}
+        answers = self.cluster.api.fetch_all(members, "/v1/member", min(deadline.left, _ANSWER_SECONDS), MemberFacts)
+        for name, facts in answers.items():
+            if isinstance(facts, str) or (seen := facts.report.observation) is None:
+                continue
+            if left := (seen.holds - seen.gtid_executed).count():
+                deadline.note_backlog(left, of=name)
+                if facts.still_seconds is not None:  # it also moves within a large transaction
+                    deadline.renew(ago=facts.still_seconds)
+                progress(f"waiting: {name} has {left} transactions to apply")
 
 
 def _is_writable(cluster: Cluster, primary: Member | None, told: MemberFacts, seconds: float) -> bool:
@@ -194,7 +214,9 @@ class MemberRequest(Request):
         self, done: Callable[[MemberFacts], bool], under_way: Until, seconds: float, progress: Callable[[str], None]
     ) -> None:
         name, command = self.name, f"`member {self.kind} {self.name}`"
-        for _ in Deadline(self.timeout or seconds).tries():
+        deadline, look = Deadline(self.timeout or seconds), Deadline(_LOOK_SECONDS)
+        catch_up, left = CatchUp(deadline), 0
+        for _ in deadline.tries():
             facts = self._newest()
             if facts is None or facts.raft.applied_index < self.index:
                 continue
@@ -203,8 +225,14 @@ class MemberRequest(Request):
             if not under_way(facts.state):
                 seen = f"{name} has become the primary meanwhile" if facts.state.primary == name else ""
                 raise self._not_achieved(f"{command} was cancelled", otherwise=seen)
-            progress(f"waiting: {name}: {_doing(self.cluster, facts, name)}")
-        raise RaftctlError(f"{command} has not finished in time; it continues in the background", hint=_FOLLOW)
+            if look.has_passed:
+                status = self.cluster.status(self.timeout and min(deadline.left, DECISION_SECONDS))
+                catch_up.note(status, [None if name in (facts.state.leaving, *facts.state.retiring) else name])
+                left = sum(backlog(row.mysql) for row in status.members if row.name == name and row.mysql)
+                look.restart(_LOOK_SECONDS)
+            behind = f" ({left} transactions behind)" if left else ""
+            progress(f"waiting: {name}: {_doing(self.cluster, facts, name)}{behind}")
+        raise RaftctlError(f"{command} has not finished after {deadline}; it continues in the background", hint=_FOLLOW)
 
     def _newest(self) -> MemberFacts | None:
         """Return the answer of the most up-to-date controller, None if none answers.

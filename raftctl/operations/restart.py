@@ -14,8 +14,9 @@ from functools import partial
 from typing import Final
 
 from raftctl.bootstrap.checks.startup import installed_version, read_startup, startup_error
-from raftctl.bootstrap.server_change import while_starting
+from raftctl.bootstrap.server_change import while_restarting
 from raftctl.client.api import CallError
+from raftctl.client.catching_up import CatchUp
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.waiting import CALL_SECONDS, on_all
@@ -34,16 +35,15 @@ from raftctl.operations.restart_plan import CATCHING_UP
 from raftctl.planner.refusal import Reason
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
-STEP_SECONDS: Final = 3600.0  # a large buffer pool takes long to flush, and the backlog afterwards to apply
+STEP_SECONDS: Final = Patience(3600.0)
 _POLL_SECONDS: Final = 0.5
 # How long to wait for a member that catches up, and for the end of any other issue.
 _FIRST_CATCH_UP_SECONDS: Final = 30.0  # before anything has changed
 _FIRST_TROUBLE_SECONDS: Final = 3.0
 _TROUBLE_SECONDS: Final = 60.0
 _HOST_SECONDS: Final = 30.0
-_SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
 
@@ -80,7 +80,8 @@ class RollingRestart:
         plan = restart_plan.plan_restart(status, names)
         if not plan.down:
             self.left = list(plan.names)
-            status = self._wait_until_healthy(progress, _FIRST_CATCH_UP_SECONDS, _FIRST_TROUBLE_SECONDS)
+            deadline = Deadline(min(_FIRST_CATCH_UP_SECONDS, self._timeout))
+            status = self._wait_until_healthy(progress, deadline, _FIRST_TROUBLE_SECONDS)
             plan = restart_plan.plan_restart(status, names)
         self.primary, self.left, self._down = plan.primary, list(plan.names), plan.down
         self._are_named, self.skipped = bool(names), list(plan.skipped)
@@ -132,17 +133,19 @@ class RollingRestart:
         self._settle()
 
     def _switch_over(self, change: PrimaryChange) -> None:
-        self.primary = change.carry_out().primary
+        self.primary = change.carry_out(self._progress).primary
         self._progress(f"{self.primary} is the primary now")
         self._settle()
 
     def _restart(self, name: str) -> None:
         self._turn = name
-        self._servers[name].restart(answers=partial(self._answers, name), timeout=self._timeout)
+        self._servers[name].restart(
+            answers=partial(self._answers, name), timeout=self._timeout, progress=self._progress
+        )
         self.done.append(self.left.pop(0))
         self._progress(f"{name} is back, and catches up")
         if name == self.primary:  # its group has elected another one
-            self.primary = self._wait_until_healthy(self._progress, self._timeout, _TROUBLE_SECONDS).primary
+            self.primary = self._wait_until_healthy(self._progress, Deadline(self._timeout), _TROUBLE_SECONDS).primary
 
     def _status(self) -> ClusterStatus:
         return self._cluster.status(self._status_seconds)
@@ -158,7 +161,7 @@ class RollingRestart:
         """Wait until the cluster is healthy, and the restarted members have applied what was written until then."""
         wanted = None
         for deadline in Deadline(self._timeout).tries(_POLL_SECONDS):
-            status = self._wait_until_healthy(self._progress, deadline.left, _TROUBLE_SECONDS)
+            status = self._wait_until_healthy(self._progress, deadline, _TROUBLE_SECONDS)
             if status.primary != self.primary:
                 text = f"the primary has changed unexpectedly, from {self.primary} to {status.primary}"
                 raise RefusedError(text, reason="primary-changed", hint="see `raftctl history`")
@@ -170,15 +173,17 @@ class RollingRestart:
             behind = ", ".join(f"{name} has {count} transactions to apply" for name, count in counts.items() if count)
             if not behind:
                 return status
+            deadline.note_backlog(sum(counts.values()))
             self._progress(f"waiting: {behind}")
-        raise RefusedError(f"after {self._timeout:g} s, {behind}", reason="lagging")
+        raise RefusedError(f"after {deadline}, {behind}", reason="lagging")
 
-    def _wait_until_healthy(self, progress: Progress, seconds: float, trouble: float) -> ClusterStatus:
-        """Wait up to `seconds`, but only up to `trouble` seconds in a row for more than members that catch up."""
-        patience = Deadline(trouble)
-        for _ in Deadline(min(seconds, self._timeout)).tries(_POLL_SECONDS):
+    def _wait_until_healthy(self, progress: Progress, deadline: Deadline, trouble: float) -> ClusterStatus:
+        """Wait until `deadline`, but only `trouble` seconds in a row for more than members that catch up."""
+        patience, catch_up = Deadline(trouble), CatchUp(deadline)
+        for _ in deadline.tries(_POLL_SECONDS):
             if not (issues := restart_plan.obstacles(status := self._status(), self.left, self._turn)):
                 return status
+            catch_up.note(status, {issue.member for issue in issues})
             if all(issue.code in CATCHING_UP for issue in issues):
                 patience.restart(trouble)
             if patience.has_passed:
@@ -278,13 +283,13 @@ class Mysqld:
         except (HostError, MySQLError):
             return None
 
-    def restart(self, *, answers: Callable[[float], bool], timeout: float) -> None:
+    def restart(self, *, answers: Callable[[float], bool], timeout: float, progress: Progress) -> None:
         """Restart mysqld and wait for the new process.
 
         `answers(seconds)`: whether a mysqld answers that has started within these seconds."""
-        old, known = self._pid(), self._logged_errors()
+        known = self._logged_errors()
         try:
-            self._restart(old, answers, timeout)
+            self._restart(answers, timeout, progress)
         except HostError as cause:
             name = self._host.name
             hint = f"see `raftctl logs {name}`, and remove the cause"
@@ -295,13 +300,11 @@ class Mysqld:
                 error.add_note(f"its error log is {self._error_log}")
             raise error from None
 
-    def _restart(self, old: int | None, answers: Callable[[float], bool], timeout: float) -> None:
+    def _restart(self, answers: Callable[[float], bool], timeout: float, progress: Progress) -> None:
         began, deadline = time.monotonic(), Deadline(timeout)
-        # systemd finishes a restart after a timeout. In a sandbox, mysqld would stay stopped.
-        self._services.restart(Unit.MYSQLD, timeout=_SANDBOX_SECONDS if self._host.services else timeout)
-        processes = while_starting(lambda: None if (pid := self._pid()) == old else pid, deadline.left)
+        processes = while_restarting(self._host, deadline, progress)
         if not any(pid and answers(time.monotonic() - began) for pid in processes):
-            raise HostError(f"it does not answer its controller after {timeout:g} s")
+            raise HostError(f"it does not answer its controller after {deadline}")
 
     def _pid(self) -> int | None:
         return self._services.main_pid(Unit.MYSQLD, timeout=_HOST_SECONDS)

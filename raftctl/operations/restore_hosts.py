@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.bootstrap.on_host import kill_mysqld, run_on_host
-from raftctl.bootstrap.seed import RESTART_SECONDS_MAX
+from raftctl.bootstrap.seed import RESTART_SECONDS
 from raftctl.bootstrap.set_up import units_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.cluster.codec import from_json
@@ -20,6 +20,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers import errant, high_water, unsynced
 from raftctl.errors import HostError, MySQLError
 from raftctl.formats import from_stored, to_stored
+from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
@@ -32,9 +33,10 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile
 from raftctl.mysql.replication.replica import reset_binary_logs
-from raftctl.waiting import retry
+from raftctl.waiting import Deadline
 
 HOST_SECONDS: Final = 30.0
+_DELETE_SECONDS: Final = 3600.0  # MySQL shows no progress while it deletes its logs
 # With these, the controller would take the restore for a loss of data (rules R13, R15, R16).
 _ABOUT_OLD_DATA: Final = (high_water.FILE, unsynced.FILE, errant.ERRANT, errant.PROOF, kept_files.REQUEST)
 
@@ -132,12 +134,22 @@ class RestoredHost:
 
     def keep_clients_out(self) -> None:
         """Wait until mysqld has started."""
-        with retry(self._log_in, MySQLError, timeout=RESTART_SECONDS_MAX) as conn:
+        activity = MysqldActivity(reach(self.host), services_of(self.host))
+        for deadline in Deadline(RESTART_SECONDS).tries():
+            try:
+                conn = self._log_in()
+                break
+            except MySQLError as error:
+                cause = error
+                activity.look(deadline)
+        else:
+            raise HostError(f"{self.host.name}: mysqld has not started after {deadline}", causes=[cause])
+        with conn:
             fencing.set_offline(conn, timeout=HOST_SECONDS)
 
     def forget_transactions(self) -> None:
         """After `give_up_data`: delete relay logs and GTIDs, which the controller would save or repair as errant."""
         self.keep_clients_out()
         with self._log_in() as conn:
-            restoring.forget_channels(conn, timeout=RESTART_SECONDS_MAX)
-            reset_binary_logs(conn, timeout=RESTART_SECONDS_MAX)
+            restoring.forget_channels(conn, timeout=_DELETE_SECONDS)
+            reset_binary_logs(conn, timeout=_DELETE_SECONDS)

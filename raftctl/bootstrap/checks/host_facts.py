@@ -6,7 +6,7 @@ import contextlib
 import datetime as dt
 import socket
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -36,9 +36,10 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.existing_setup import RunState, read_state
 from raftctl.mysql.requirements.access import is_loopback_only
 from raftctl.secret import Secret
+from raftctl.waiting import Deadline, Patience
 
-GATHER_SECONDS = 120.0 + PREPARE_SECONDS
-_MEMBERS_SECONDS = 20.0
+GATHER_SECONDS = Patience(120.0 + PREPARE_SECONDS)
+_MEMBERS_SECONDS = Patience(20.0)
 _PORT_SECONDS = 1.0
 
 # If a directory does not exist yet, its parent is measured. The request to sock_diag(7) lists no socket.
@@ -184,16 +185,36 @@ def as_found(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> Clust
 
 
 def gather_all(
-    cluster: ClusterInventory, secrets: Secrets, admin_password: Secret, *, timeout: float = GATHER_SECONDS
+    cluster: ClusterInventory,
+    secrets: Secrets,
+    admin_password: Secret,
+    *,
+    timeout: float = GATHER_SECONDS,
+    progress: Callable[[str], None] = lambda _: None,
 ) -> dict[str, HostFacts]:
     """Collect the facts about all hosts in parallel.
 
     A host that takes longer than `timeout` seconds gets an error."""
-    answers = ask_hosts(cluster.hosts, lambda host: gather_facts(cluster, host, secrets, admin_password), timeout)
+    deadline = Deadline(timeout)
+
+    def gather(host: InventoryHost) -> HostFacts:
+        def advances() -> None:
+            deadline.renew()
+            progress(f"waiting: {host.name}: reading the definitions of its tables")
+
+        return gather_facts(cluster, host, secrets, admin_password, advances)
+
+    answers = ask_hosts(cluster.hosts, gather, deadline)
     return {n: HostFacts(name=n, error=found) if isinstance(found, str) else found for n, found in answers.items()}
 
 
-def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secrets, admin_password: Secret) -> HostFacts:
+def gather_facts(
+    cluster: ClusterInventory,
+    host: InventoryHost,
+    secrets: Secrets,
+    admin_password: Secret,
+    advances: Callable[[], object] = lambda: None,
+) -> HostFacts:
     """Collect the facts about one host. Never raises: errors are part of the result."""
     machine, found = reach(host), HostFacts(name=host.name)
     try:
@@ -213,7 +234,7 @@ def gather_facts(cluster: ClusterInventory, host: InventoryHost, secrets: Secret
     if host.has_mysql and not found.mysql_error:
         needed = profile_for(cluster.engine).admin_privileges
         own, admin = own_endpoint(host, secrets), admin_endpoint(host, cluster.admin, admin_password)
-        _read_mysql(found, own=own, needed=needed, admin=admin)
+        _read_mysql(found, own=own, needed=needed, admin=admin, advances=advances)
     found.host = host = _read_unit(host, machine, found)
     if found.state is not None and "admin_port" in found.state.variables:  # else it is no MySQL 8 or later
         try:
@@ -241,12 +262,13 @@ def gather_members(hosts: Collection[InventoryHost], secrets: Secrets) -> dict[s
     """Collect the facts about the members' servers in parallel, with raftctl's own account.
 
     Leaves out a server that does not answer, and one without that account, because it is no member."""
+    deadline = Deadline(_MEMBERS_SECONDS)
 
     def read(host: InventoryHost) -> ServerFacts:
         with log_in(own_endpoint(host, secrets)) as conn:
-            return mysql_facts(conn, is_admin=False, own_account=True)
+            return mysql_facts(conn, is_admin=False, own_account=True, advances=deadline.renew)
 
-    answers = ask_hosts(hosts, read, _MEMBERS_SECONDS)
+    answers = ask_hosts(hosts, read, deadline)
     return {name: found for name, found in answers.items() if not isinstance(found, str)}
 
 
@@ -318,7 +340,9 @@ def _read_config(host: InventoryHost, machine: Host, found: HostFacts) -> None:
     found.authority_days_left = days_left(found.authorities, now=now)
 
 
-def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], admin: Endpoint) -> None:
+def _read_mysql(
+    found: HostFacts, *, own: Endpoint, needed: Collection[str], admin: Endpoint, advances: Callable[[], object]
+) -> None:
     """Store the server's facts in `found`. Prefer the DBA's account: it sees more.
 
     If the DBA's login is denied, use raftctl's own account, which must have the `needed` privileges."""
@@ -336,7 +360,7 @@ def _read_mysql(found: HostFacts, *, own: Endpoint, needed: Collection[str], adm
             # If raftctl's account lacks a privilege, report the account as broken, so that bootstrap repairs it.
             wanted = (*needed, *optional_privileges(conn))
             is_able = own_conn is not None and not (is_admin and missing_privileges(own_conn, wanted))
-            found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able, needed=needed)
+            found.mysql = mysql_facts(conn, is_admin=is_admin, own_account=is_able, needed=needed, advances=advances)
             found.state = read_state(conn)
     except MySQLError as error:
         found.mysql_error, found.mysql_hint = str(error), error.hint

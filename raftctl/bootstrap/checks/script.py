@@ -12,6 +12,7 @@ from raftctl.cluster.codec import from_json
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host, python_command
 from raftctl.inventory.model import InventoryHost
+from raftctl.waiting import Deadline
 
 T = TypeVar("T")
 SCRIPT_SECONDS: Final = 10.0
@@ -41,7 +42,9 @@ def run_python(
         ) from None
 
 
-def ask_hosts(hosts: Iterable[InventoryHost], ask: Callable[[InventoryHost], T], timeout: float) -> dict[str, T | str]:
+def ask_hosts(
+    hosts: Iterable[InventoryHost], ask: Callable[[InventoryHost], T], timeout: float | Deadline
+) -> dict[str, T | str]:
     """Call `ask` for all hosts at once. One that fails, or takes more than `timeout` seconds, gets an error text."""
 
     def answer(host: InventoryHost) -> T | str:

@@ -126,7 +126,8 @@ def doctor(options: Options, upgrade_to: UpgradeTo = None) -> None:
 
     cluster = managed_cluster(options)
     if upgrade_to is None:
-        findings = examine(cluster, timeout=options.timeout or GATHER_SECONDS)
+        with shown(lines=False) as progress:
+            findings = examine(cluster, timeout=options.timeout or GATHER_SECONDS, progress=progress)
     else:
         findings = examine_upgrade(cluster, upgrade_to)
     if options.output is Output.TABLE:

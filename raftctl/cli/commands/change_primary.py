@@ -155,7 +155,7 @@ def _change(
     began = time.monotonic()
     with shown(lines=False) as progress:
         progress(f"{kind} of {cluster.name} is running")
-        after = change.carry_out()
+        after = change.carry_out(progress)
     seconds, before = time.monotonic() - began, change.before
     text = f"{after.primary} is now the primary of {after.cluster} (epoch {after.epoch}, {seconds:.2f} s)"
     value = {"primary": after.primary, "before": before.primary, "epoch": after.epoch, "seconds": round(seconds, 3)}

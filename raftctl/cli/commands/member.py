@@ -20,6 +20,7 @@ from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, UsageError
+from raftctl.waiting import Patience
 
 if TYPE_CHECKING:
     from raftctl.cluster.request_bodies import MemberChange
@@ -28,8 +29,8 @@ if TYPE_CHECKING:
 
 app = App(help="List, add, remove, repair, change and drain members.\n\nExample: raftctl member list")
 
-REMOVAL_SECONDS = 120.0
-SEEDING_SECONDS = 24 * 3600.0  # CLONE may take hours to copy the data
+REMOVAL_SECONDS = Patience(120.0)
+SEEDING_SECONDS = Patience(2 * 3600.0)  # a controller shows no progress while mysqld recovers after the CLONE
 
 
 @app.command("list")

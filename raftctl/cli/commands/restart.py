@@ -30,7 +30,8 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
     """Restart mysqld on one member after the other.
 
     The primary comes last, after one switchover. Each member must catch up before the next one restarts. Stops if the
-    cluster is not healthy, and refuses if writes would stop. --timeout is for each step [default: 1h].
+    cluster is not healthy, and refuses if writes would stop. --timeout is for each step; without it, a step ends after
+    an hour without progress.
 
     Example: raftctl restart --dry-run
     """

@@ -231,6 +231,12 @@ class Connection:
         shown = self._session._sock._sslobj.get_unverified_chain()  # public from Python 3.13 on
         return tuple(ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in shown)
 
+    def hang_up(self) -> None:
+        """Make the running call fail. Unlike all other methods, this one is for another thread."""
+        if (sock := self._session._sock) is not None:
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)  # TLS's own method would change the reader's state
+
     def close(self) -> None:
         """Close the socket without telling the server. Never blocks."""
         self._session._force_close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -20,6 +20,7 @@ from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import AccessDenied, StatementTimeout
 from raftctl.mysql.connection.variables import column, global_privileges, gtid_executed, gtid_purged, pairs
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.connection.watching import scan
 from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.readers import read_all
 from raftctl.mysql.replication.clone import is_cloning
@@ -120,12 +121,17 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def mysql_facts(
-    conn: Connection, *, is_admin: bool, own_account: bool, needed: Collection[str] = ADMIN_PRIVILEGES
+    conn: Connection,
+    *,
+    is_admin: bool,
+    own_account: bool,
+    needed: Collection[str] = ADMIN_PRIVILEGES,
+    advances: Callable[[], object] = lambda: None,
 ) -> ServerFacts:
     """Collect the facts about one server. Also works with performance_schema = OFF. Raises MySQLError.
 
     Set `is_admin` if `conn` uses the DBA's account, which must be able to grant the `needed` privileges.
-    Set `own_account` if raftctl's MySQL account works."""
+    Set `own_account` if raftctl's MySQL account works. `advances` is called while a long scan makes progress."""
     version = conn.scalar("SELECT VERSION()")
     try:
         ServerVersion.parse(version)
@@ -133,7 +139,7 @@ def mysql_facts(
         return _of_unsupported(conn, version)
     missing = missing_privileges(conn, needed) if is_admin else ()
     try:
-        facts = _read(conn, is_admin=is_admin, own_account=own_account)
+        facts = _read(conn, is_admin=is_admin, own_account=own_account, advances=advances)
     except AccessDenied as error:
         if not missing:
             raise
@@ -164,15 +170,18 @@ def bare_facts(version: str, variables: dict[str, str]) -> ServerFacts:
     )
 
 
-def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts:
+def _read(conn: Connection, *, is_admin: bool, own_account: bool, advances: Callable[[], object]) -> ServerFacts:
     variables = global_variables(conn)
+    # The scans come first: they may take long, and the GTIDs must be fresh.
+    tablespaces = scan(conn, _TABLESPACES, advances)[0]
+    tables = user_tables(conn, advances) if is_admin else None
+    outside_directories = _outside_directories(conn, variables["datadir"], advances)
     status = pairs(conn, f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}")
     plugins = {row["name"]: Plugin(row["kind"], row["library"] or "") for row in conn.query(_PLUGINS)}
     channels = tuple(ReplicationChannel(*row.values()) for row in conn.query(_CHANNELS))
     versions = variables["tls_version"].lower()
     tls = bool(status["Ssl_server_not_after"]) and ("tlsv1.2" in versions or "tlsv1.3" in versions)
     certificate = read_certificate(conn.endpoint, None, timeout=conn.timeout) if tls else ServerCertificate(b"")
-    tablespaces = conn.query(_TABLESPACES)[0]
     view = read_view(conn)
     return ServerFacts(
         version=variables["version"],
@@ -185,7 +194,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         # SHOW GLOBAL VARIABLES truncates values to 1024 characters
         gtid_executed=gtid_executed(conn),
         gtid_purged=gtid_purged(conn),
-        tables=user_tables(conn) if is_admin else None,
+        tables=tables,
         tls=tls,
         verifiable=bool(certificate.authority),
         certificate=certificate,
@@ -210,9 +219,9 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool) -> ServerFacts
         has_encrypted_tablespaces=bool(tablespaces["encrypted"]),
         # Without a keyring, this question leaves a warning in the error log. So members are not asked again.
         has_keyring=None if own_account else _has_keyring(conn, plugins, variables),
-        outside_directories=_outside_directories(conn, variables["datadir"]),
+        outside_directories=outside_directories,
         anonymous_hosts=tuple(sorted(column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
-        enabled_events=tuple(row["name"] for row in conn.query(_EVENTS)),
+        enabled_events=tuple(row["name"] for row in scan(conn, _EVENTS, advances)),
         prepared_xa=_prepared_xa(conn) if is_admin else 0,
         exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
         not_recorded=not_recorded(conn),
@@ -287,9 +296,10 @@ def _has_keyring(conn: Connection, plugins: Mapping[str, Plugin], variables: Map
     return status.get("Component_status") == "Active"
 
 
-def _outside_directories(conn: Connection, datadir: str) -> tuple[str, ...]:
+def _outside_directories(conn: Connection, datadir: str, advances: Callable[[], object]) -> tuple[str, ...]:
     """Undo tablespaces do not count: CLONE puts them into the recipient's own directory."""
-    paths = column(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'")
+    rows = scan(conn, "SELECT PATH FROM information_schema.INNODB_DATAFILES WHERE PATH LIKE '/%.ibd'", advances)
+    paths = [row["PATH"] for row in rows]
     return tuple(sorted({posixpath.dirname(path) for path in paths if not path.startswith(datadir)}))
 
 
@@ -323,14 +333,14 @@ _WITHOUT_KEY = """(TABLE_SCHEMA, TABLE_NAME) NOT IN (
   GROUP BY TABLE_SCHEMA, TABLE_NAME, INDEX_NAME HAVING SUM(NULLABLE = 'YES') = 0)"""
 
 
-def user_tables(conn: Connection) -> UserTables:
+def user_tables(conn: Connection, advances: Callable[[], object] = lambda: None) -> UserTables:
     """Count and check the non-system tables. `conn` must use the DBA's account to see them."""
 
     def some(condition: str) -> tuple[str, ...]:
         names = f"SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name FROM {_USER_TABLES}"  # noqa: S608
-        return tuple(row["name"] for row in conn.query(f"{names} AND {condition} ORDER BY name LIMIT 5"))
+        return tuple(row["name"] for row in scan(conn, f"{names} AND {condition} ORDER BY name LIMIT 5", advances))
 
-    total = int(conn.scalar(f"SELECT COUNT(*) FROM {_USER_TABLES}"))  # noqa: S608
+    total = int(scan(conn, f"SELECT COUNT(*) AS n FROM {_USER_TABLES}", advances)[0]["n"])  # noqa: S608
     return UserTables(total, not_innodb=some(_NOT_INNODB), without_key=some(_WITHOUT_KEY))
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -92,3 +94,35 @@ def test_a_package_manager_that_still_runs_keeps_the_wrapper_and_the_data(run: t
 def test_a_mysql_without_a_package_is_left_alone(run: tuple[Path, str]) -> None:
     assert "no package has" in failure(run[1], "tarball")
     assert calls(run[0], "tarball") == []
+
+
+def test_a_start_may_take_as_long_as_mysqld_reads(tmp_path: Path) -> None:
+    """The unit is active from the ninth look on, and 3 s without progress are allowed."""
+    reading = ["sh", "-c", "while sleep 0.2; do head -c 20M /dev/zero >/dev/null; done"]
+    with subprocess.Popen(reading) as busy, subprocess.Popen(["sleep", "600"]) as idle:
+        try:
+            for name, process in {"busy": busy, "idle": idle}.items():
+                state = '$([ "$(wc -l < "$0.n")" -gt 8 ] && echo active || echo activating)'
+                shown = f"LoadState=loaded MainPID={process.pid} ActiveState={state}"
+                script(tmp_path / name / "systemctl", f"echo >> \"$0.n\"; printf '%s\\n' {shown}")
+                script(tmp_path / name / "journalctl", "true")
+            variables = {"mysql_unit": "test.service", "unit_state": "started", "mysql_still_seconds": 3}
+            said = play(tmp_path, {"busy": {}, "idle": {}}, [{"set_fact": variables}, "change_unit.yml"])
+        finally:
+            busy.kill()
+            idle.kill()
+    assert failure(said, "busy") == ""
+    assert "ActiveState=activating" in failure(said, "idle")
+
+
+def test_an_upgrade_waits_for_a_replica_only_while_it_applies(tmp_path: Path) -> None:
+    """The cluster is healthy once its status has been read twice."""
+    for name, still in {"busy": 0.0, "idle": 500.0}.items():
+        members = [{"name": "db2", "mysql": {"still_seconds": still}}]
+        status = json.dumps({"issues": [{"code": "replica-lagging", "member": "db2"}], "members": members})
+        answer = f"if mkdir $0.1; then echo '{status}'; else mkdir $0.2; echo {{}}; fi"
+        script(tmp_path / name / "raftctl", f'case "$*" in *status) {answer} ;; *) echo lag; test -d $0.2 ;; esac')
+    variables = {"raftctl_command": [f"{tmp_path}/{{{{ inventory_hostname }}}}/raftctl"], "first_health_retries": 1}
+    said = play(tmp_path, {"busy": {}, "idle": {}}, [{"set_fact": variables}, "wait_healthy.yml"])
+    assert [name for name in ("busy", "idle") if f"fatal: [{name}" in said] == ["idle"]
+    assert (tmp_path / "busy" / "raftctl.2").exists()
