@@ -8,11 +8,11 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.connection.watching import scan
 
 SYSTEM_SCHEMAS: Final = ("mysql", "sys", "information_schema", "performance_schema")
 PRIMARY: Final = "PRIMARY"
 
-_LIST_SECONDS: Final = 60.0  # a server may have a million tables
 # Never open such a table: after a restart, that logs a TRUNCATE of a MEMORY table, even on a replica.
 _WITHOUT_DURABLE_ROWS: Final = frozenset({"MEMORY", "BLACKHOLE", "FEDERATED", "MRG_MYISAM"})
 
@@ -88,11 +88,11 @@ class Definition:
 
 
 def databases(conn: Connection) -> set[str]:
-    return {row["Database"] for row in conn.query("SHOW DATABASES", timeout=_LIST_SECONDS)} - set(SYSTEM_SCHEMAS)
+    return {row["Database"] for row in scan(conn, "SHOW DATABASES")} - set(SYSTEM_SCHEMAS)
 
 
 def tables(conn: Connection) -> set[TableName]:
-    rows = conn.query(_TABLES, timeout=_LIST_SECONDS)
+    rows = scan(conn, _TABLES)
     return {TableName(row["db"], row["name"]) for row in rows if row["db"] not in SYSTEM_SCHEMAS}
 
 

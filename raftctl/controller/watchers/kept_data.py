@@ -27,7 +27,7 @@ from raftctl.mysql.replication import relay_log
 KEEP_SECONDS: Final = 7 * 24 * 3600  # for a copy that is only a precaution
 CHECK_SECONDS: Final = 2.0
 EMPTY_CHECK_SECONDS: Final = 30.0
-_LIST_SECONDS: Final = 60.0  # MySQL may have very many tablespaces
+_CALL_SECONDS: Final = 10.0
 
 
 class KeptDataWatch(Watcher):
@@ -97,7 +97,7 @@ class KeptDataWatch(Watcher):
     def _paths(self, files: ServerFiles, *, with_logs: bool) -> tuple[tuple[str, ...], list[Path]]:
         """Return the names in the data directory, and the paths outside it, that a copy needs."""
         endpoint = dataclasses.replace(self._context.endpoint, program=WATCHER)
-        with connect(endpoint, timeout=_LIST_SECONDS) as conn:
+        with connect(endpoint, timeout=_CALL_SECONDS) as conn:
             innodb, relay_logs = innodb_paths(conn), relay_log.locate(conn).files()
         index = Path(files.binlog_index)
         logs = [*relay_logs, *(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())]

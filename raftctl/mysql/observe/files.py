@@ -69,9 +69,11 @@ def directories_of(files: ServerFiles) -> tuple[Path, ...]:
 
 def innodb_paths(conn: Connection) -> list[Path]:
     """Return InnoDB's tablespaces and its redo log, wherever they are. Raises MySQLError."""
+    from raftctl.mysql.connection.watching import scan
+
     (row,) = conn.query("SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.innodb_log_group_home_dir AS redo")
     datadir = Path(row["datadir"])
-    spaces = conn.query("SELECT FILE_NAME AS name FROM information_schema.FILES WHERE FILE_TYPE <> 'TEMPORARY'")
+    spaces = scan(conn, "SELECT FILE_NAME AS name FROM information_schema.FILES WHERE FILE_TYPE <> 'TEMPORARY'")
     redo = datadir / (row["redo"] or "")
     logs = [*redo.glob("#innodb_redo"), *redo.glob("ib_logfile*")]  # the second kind before MySQL 8.0.30
     return [*(datadir / space["name"] for space in spaces if space["name"]), *logs]
@@ -79,7 +81,9 @@ def innodb_paths(conn: Connection) -> list[Path]:
 
 def innodb_bytes(conn: Connection) -> int:
     """Return about the size of a CLONE of this server. Raises MySQLError."""
-    spaces = conn.scalar("SELECT SUM(ALLOCATED_SIZE) FROM information_schema.INNODB_TABLESPACES", timeout=600.0)
+    from raftctl.mysql.connection.watching import scan
+
+    spaces = scan(conn, "SELECT SUM(ALLOCATED_SIZE) AS size FROM information_schema.INNODB_TABLESPACES")[0]["size"]
     system = (
         "SELECT SUM(TOTAL_EXTENTS * EXTENT_SIZE) FROM information_schema.FILES WHERE TABLESPACE_NAME = 'innodb_system'"
     )

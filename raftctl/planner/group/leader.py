@@ -31,6 +31,7 @@ from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import rank
+from raftctl.planner.explanation import work_seconds
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.requests import request_switchover
 from raftctl.planner.group.views import (
@@ -327,14 +328,16 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
     """Wait until the new primary has started a new MySQL group, then complete the promotion.
 
     The new primary must first apply its backlog, which can hang. So after FOUNDING_SECONDS, begin another failover.
-    Exception: keep waiting while any member of the old group is down."""
+    Exception: keep waiting while that backlog shrinks, or any member of the old group is down."""
     founder = groups.get(state.primary)
     if founder is not None and founder.has_majority:
         if founder.state is GroupState.ONLINE:
             return Verdict(CompletePromotion(based_on=state.version))
         return _wait(Reason.CHANGE_UNDER_WAY, f"{state.primary} applies what it has received")
     missing = [m for m in state.sync_set if not view.up(state, m)]
-    if state.primary not in missing and view.waited_seconds <= _founding_seconds(state):
+    report = view.up(state, state.primary)
+    is_applying = bool(report and work_seconds(report))  # known only while transactions finish
+    if state.primary not in missing and (is_applying or view.waited_seconds <= _founding_seconds(state)):
         return _wait(Reason.CHANGE_UNDER_WAY, f"{state.primary} is still starting the group")
     if missing:
         return _wait(Reason.NOT_REPORTING, explain_missing(state, view, missing))

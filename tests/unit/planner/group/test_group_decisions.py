@@ -552,3 +552,12 @@ def test_a_member_that_recovers_leaves_if_its_data_do_not_fit() -> None:
 def test_a_member_outside_is_joining_while_there_is_a_primary() -> None:
     assert describe(STATE, "db3", OUTSIDE) is MySQLState.JOINING
     assert describe(LOST, "db3", OUTSIDE) is MySQLState.FENCED
+
+
+@pytest.mark.parametrize(("backlog_seconds", "gives_up"), [(900.0, False), (None, True), (0.0, True)])
+def test_a_founder_gets_as_long_as_its_backlog_shrinks(backlog_seconds: float | None, gives_up: bool) -> None:
+    replace = msgspec.structs.replace
+    state = replace(LOST, phase=Phase.PROMOTING, primary="db1")
+    reports = [a_report(m, state=state, seen=OUTSIDE) for m in state.data_members]
+    reports[0] = replace(reports[0], mysql=replace(reports[0].mysql, backlog_seconds=backlog_seconds))
+    assert (decide(state, a_view(state, reports=reports)).command is not None) == gives_up
