@@ -1,4 +1,4 @@
-"""Observe a mysqld in two round trips, and return a `MySQLObservation`.
+"""Observe a mysqld in two or three round trips, and return a `MySQLObservation`.
 
 This runs twice a second, so it must be cheap. It reads only system variables and performance_schema,
 without locks. The queries pack all values into one JSON column, because PyMySQL is slow with many columns.
@@ -19,7 +19,7 @@ from typing import Any, Final
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.errors import MySQLError
-from raftctl.mysql.blockers import owned_by
+from raftctl.mysql.blockers import owned_by, owners
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, without_passwords
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
@@ -32,13 +32,10 @@ _LONG_GTIDS: Final = 4000  # characters: about 100 UUIDs
 # MySQL refuses or delays all other queries.
 # The order of the queries matters: gtid_owned first, gtid_executed last. A transaction leaves gtid_owned only after it
 # has entered gtid_executed. So everything that was in the binary log at the first query is in one of the two sets.
-# MySQL sums global_status over all sessions each time that it is named, so only the second query names it.
+# MySQL sums global_status over all sessions each time that it is named, so only the last query names it.
 _CHANNEL = """
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
-         'idle_owners', IF(@@GLOBAL.gtid_owned = '', NULL, (
-           SELECT GROUP_CONCAT(ID) FROM performance_schema.processlist
-           WHERE COMMAND = 'Sleep' AND USER <> 'system user' AND LOCATE(CONCAT('#', ID), @@GLOBAL.gtid_owned))),
          'channel', (
            SELECT JSON_OBJECT(
              'now_s', UNIX_TIMESTAMP(NOW(6)),
@@ -73,6 +70,10 @@ SELECT JSON_OBJECT(
            FROM performance_schema.replication_applier_status_by_worker
            WHERE CHANNEL_NAME = '' AND (APPLYING_TRANSACTION <> '' OR LAST_ERROR_NUMBER <> 0))
        ) AS found
+"""
+_IDLE: Final = """
+SELECT ID AS id FROM performance_schema.processlist FORCE INDEX (PRIMARY)
+WHERE ID IN ({}) AND COMMAND = 'Sleep' AND USER <> 'system user'
 """
 _NO_CHANNEL: Final = {"source_host": None, "gtid_received": None}
 _NO_WORKER: Final = {"worker_error_code": None, "applying_s": None}
@@ -134,7 +135,7 @@ _OWNER_BEFORE_UUID = re.compile(r"#[0-9]+?(?=[0-9a-f]{8}-)", re.IGNORECASE)
 
 
 def observe(conn: Connection, *, timeout: float | None = None, purged: GTIDSet | None = None) -> MySQLObservation:
-    """Observe the server. `timeout` seconds apply to each of the two round trips.
+    """Observe the server. `timeout` seconds apply to each round trip.
 
     Without the semi-sync plugins, semi-sync is reported as off. `readers.identify` completes the field `readers`.
     `purged`: take this as `gtid_purged`, and do not read it. Raises MySQLError."""
@@ -147,6 +148,7 @@ def observe(conn: Connection, *, timeout: float | None = None, purged: GTIDSet |
 
 def _observe(conn: Connection, timeout: float | None, purged: GTIDSet | None) -> MySQLObservation:
     (found,) = _query(conn, _CHANNEL, timeout)
+    found["idle_owners"] = _idle_owners(conn, found["gtid_owned"], timeout)
     channel = found | (found["channel"] or _NO_CHANNEL)
     channel_rows = [channel | worker for worker in found["workers"] or (_NO_WORKER,)]
     wanted = _PURGED + _SETTINGS if purged is None else _SETTINGS
@@ -157,6 +159,14 @@ def _observe(conn: Connection, timeout: float | None, purged: GTIDSet | None) ->
             raise
         (settings,) = _query(conn, f"SELECT JSON_OBJECT({wanted}) AS found", timeout)
     return parse_observation(channel_rows, settings["status"], settings, purged=purged)
+
+
+def _idle_owners(conn: Connection, gtid_owned: str, timeout: float | None) -> set[int]:
+    """Return the clients that own a GTID and run nothing. With their ids, MySQL builds no row for other sessions."""
+    if not (sessions := tuple(owners(gtid_owned))):
+        return set()
+    query = _IDLE.format(", ".join(["%s"] * len(sessions)))
+    return {row["id"] for row in conn.query(query, sessions, timeout=timeout)}
 
 
 class PurgedCache:
@@ -189,8 +199,8 @@ def parse_observation(
     executed = GTIDSet.parse(settings["gtid_executed"])
     received = GTIDSet.parse(channel_rows[0]["gtid_received"] or "")
     threads = [dump_thread(row["id"], row["value"], row["host"]) for row in status_rows if row["name"] == "dump thread"]
-    # A session that was idle during the first query has nothing in the binary log that the second one misses.
-    idle = {int(session) for session in (channel_rows[0].get("idle_owners") or "").split(",") if session}
+    # A session that was idle after the first query has nothing in the binary log that the last one misses.
+    idle = channel_rows[0].get("idle_owners")
     reserved = owned_by(channel_rows[0]["gtid_owned"], idle) if idle else GTIDSet()
     return MySQLObservation(
         server_uuid=settings["server_uuid"],
