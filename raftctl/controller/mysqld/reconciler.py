@@ -389,6 +389,8 @@ class MysqldReconciler:
                 return True
             if isinstance(action, do.StopWriting | do.BecomePrimary) and not await self.drain.is_over(state):
                 return True
+            if isinstance(action, do.RepairAccounts) and await self.watcher(RehearsalWatch).is_outdated(action, state):
+                continue
             if isinstance(action, do.OPENING) and not self._still_justified(action, state):
                 return True
             if isinstance(action, do.Rebuild):
@@ -433,7 +435,8 @@ class MysqldReconciler:
             self.watcher(VipWatch).poke()  # take the address now
             self._context.report_now()
         logger.info("done: %s", action)
-        if entry := entry_for(action, answer):
+        is_routine = isinstance(action, do.RepairAccounts) and self.watcher(RehearsalWatch).repaired(action)
+        if not is_routine and (entry := entry_for(action, answer)):
             event, why = entry
             if event.severity is not Severity.INFO:
                 logger.warning("%s: %s", event, why)

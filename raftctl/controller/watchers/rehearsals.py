@@ -36,6 +36,7 @@ from raftctl.mysql.observe.server_facts import missing_privileges
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log
+from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.view import UP_STATES
 
@@ -46,6 +47,8 @@ LASTS_SECONDS: Final = 3.0  # a shorter failure is not shown: raftctl may be rep
 CALL_SECONDS: Final = 2.0
 _TEXT_MAX: Final = 400
 _LACKS_PRIVILEGE: Final = 1227  # ER_SPECIFIC_ACCESS_DENIED_ERROR
+# The account is missing, mysqld has none for other hosts at all, the account is locked, or it has no grants.
+_NOT_MADE_YET: Final = frozenset({1045, 1130, 3118, _LACKS_PRIVILEGE})
 _SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
@@ -61,9 +64,43 @@ class RehearsalWatch(Watcher):
         self._tried_at: dict[str, float] = {}
         self._asked_at = float("-inf")
         self._version = self._turn = 0
+        self._own_locks: set[str] = set()  # members whose accounts raftctl itself may have left locked on this mysqld
 
     def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
         return msgspec.structs.replace(known, failed_paths=known.failed_paths | self.failed)
+
+    def decided(self) -> None:
+        """A replica keeps the locks that it had as the primary, that a CLONE brought, or that new accounts got."""
+        state = self._context.log.state
+        if state.primary == self._context.me and self._mysqld.memory.proofs.locked == state.locked:
+            self._own_locks = set(state.locked)
+        elif not self._has_accounts(state):
+            self._own_locks.update(state.locked)
+
+    def repaired(self, repair: RepairAccounts) -> bool:
+        """Record a repair. Return whether it has only lifted raftctl's own locks, so that nothing was broken."""
+        is_routine = repair.only_unlock and self._own_locks.issuperset(repair.members)
+        self._own_locks.difference_update(repair.members)
+        return is_routine
+
+    async def is_outdated(self, repair: RepairAccounts, state: ClusterState) -> bool:
+        """Whether the accounts work by now. The others may have tried them while this controller was making them."""
+        me, reports = self._context.me, self._context.reports()
+        told = [reports[member].failed_paths.get(me) for member in repair.members if member in reports]
+        if repair.own or me not in state.certificates or any(one and one.code not in _NOT_MADE_YET for one in told):
+            return False
+
+        def works(member: str) -> bool:
+            try:
+                self._log_in(state, me, replication_user(member)).close()
+            except MySQLError:
+                return False
+            return True
+
+        return all(await asyncio.gather(*(in_own_thread(partial(works, member)) for member in repair.members)))
+
+    def _has_accounts(self, state: ClusterState) -> bool:
+        return self._mysqld.memory.proofs.accounts == state.accounts
 
     def asked(self) -> None:
         """Record that somebody wants to know the status, so that the next answer is fresher."""
@@ -162,7 +199,7 @@ class RehearsalWatch(Watcher):
         try:
             if user == ADMIN_USER and own.admin_port and (port := own.admin_port()):
                 _as_controller(state, at_admin_port(own, port)).close()
-            elif user != ADMIN_USER and self._context.me in state.certificates:
+            elif user != ADMIN_USER and self._context.me in state.certificates and self._has_accounts(state):
                 self._log_in(state, self._context.me, user).close()
         except MySQLError as error:
             if PathFailure(error.code or 0, "").is_about_account:
@@ -170,9 +207,9 @@ class RehearsalWatch(Watcher):
         self._turn += 1
 
     def _log_in(self, state: ClusterState, server: str, user: str) -> Connection:
-        me = state.members[self._context.me]
+        uids = remote_users({name: member.uid for name, member in state.members.items()})
         host, port = split_address(state.members[server].mysql or "")
-        password = self._context.password(user, remote_users({me.name: me.uid})[user])
+        password = self._context.password(user, uids[user])
         endpoint = Endpoint(
             user=user, password=password, host=host, port=port, tls=trusting(state.certificates[server])
         )
