@@ -32,6 +32,7 @@ from raftctl.controller.watchers import high_water
 from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
+from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
@@ -88,6 +89,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     ScheduledEventsWatch,
     BackupWatch,
     BinlogExpiryWatch,
+    BinlogRotationWatch,
 )
 
 

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
 
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import Periodic
 from raftctl.errors import MySQLError
@@ -73,6 +74,13 @@ class Watcher(Periodic):
     @property
     def _report(self) -> MemberReport:
         return self._mysqld.memory.report
+
+    @property
+    def _is_calm(self) -> bool:
+        """Statements on the binary log can hang while commits wait, and a change of primary needs its locks."""
+        mysql = self._report.mysql
+        waits = mysql is None or mysql.commits_wait_seconds or mysql.stall or mysql.disk_stalled
+        return self._context.log.state.phase is Phase.STEADY and not waits
 
     async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)

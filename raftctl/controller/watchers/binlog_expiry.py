@@ -88,13 +88,6 @@ class BinlogExpiryWatch(Watcher):
             self.pause_seconds = HUNG_SECONDS
             raise
 
-    @property
-    def _is_calm(self) -> bool:
-        """Reading the binary log can hang while commits wait, and a change of primary needs its locks."""
-        mysql = self._report.mysql
-        waits = mysql is None or mysql.commits_wait_seconds or mysql.stall or mysql.disk_stalled
-        return self._context.log.state.phase is Phase.STEADY and not waits
-
     def _tell(self, verdict: Verdict) -> None:
         last, self._verdict, history = self._verdict, verdict, self._context.history
         if verdict is last:

@@ -122,9 +122,20 @@ class ProgressWatch(Watcher):
         sessions, logged = await asyncio.to_thread(self._read)
         if sessions.slow or not seen.writable or self._test.hangs_since:
             await asyncio.wait([self.test_write()], timeout=LOOK_SECONDS / 4)
-        awaits_acks = bool(seen.semi_sync.wait_sessions)
+        awaits_acks = bool(seen.semi_sync.wait_sessions) and not self._replicas_have_all(seen)
         self.judge.note(sessions, self._test, self._context.clock(), logged_bytes=logged, awaits_acks=awaits_acks)
         return sessions
+
+    def _replicas_have_all(self, seen: MySQLObservation) -> bool:
+        """Whether enough connected replicas have received the waiting commits. Then the wait is not their fault.
+
+        If acknowledgements are lost while the binary log rotates, the rotation waits for these commits, and the empty
+        transaction that would release them waits for the rotation. Only a failover ends that."""
+        context, reports = self._context, self._context.reports()
+        names = context.log.state.unlocked_acknowledgers
+        others = [reports[name].observation for name in names if name in reports and context.hears(name)]
+        holders = sum(bool(one and one.semi_sync.replica_status and seen.gtid_owned <= one.holds) for one in others)
+        return bool(seen.gtid_owned) and min(holders, seen.semi_sync.clients) >= seen.semi_sync.required_acks
 
     def _read(self) -> tuple[Sessions, int]:
         conn, logged = self._looking.open(), 0

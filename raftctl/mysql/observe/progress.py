@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
@@ -37,6 +38,11 @@ FROM performance_schema.threads WHERE THREAD_ID IN (
 def count_sessions(conn: Connection) -> Row:
     """Return the fields of `planner.local.stalls.Sessions`."""
     return conn.query(_SESSIONS, (ADMIN_USER,) * _SESSIONS.count("%s"))[0]
+
+
+def commits_finish(conn: Connection, gtids: GTIDSet) -> bool:
+    """Whether these transactions commit within a second."""
+    return not conn.scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, 1)", (str(gtids),))
 
 
 def lock_holders(conn: Connection) -> str:

@@ -4,8 +4,8 @@ By then the server has checked the account, that it still has every transaction 
 can open the first file to send. The request does no harm:
 - It has no server UUID and the server id 0, so the server ends no other dump thread.
 - It does not ask for semi-sync, so it acknowledges nothing.
-- It names no heartbeat period. The server then answers at the first event that it skips, and stops when it finds the
-  connection closed, instead of reading the whole file.
+- It asks for a heartbeat for each event that the server skips. So the server answers at once, and stops when it finds
+  the connection closed. Without heartbeats, it would read the whole file first.
 
 https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_com_binlog_dump_gtid.html"""
 
@@ -30,6 +30,7 @@ _TAGGED_FORMAT: Final = 1 << 56 | 1
 
 def ask_for_binary_log(conn: Connection, has: GTIDSet) -> None:
     """Raise MySQLError if the server would not serve a replica that `has` these transactions. Closes `conn`."""
+    conn.execute("SET @source_heartbeat_period = 1, @master_heartbeat_period = 1")  # in nanoseconds
     with contextlib.closing(binary_log(conn, has)) as events:
         for _ in range(_PACKETS):
             next(events, None)
@@ -44,6 +45,11 @@ def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = N
     name, gtids = file.encode(errors="surrogateescape"), encode(has)
     head = struct.pack(f"<HII{len(name)}sQI", _NON_BLOCKING, 0, len(name), name, offset, len(gtids))
     return conn.command(_DUMP_GTID, head + gtids)
+
+
+def rotate_binary_log(conn: Connection) -> None:
+    """Begin a new file, so that later requests have less to skip. This takes no GTID, and hangs while commits wait."""
+    conn.execute("FLUSH LOCAL BINARY LOGS")
 
 
 def encode(gtids: GTIDSet) -> bytes:

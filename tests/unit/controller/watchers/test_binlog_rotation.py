@@ -1,0 +1,61 @@
+"""When a controller rotates its binary log."""
+
+import os
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster.state import Engine, Phase
+from raftctl.controller.watchers import binlog_rotation
+from raftctl.controller.watchers.binlog_rotation import SHORT_BYTES, ActiveLog, BinlogRotationWatch
+from raftctl.mysql.observe.files import ServerFiles
+from tests.support.builders.planner_builders import a_report, a_source, a_state
+
+
+@pytest.fixture(autouse=True)
+def free(monkeypatch):
+    monkeypatch.setattr(binlog_rotation, "bytes_free", made := mock.Mock(return_value=1 << 40))
+    return made
+
+
+def logs(directory, count, size):
+    (directory / "b.index").write_text("".join(f"./b.{number}\n" for number in range(1, count + 1)))
+    with (directory / f"b.{count}").open("wb") as file:
+        file.truncate(size)
+    return ServerFiles(str(directory), str(directory / "b.index"), "", os.geteuid())
+
+
+def test_the_limit_applies_to_the_newest_file_and_grows_with_very_many(tmp_path):
+    active = ActiveLog()
+    steps = [(1, SHORT_BYTES - 1), (1, SHORT_BYTES), (2, 200), (16384, 63 << 20), (16384, 64 << 20), (0, 0)]
+    assert [active.should_rotate(logs(tmp_path, *step)) for step in steps] == [False, True, False, False, True, False]
+
+
+def test_no_file_is_begun_on_a_disk_that_is_nearly_full(tmp_path, free):
+    free.return_value = 1 << 20
+    assert not ActiveLog().should_rotate(logs(tmp_path, 1, SHORT_BYTES))
+
+
+@pytest.mark.parametrize(
+    ("state", "facts", "is_late", "rotations"),
+    [
+        ({}, {}, 0, 1),
+        ({}, {}, 1, 0),
+        ({"phase": Phase.PROMOTING}, {}, 0, 0),
+        ({"engine": Engine.GROUP}, {}, 0, 0),
+        ({"members": {}}, {}, 0, 0),
+        ({}, {"commits_wait_seconds": 1.0}, 0, 0),
+    ],
+)
+async def test_only_a_calm_candidate_rotates(tmp_path, monkeypatch, state, facts, is_late, rotations):
+    context, mysqld = mock.Mock(me="db1"), mock.Mock(files=logs(tmp_path, 1, 840 << 20))
+    context.log.state, report = replace(a_state(), **state), a_report("db1", state=a_state())
+    mysqld.memory.report = replace(report, mysql=replace(report.mysql, **facts))
+    mysqld.last_probe.observation = a_source()
+    watch = BinlogRotationWatch(context, mysqld)
+    watch._session = mock.Mock()
+    watch._session.open().scalar.return_value = is_late
+    monkeypatch.setattr(binlog_rotation, "observe", mock.Mock(return_value=a_source()))
+    await watch.check()
+    assert watch._session.open().execute.call_count == rotations
