@@ -32,6 +32,7 @@ from raftctl.controller.watchers import high_water
 from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
+from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
@@ -90,6 +91,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     ScheduledEventsWatch,
     BackupWatch,
     BinlogExpiryWatch,
+    BinlogRotationWatch,
 )
 
 
@@ -397,6 +399,8 @@ class MysqldReconciler:
                 return True
             if isinstance(action, do.StopWriting | do.BecomePrimary) and not await self.drain.is_over(state):
                 return True
+            if isinstance(action, do.RepairAccounts) and await self.watcher(RehearsalWatch).is_outdated(action, state):
+                continue
             if isinstance(action, do.OPENING) and not self._still_justified(action, state):
                 return True
             if isinstance(action, do.Rebuild):
@@ -443,7 +447,8 @@ class MysqldReconciler:
         if isinstance(action, do.WaitApplied) and answer:
             return False  # later actions need all transactions applied
         logger.info("done: %s", action)
-        if entry := entry_for(action, answer):
+        is_routine = isinstance(action, do.RepairAccounts) and self.watcher(RehearsalWatch).repaired(action)
+        if not is_routine and (entry := entry_for(action, answer)):
             event, why = entry
             if event.severity is not Severity.INFO:
                 logger.warning("%s: %s", event, why)
