@@ -126,7 +126,7 @@ SETTING_VERSIONS = {
     "max_outage": 5,
     "rebuild_max_bandwidth": 5,
 }
-BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_data_bandwidth takes
+BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_network_bandwidth takes
 
 
 class Settings(msgspec.Struct, frozen=True):

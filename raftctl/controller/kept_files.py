@@ -27,7 +27,7 @@ T = TypeVar("T")
 DIRECTORY: Final = "kept"  # in the controller's directory: the records, and most copies
 IN_DATADIR: Final = ".raftctl-kept"  # InnoDB does not search hidden directories
 ELSEWHERE: Final = "raftctl-elsewhere"  # in a copy: the files from outside the data directory, with their whole paths
-COPY_SECONDS_MAX: Final = 24 * 3600.0
+STALL_SECONDS: Final = 3600.0  # for a copy that does not grow; its final sync shows no progress
 _RESERVE_BYTES_MIN: Final = 64 << 20
 _POLL_SECONDS: Final = 0.05
 _COPY: Final = ("cp", "-RH", "--preserve=mode,timestamps", "--reflink=auto")
@@ -157,7 +157,7 @@ def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cance
 
 
 def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancelled: Callable[[], bool]) -> None:
-    target, deadline = Path(request.copy.path), Deadline(COPY_SECONDS_MAX)
+    target, deadline, copied = Path(request.copy.path), Deadline(STALL_SECONDS), 0
     is_own = target.parent == directory / DIRECTORY
     with contextlib.nullcontext() if is_own else untrusted_files.acting_as(files.owner):
         target.parent.mkdir(mode=0o700, exist_ok=True)
@@ -166,9 +166,15 @@ def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancell
         os.chown(target, files.owner, -1)
 
     def why_to_stop() -> str:
+        nonlocal copied
+        if deadline.has_passed:
+            before, copied = copied, size_of([target])
+            if copied <= before:
+                return f"the copy has not grown for {STALL_SECONDS:g} s"
+            deadline.restart(STALL_SECONDS)
         if is_crowded(target, request.copy.bytes):
             return f"the disk of {target} is getting full"
-        return "the copy was cancelled" if is_cancelled() else "out of time" if deadline.has_passed else ""
+        return "the copy was cancelled" if is_cancelled() else ""
 
     places = {".": [str(Path(files.datadir, name)) for name in request.inside]}
     for path in request.outside:  # `cp --parents` of coreutils 9.1 fails for absolute paths

@@ -18,7 +18,7 @@ from raftctl import __version__
 from raftctl.client.api import split_address
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
+from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest
@@ -39,10 +39,12 @@ from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.credentials import Certificates, SecretsFile
 from raftctl.controller.fencing import own_endpoint
+from raftctl.controller.mysqld.clone_bandwidth import CloneBandwidth
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
+from raftctl.controller.mysqld_unit.recovery_note import RecoveryNote
 from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
@@ -220,6 +222,14 @@ class Node:
         self.questions.events = reconciler.watcher(ScheduledEventsWatch).answer
         self.questions.transactions = reconciler.drain.open_transactions
         self.questions.holdings = reconciler.holdings
+        self._bandwidth = CloneBandwidth(context, lambda: reconciler.last_probe)
+        self.log.listen(lambda _before, _after: self._bandwidth.poke())
+        self._recovery = RecoveryNote(
+            context.services,
+            is_down=lambda: reconciler.last_probe.state is MySQLState.DOWN,
+            show=partial(setattr, reconciler, "pre_start_note"),
+        )
+        self.mysqld_listeners += [self._bandwidth.poke, self._recovery.poke]
         watchdog = WatchdogLink(
             files=WatchdogFiles(self._directory),
             services=context.services,
@@ -274,9 +284,10 @@ class Node:
         server = PreStartServer(
             me=self.name,
             current=self._state_for_start,
+            view=self.leader.view,
             held_by=self.questions.held_by,
             history=self.history,
-            note=partial(setattr, reconciler, "pre_start_note"),
+            note=self._recovery.waits,
             starts=reconciler.mysqld_starts,
         )
         return server.listening(self._directory / pre_start_protocol.SOCKET)
@@ -300,6 +311,7 @@ class Node:
             tasks["watching mysqld"] = self.reconciler.run
             tasks["watching the lease"] = self.reconciler.watch_lease
             tasks |= {watcher.what: watcher.run for watcher in self.reconciler.watchers.values()}
+            tasks |= {part.what: part.run for part in (self._bandwidth, self._recovery)}
         if self.watchdog is not None:
             tasks["watching the watchdog"] = self.watchdog.run
         return tasks

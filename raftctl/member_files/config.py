@@ -42,7 +42,8 @@ class ApiConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 class MySQLConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How to reach mysqld: by `socket` on this host, by `host` and `port` from others.
 
-    Before mysqld starts, raftctl waits up to `pre_start_seconds` to learn which member is the primary."""
+    After a crash, mysqld waits up to `pre_start_seconds` to learn which member is the primary. For a former primary,
+    only the time counts in which raftctl itself fails. With 0, it never waits."""
 
     socket: str
     host: str

@@ -12,7 +12,7 @@ import contextlib
 import secrets as random
 import socket
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
@@ -29,6 +29,7 @@ from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member
+from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -49,7 +50,8 @@ from raftctl.runner.steps import Progress
 from raftctl.waiting import POLL_SECONDS, Deadline
 
 ASK_SECONDS = 10.0  # a host that is only slow must not count as lost
-SURVIVOR_SECONDS = 90.0  # after a crash, mysqld needs some time for its recovery
+SURVIVOR_SECONDS = 90.0  # without progress in a survivor's start or crash recovery
+HELD_SECONDS = 5.0  # a pre-start check that takes longer waits for the lost hosts
 CALL_SECONDS = 30.0
 TIMEOUT_SECONDS = 60.0
 
@@ -76,26 +78,85 @@ def _start_controller(host: InventoryHost) -> None:
     services.start(Unit.CONTROLLER, timeout=CALL_SECONDS)
 
 
-def probe_survivors(cluster: ClusterInventory, survivors: Sequence[str]) -> dict[str, SurvivorProbe]:
+def probe_survivors(
+    cluster: ClusterInventory, survivors: Sequence[str], may_fence: bool = False, progress: Progress = lambda _: None
+) -> dict[str, SurvivorProbe]:
     """Ask all hosts for their state, through the controller's API, MySQL and SSH.
 
-    Asks slow survivors again for up to SURVIVOR_SECONDS. If a host does not answer, its result says so.
+    Waits for survivors while they make progress. Starts a mysqld that its pre-start check holds back, because only
+    mysqld can tell its data. If a host does not answer, its result says so.
     Raises RefusedError if the MySQL passwords on this machine are outdated."""
     secrets = _secrets(cluster)
-    deadline = Deadline(SURVIVOR_SECONDS)
     found = _ask_all(cluster, secrets)
     # A lost member's mysqld may still answer, on a port that only the survivors know.
     asked, cluster = with_known_ports(cluster), with_known_ports(cluster, [probe.facts for probe in found.values()])
     if cluster.members() != asked.members():
         found = _ask_all(cluster, secrets)
-    while True:
-        check_passwords_in_use(cluster, [facts for name in survivors if (facts := found[name].facts)], secrets)
-        late = [name for name in survivors if _is_incomplete(cluster.host(name), found[name])]
-        if not late or deadline.has_passed:
-            break
-        time.sleep(POLL_SECONDS)  # after a crash, the pre-start check delays mysqld while it waits for a majority
-        found |= {name: _ask(cluster, cluster.host(name), secrets) for name in late}
+    # Beside a working primary the command is refused, and a start would cost the survivor a full copy for nothing.
+    may_start = may_fence or not any(_is_primary(probe) for name, probe in found.items() if name not in survivors)
+    movement, started = _Movement(SURVIVOR_SECONDS, progress), set()
+    with contextlib.ExitStack() as skips:
+        while True:
+            check_passwords_in_use(cluster, [facts for name in survivors if (facts := found[name].facts)], secrets)
+            late = [name for name in survivors if _is_incomplete(cluster.host(name), found[name])]
+            held = {name for name in late if name not in started and _is_held(cluster.host(name), found[name])}
+            if not late or movement.deadline.has_passed or (held and not may_start):
+                break
+            for name in held:
+                progress(f"letting mysqld of {name} start")
+                started.add(name)
+                with contextlib.suppress(HostError):  # the survivor then counts as silent
+                    skips.enter_context(_skipping_pre_start(cluster.host(name)))
+            time.sleep(POLL_SECONDS)
+            found |= {name: _ask(cluster, cluster.host(name), secrets) for name in late}
+            for facts in filter(None, (found[name].facts for name in late)):
+                movement.note(facts)
     return found | {name: _with_logged_state(cluster.host(name), found[name]) for name in survivors}
+
+
+class _Movement:
+    """A `deadline` that begins again whenever a member gets further with its recovery or its relay log."""
+
+    def __init__(self, seconds: float, progress: Progress) -> None:
+        self._seconds, self._progress = seconds, progress
+        self._visited: set[tuple[str, str]] = set()
+        self.deadline = Deadline(seconds)
+
+    def note(self, facts: MemberFacts) -> None:
+        seen, text = facts.report.observation, facts.report.note
+        if seen and (left := (seen.gtid_received - seen.gtid_executed).count()):
+            text += f" ({left} transactions to apply)"
+        is_new = (facts.node, text) not in self._visited
+        self._visited.add((facts.node, text))
+        if is_new and text:
+            self._progress(f"waiting: {facts.node}: {text}")
+        is_applying = seen and seen.gtid_owned and facts.still_seconds is not None and facts.still_seconds < 1
+        if is_new or is_applying:
+            self.deadline.restart(self._seconds)
+
+
+def _is_primary(found: SurvivorProbe) -> bool:
+    return bool(found.facts and found.facts.report.lease_seconds and found.mysql and found.mysql.writable)
+
+
+def _is_held(host: InventoryHost, found: SurvivorProbe) -> bool:
+    """Whether mysqld has had no process for some time, and its data directory is not being copied."""
+    if found.facts is None or (found.facts.still_seconds or 0.0) < HELD_SECONDS:
+        return False
+    with contextlib.suppress(HostError):
+        return not services_of(host).is_active(Unit.MYSQLD, timeout=ASK_SECONDS)
+    return False
+
+
+@contextlib.contextmanager
+def _skipping_pre_start(host: InventoryHost) -> Iterator[None]:
+    path = f"{HostLayout(host.directory).state}/{pre_start_protocol.OPEN}"
+    reach(host).write_file(path, b"", mode=0o600)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(HostError):  # if mysqld's unit is stopped, no check has removed it
+            reach(host).run(["rm", "-f", "--", path], timeout=CALL_SECONDS)
 
 
 def _secrets(cluster: ClusterInventory) -> Secrets:
@@ -180,9 +241,11 @@ def _greets(member: Member) -> bool:
 
 
 def force(
-    cluster: ClusterInventory, plan: ForcePlan, *, by: str, progress: Progress, timeout: float = TIMEOUT_SECONDS
+    cluster: ClusterInventory, plan: ForcePlan, *, by: str, progress: Progress, timeout: float | None = None
 ) -> None:
-    """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
+    """Carry out the plan and wait until the new primary is writable. Raises RaftctlError.
+
+    Without a `timeout`, wait for as long as that member makes progress."""
     cluster = with_known_ports(cluster)
     # Not the lock of the long operations: one that hangs without a majority must not delay this command.
     with lock_this_machine(cluster, "force-members", file=FORCE_FILE):
@@ -214,7 +277,7 @@ def force(
         finally:
             on_all(_start_controller, stopped)
     progress(f"waiting until {plan.target} is writable")
-    _wait_until_writable(cluster, plan, timeout=timeout)
+    _wait_until_writable(cluster, plan, progress, timeout=timeout)
 
 
 def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
@@ -355,20 +418,28 @@ def _has_controller(host: InventoryHost) -> bool:
     return True
 
 
-def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, *, timeout: float) -> None:
+def _wait_until_writable(
+    cluster: ClusterInventory, plan: ForcePlan, progress: Progress, *, timeout: float | None
+) -> None:
+    movement = _Movement(TIMEOUT_SECONDS, progress)
+
     def problem(facts: MemberFacts) -> str:
         seen = facts.report.observation
         if facts.state.incarnation >= plan.incarnation and seen is not None and seen.writable:
             return ""
+        movement.note(facts)
         return facts.report.note or "its controller answers, but reports no reason"
 
-    member = cluster.host(plan.target).member
-    if last := wait_for_member(api_of(cluster), member, timeout=timeout, problem=problem):
-        raise NoQuorumError(
-            f"the membership changed, but {plan.target} is not writable after {timeout:g} s",
-            causes=[last],
-            hint=f"see `raftctl status` and `raftctl logs {plan.target}`",
-        )
+    api, member = api_of(cluster), cluster.host(plan.target).member
+    for _ in (Deadline(timeout) if timeout else movement.deadline).tries():
+        if not (last := wait_for_member(api, member, timeout=0.0, problem=problem)):
+            return
+    waited = f"{timeout:g} s" if timeout else f"{TIMEOUT_SECONDS:g} s without progress"
+    raise NoQuorumError(
+        f"the membership changed, but {plan.target} is not writable after {waited}",
+        causes=[last],
+        hint=f"see `raftctl status` and `raftctl logs {plan.target}`",
+    )
 
 
 def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:

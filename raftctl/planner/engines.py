@@ -49,7 +49,9 @@ class EngineRules(MysqldRules, ForceRules, Protocol):
 
     def decide(self, state: ClusterState, view: ClusterView) -> Verdict: ...
 
-    def decide_start(self, state: ClusterState, me: str, *, waited: float) -> Start | Wait | Compare: ...
+    def decide_start(
+        self, state: ClusterState, me: str, view: ClusterView, *, waited: float
+    ) -> Start | Wait | Compare: ...
 
     def request_switchover(
         self, state: ClusterState, view: ClusterView, *, target: str = "", by: str

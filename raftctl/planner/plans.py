@@ -128,9 +128,12 @@ class Start(msgspec.Struct, frozen=True, tag="start"):
 
 
 class Wait(msgspec.Struct, frozen=True, tag="wait"):
-    """Do not start mysqld yet. Ask again soon."""
+    """Do not start mysqld yet. Ask again soon.
+
+    `is_confirmed`: this rests on a state that a majority has just confirmed, so raftctl itself works."""
 
     why: str
+    is_confirmed: bool = False
 
 
 class Compare(msgspec.Struct, frozen=True, tag="compare"):

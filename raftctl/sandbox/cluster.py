@@ -12,6 +12,7 @@ import shutil
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,7 @@ from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.services import Unit
+from raftctl.hosts.work_done import while_it_works
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.inventory.relations import even_number, require_layout
@@ -122,18 +124,19 @@ class Sandbox(AnySandbox):
         return units
 
     def _wait_for_mysqld(self, member: SandboxMember) -> bool:
-        """Return True once mysqld accepts connections, False if it ends instead. Raises HostError at the deadline."""
+        """Return True once mysqld accepts connections, False if it ends instead. Raises HostError if it idles."""
         place, services = self.layout.place(self.directory, member), self.host(member.name).services
         starts_max = _STARTS_OF_A_MEMBER if self._config(member.name).exists() else 1
         seen: set[int | None] = set()
-        for _ in Deadline(_MYSQLD_START_SECONDS).tries(_POLL_SECONDS):
+        find_pid = partial(services.main_pid, Unit.MYSQLD, timeout=_POWER_SECONDS)
+        for pid in while_it_works(find_pid, idle_seconds=_MYSQLD_START_SECONDS, every=_POLL_SECONDS):
             if greets(place.socket):
                 return True
-            pid = services.main_pid(Unit.MYSQLD, timeout=_POWER_SECONDS)
             seen.add(pid)
             if len(seen - {None, pid}) >= starts_max:
                 return False
-        raise HostError(f"mysqld of {member.name} does not start", hint=f"see {place.error_log}")
+        log = place.error_log if any(seen) else self.host(member.name).log_of(Unit.MYSQLD)  # of the pre-start check
+        raise HostError(f"mysqld of {member.name} does not start", hint=f"see {log}")
 
     def down(self, *, purge: bool) -> None:
         on_all(lambda name: self.host(name).power_off(timeout=KILL_SECONDS), self.layout.names)

@@ -170,6 +170,13 @@ def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> s
 [Unit]
 After=raftctl-controller.service network-online.target
 Wants=raftctl-controller.service
+# The pre-start check may wait for the network, so multi-user.target must not wait for this unit (systemd.target(5)).
+# A service's usual dependencies are named instead.
+DefaultDependencies=no
+Requires=sysinit.target
+After=sysinit.target basic.target
+Conflicts=shutdown.target
+Before=shutdown.target
 StartLimitIntervalSec=0
 
 [Service]

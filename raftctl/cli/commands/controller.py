@@ -28,7 +28,7 @@ def pre_start(config: Config) -> None:
     """Wait until mysqld may start.
 
     systemd runs this before every start of mysqld. After a crash it also removes transactions that no replica
-    acknowledged, if another member is primary now.
+    acknowledged, if another member is primary now. A former primary that is cut off waits until it learns that.
 
     To skip the wait for one start, create the file skip-pre-start in the controller's directory."""
     PROGRAMS["pre-start"](config)

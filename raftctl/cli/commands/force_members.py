@@ -56,6 +56,8 @@ def force_members(
     Name every voter that still works, and no other. The one with the most data becomes the primary. First the command
     lists what may be lost, and asks for confirmation. It refuses if a voter that you did not name still answers.
 
+    If a survivor's mysqld waits in its pre-start check, the command lets it start read-only, also with --dry-run.
+
     To promote a distant region, name its members too. They become data members, and the lost ones lose their votes.
 
     Example: raftctl force-members db4 db5 --dry-run
@@ -93,9 +95,7 @@ def force_members(
             why = "the hosts have changed since you saw the plan: nothing was done"
             raise RefusedError(why, reason=ForceReason.PLAN_CHANGED.value, hint="run the command again")
     with shown() as progress:
-        forced.force(
-            cluster, plan, by=requester(), progress=progress, timeout=options.timeout or forced.TIMEOUT_SECONDS
-        )
+        forced.force(cluster, plan, by=requester(), progress=progress, timeout=options.timeout)
     text = f"{plan.target} is the primary of {cluster.name} now"
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
     swap = plan.swap
@@ -120,7 +120,7 @@ def _ask_and_plan(
         progress("asking every host by API, MySQL and SSH")
         if wakes:
             forced.wake(cluster, names)
-        probes = forced.probe_survivors(cluster, names)
+        probes = forced.probe_survivors(cluster, names, may_fence, progress)
     rules = rules_for(cluster.engine)
     plan = judge_force(rules, cluster.members(), probes, survivors=names, target=target, may_fence=may_fence)
     known = cluster.members()

@@ -39,7 +39,7 @@ from raftctl.member_files.clone_mark import Mark
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.blockers import free_clone
 from raftctl.mysql.connection.client import Connection, connect
-from raftctl.mysql.connection.errors import NotVerified
+from raftctl.mysql.connection.errors import NotVerified, StatementTimeout
 from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
 from raftctl.mysql.replication.clone import (
     DROP_DATA,
@@ -59,6 +59,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _MIB: Final = 20  # bytes >> 20 are MiB
+_GIB: Final = 30
 _NO_ROOM: Final = 3873  # ER_CLONE_DISK_SPACE
 FREE_SECONDS: Final = 2.0  # for each statement that ends what blocks a CLONE
 STALL_STEP_SECONDS: Final = 10  # the note counts a stall in such steps, because each new note is reported at once
@@ -144,6 +145,11 @@ class CloneWatch:
             if not self.donor:
                 self.donor, self.why, self.began = mark.donor, "the controller has restarted meanwhile", now
             self._progress, self._progress_at = None, now
+
+    def outlives_its_session(self) -> bool:
+        """If MySQL has begun to copy, watch the CLONE like an adopted one from now on, and return True."""
+        self._adopted = self._progress is not None
+        return self._adopted
 
     def failed(self, now: float) -> None:
         """Delay the next attempt, longer each time."""
@@ -265,7 +271,7 @@ class Rebuilder:
         return True
 
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
-        failure = ""
+        failure, goes_on = "", False
         try:
             clearance = await self._clear(action.donor, epoch)
             if clearance is None:
@@ -278,6 +284,8 @@ class Rebuilder:
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
                 raise MySQLError(self._aborted)
         except (MySQLError, HostError, OSError) as error:
+            if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
+                return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
             self.clone_watch.failed(self.context.clock())
             logger.warning("rebuild failed: %s", error)
@@ -288,7 +296,7 @@ class Rebuilder:
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
                 await self.end_mysqld()
         finally:
-            self.clone_watch.running = False
+            self.clone_watch.running = goes_on
             self.ended(failure)
 
     async def _near_donor(self, primary: str, epoch: int) -> str:
@@ -376,6 +384,7 @@ class Rebuilder:
         except HostError:
             self.keeper.withdraw()
             raise
+        self.keeper.poke()
         self.clone_watch.postponed()
 
     async def watch(
@@ -458,6 +467,10 @@ class Rebuilder:
             parts.append(progress.stage.lower())
             if total := progress.bytes_estimated:
                 parts.append(f"{100 * progress.bytes_done // total} % of {total >> _MIB} MiB")
+                if gibibytes := progress.bytes_done >> _GIB:  # one percent of a terabyte takes minutes
+                    parts.append(f"{gibibytes} GiB copied")
+            if limit := self.context.log.state.settings.rebuild_max_bandwidth:
+                parts.append(f"at most {limit} MiB/s")
         if steps := int(self.clone_watch.stalled_seconds(self.context.clock()) // STALL_STEP_SECONDS):
             parts.append(f"no progress for {steps * STALL_STEP_SECONDS} s")
             parts += [self._blocked] if self._blocked else []

@@ -4,18 +4,21 @@ systemd runs this check before every start of mysqld (ExecStartPre). After a cle
 After a crash, the check asks this host's controller who is primary. If another member is primary, the check removes the
 unacknowledged transactions from the binary log.
 
-After a time limit, the check lets mysqld start anyway. That is safe, because mysqld starts read-only and without
-replication. In the worst case this member needs a CLONE."""
+A start commits these transactions, and then only a CLONE removes them. So a former primary waits for as long as it is
+cut off, or the cluster has no primary to compare with. If raftctl itself fails, mysqld starts after a time limit.
+That is safe, because mysqld starts read-only and without replication."""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import socket
 import sys
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -24,6 +27,7 @@ from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.events import Event
 from raftctl.controller import kept_files
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
+from raftctl.controller.mysqld_unit.patience import Patience
 from raftctl.controller.mysqld_unit.pre_start_protocol import (
     AddHistory,
     Compared,
@@ -42,9 +46,12 @@ from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable, open_binlog
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.plans import Start, Wait
-from raftctl.waiting import Deadline
+
+if TYPE_CHECKING:
+    from raftctl.controller.mysqld_unit.surroundings import Surroundings
 
 POLL_SECONDS: Final = 0.05
+SLOW_POLL_SECONDS: Final = 0.25  # in a wait that may last for days
 _UUID_BYTES: Final = 4096  # maximum size of auto.cnf
 ANSWER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
 NOTICE_SECONDS: Final = 1.0  # a start that needs no answer does not wait longer for the controller
@@ -54,13 +61,15 @@ _Ask = Callable[[Question], PreStartAnswer]
 
 
 class PreStartCheck:
-    """The check before one start of mysqld. It takes `seconds` at most, unless it copies the data directory."""
+    """The check before one start of mysqld. See `Patience` for `seconds`, and `Surroundings` for `why_to_wait`."""
 
-    def __init__(self, directory: Path, *, seconds: float) -> None:
+    def __init__(self, directory: Path, *, seconds: float, why_to_wait: Callable[[bool], str] = lambda _: "") -> None:
         self._directory = directory
         self._seconds = seconds
-        self._deadline = Deadline(seconds)
+        self._why_to_wait = why_to_wait
+        self._overrides = (directory / protocol.OPEN, directory / GATE_OPEN)
         self._open = False
+        self._has_answered = False
         self._printed = ""
 
     def pass_through(self) -> None:
@@ -131,38 +140,56 @@ class PreStartCheck:
             self._print(f"may have files of an earlier CLONE: {error}")
 
     def _ask(self, files: ServerFiles) -> None:
-        while not self._is_open():
+        patience = Patience(
+            self._seconds,
+            may_have_tail=lambda: _may_have_tail(files),
+            why_to_wait=lambda: self._why_to_wait(self._has_answered),
+        )
+        while not self._is_open(patience):
             try:
                 with _controller(self._directory) as ask:
-                    self._converse(ask, files)
+                    self._converse(ask, files, patience)
             except _UNANSWERED as error:
-                self._print(f"waits: the controller does not answer ({error})")
-                time.sleep(POLL_SECONDS)
+                patience.controller_lost()
+                self._wait(f"the controller does not answer ({error})", patience)
 
-    def _is_open(self) -> bool:
+    def _is_open(self, patience: Patience) -> bool:
         """Whether mysqld may start: the check passed, `skip-pre-start` exists, or time is up."""
-        for override in (self._directory / protocol.OPEN, self._directory / GATE_OPEN):
+        for override in self._overrides:
             if not self._open and override.exists():
-                override.unlink()
                 self._start(f"{override} exists")
-        if not self._open and self._deadline.has_passed:
+        if not self._open and patience.has_ended():
             self._start(f"the check reached its time limit of {self._seconds:g} s")
         return self._open
 
     def _start(self, why: str) -> None:
         self._open = True
         self._print(f"starts: {why}")
+        for override in self._overrides:  # one that was not needed must not skip the check after the next crash
+            with contextlib.suppress(OSError):
+                override.unlink()
 
-    def _converse(self, ask: _Ask, files: ServerFiles) -> None:
-        while not self._is_open():
-            match ask(MayStart(read_only=_starts_read_only(files))):
+    def _wait(self, why: str, patience: Patience) -> None:
+        cause = f"; {patience.why}" if patience.why else ""
+        advice = f". {protocol.how_to_skip(self._directory)}" if cause or patience.is_extended else ""
+        self._print(f"waits: {why}{cause}{advice}")
+        time.sleep(SLOW_POLL_SECONDS if patience.is_extended else POLL_SECONDS)
+
+    def _converse(self, ask: _Ask, files: ServerFiles, patience: Patience) -> None:
+        while not self._is_open(patience):
+            answer = ask(MayStart(read_only=_starts_read_only(files)))
+            self._has_answered = True
+            match answer:
                 case Start(why):
                     self._start(why)
-                case Wait(why):
-                    self._print(f"waits: {why}")
-                    time.sleep(POLL_SECONDS)
-                case Compared() as compared:
-                    self._compare(ask, files, compared)
+                case Wait(why, is_confirmed):
+                    if is_confirmed:
+                        patience.hold()
+                    self._wait(why, patience)
+                case Compared():
+                    patience.hold()
+                    with patience.paused():
+                        self._compare(ask, files, answer)
 
     def _compare(self, ask: _Ask, files: ServerFiles, compared: Compared) -> None:
         """Try to truncate the binary log, so that it has no transaction that the primary lacks.
@@ -223,11 +250,26 @@ def _is_damaged(directory: Path, files: ServerFiles) -> bool:
     raftctl records the damage under the server's UUID, and would forget it if the UUID changed.
     So do not call `unacknowledged.apply` for a damaged server: that function changes the UUID."""
     damage = protocol.DAMAGE.load(directory)
+    return damage is not None and _is_own_uuid(damage.server_uuid, files)
+
+
+def _is_own_uuid(uuid: str, files: ServerFiles) -> bool:
     try:
         uuid_file = untrusted_files.read(Path(files.datadir) / "auto.cnf", owner=files.owner, limit=_UUID_BYTES)
     except OSError:
         return False
-    return damage is not None and damage.server_uuid.encode() in uuid_file
+    return uuid.encode() in uuid_file
+
+
+def _may_have_tail(files: ServerFiles) -> bool:
+    """Whether the binary log can be read, and ends with a transaction that this server wrote as the primary.
+
+    The Raft log cannot tell: without a majority, a restarted controller knows only its last snapshot."""
+    try:
+        with open_binlog(unacknowledged.last_file(files), owner=files.owner) as binlog:
+            return any(_is_own_uuid(last.gtid.uuid, files) for last in deque(binlog.transactions(), maxlen=1))
+    except BinlogError:
+        return False
 
 
 def _nothing_to_remove(files: ServerFiles) -> str:
@@ -261,7 +303,19 @@ def run(config_path: Path) -> None:
     settings = config.load(config_path)
     if settings.mysql is None:
         return
+
+    @functools.cache
+    def surroundings() -> Surroundings:
+        from raftctl.controller.mysqld_unit.surroundings import Surroundings
+
+        return Surroundings(settings)
+
     try:
-        PreStartCheck(Path(settings.directory), seconds=settings.mysql.pre_start_seconds).pass_through()
+        PreStartCheck(
+            Path(settings.directory),
+            seconds=settings.mysql.pre_start_seconds,
+            # raftctl may be uninstalled during the wait
+            why_to_wait=lambda has_answered: surroundings().why_to_wait(has_answered) if config_path.exists() else "",
+        ).pass_through()
     except OSError as error:
         raise HostError(f"mysqld's pre-start check failed: {error}") from error

@@ -5,6 +5,7 @@ directory."""
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import msgspec
@@ -71,6 +72,11 @@ class Damage(msgspec.Struct, frozen=True):
 
 
 DAMAGE = StateFile("corruption.json", Damage, names_format=False)  # `CorruptionWatch` writes it
+
+
+def how_to_skip(directory: Path) -> str:
+    command = shlex.join(["touch", str(directory / OPEN)])
+    return f"To start it now, which may cost a full copy later, run `{command}` on its host"
 
 
 def remember(directory: Path, files: ServerFiles) -> None:

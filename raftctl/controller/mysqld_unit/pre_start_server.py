@@ -26,10 +26,12 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
     PreStartAnswer,
     Question,
     Starts,
+    how_to_skip,
 )
 from raftctl.errors import MySQLError
 from raftctl.planner.engines import rules_for
 from raftctl.planner.plans import Compare, Start, Wait
+from raftctl.planner.view import ClusterView
 
 logger = logging.getLogger(__name__)
 
@@ -41,32 +43,37 @@ NO_QUORUM: Final = Wait("a majority of the controllers must first confirm which 
 class _StartAttempt:
     """One attempt to start mysqld.
 
-    `confirmed_at`: when a majority of the controllers first confirmed the cluster state during this attempt."""
+    `confirmed_at`: since when a majority of the controllers has been confirming `epoch`, without a gap."""
 
-    confirmed_at: float | None = None
+    confirmed_at: float = 0.0
+    epoch: int | None = None
 
 
 @dataclasses.dataclass(kw_only=True)
 class PreStartServer:
     """Tells mysqld's pre-start check whether mysqld may start, or why mysqld must wait.
 
-    It uses four callbacks:
+    It uses these callbacks:
     - `current` returns the cluster state after a majority has confirmed it, or raises TimeoutError.
+    - `view` returns the members' reports.
     - `held_by` returns the GTID set of a member, or raises MySQLError.
     - `note` records why mysqld waits ("" if it does not).
     - `starts` tells the controller that mysqld wants to start, and whether mysqld will be read-only."""
 
     me: str
     current: Callable[[float], Awaitable[ClusterState]]
+    view: Callable[[], ClusterView]
     held_by: Callable[[str], Awaitable[GTIDSet]]
     history: History
     note: Callable[[str], None]
     starts: Callable[[bool], None]
     _last_entry: AddHistory | None = dataclasses.field(default=None, init=False)
+    _advice: str = dataclasses.field(default="", init=False)
 
     @contextlib.asynccontextmanager
     async def listening(self, path: Path) -> AsyncIterator[None]:
         """Answer on the unix socket `path`. Its directory must be closed to other users."""
+        self._advice = how_to_skip(path.parent)
         server = await asyncio.start_unix_server(self._serve, path, limit=LINE_BYTES_MAX)
         try:
             yield
@@ -104,24 +111,27 @@ class PreStartServer:
             case MayStart(read_only):
                 answer = await self._may_start(attempt)
                 self.starts(read_only)
-                self.note(f"mysqld waits to start: {answer.why}" if isinstance(answer, Wait) else "")
+                self.note(f"mysqld waits to start: {answer.why}. {self._advice}" if isinstance(answer, Wait) else "")
                 return answer
 
     async def _may_start(self, attempt: _StartAttempt) -> PreStartAnswer:
         try:
             state = await self.current(READ_SECONDS)
         except TimeoutError:
+            attempt.epoch = None
             return NO_QUORUM
         now = asyncio.get_running_loop().time()
-        if attempt.confirmed_at is None:
-            attempt.confirmed_at = now
-        verdict = rules_for(state.engine).decide_start(state, self.me, waited=now - attempt.confirmed_at)
+        if attempt.epoch != state.epoch:
+            attempt.epoch, attempt.confirmed_at = state.epoch, now
+        verdict = rules_for(state.engine).decide_start(state, self.me, self.view(), waited=now - attempt.confirmed_at)
+        if isinstance(verdict, Wait):
+            return Wait(verdict.why, is_confirmed=True)
         if not isinstance(verdict, Compare):
             return verdict
         try:
             held = await self.held_by(verdict.primary)
         except MySQLError as error:
-            return Wait(f"cannot get the primary's transactions ({error})")
+            return Wait(f"cannot get the primary's transactions ({error})", is_confirmed=True)
         # During a promotion, the primary may not have applied all its required GTIDs yet.
         return Compared(primary=verdict.primary, epoch=state.epoch, held=held | state.required_gtids)
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import signal
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,7 @@ from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.services import Unit, local_services
+from raftctl.hosts.work_done import while_it_works
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
@@ -36,7 +38,7 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.waiting import Deadline, retry, wait_until
 
 CALL_SECONDS: Final = 2.0
-CLEAN_STOP_SECONDS: Final = 60.0  # then mysqld is killed, which is safe; a large buffer pool may need longer
+CLEAN_STOP_SECONDS: Final = 60.0  # a shutdown that is idle for this long is killed, which is safe
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
@@ -203,9 +205,9 @@ class _PlannedStop:
             return "mysqld was killed, because it accepted writes again"
         self._services.kill(Unit.MYSQLD, signal.SIGTERM, timeout=CALL_SECONDS)
         with contextlib.suppress(HostError):
-            for _ in Deadline(CLEAN_STOP_SECONDS).tries():
-                if self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS) != pid:
-                    return "mysqld stopped"
+            find_pid = partial(self._services.main_pid, Unit.MYSQLD, timeout=CALL_SECONDS)
+            if any(now != pid for now in while_it_works(find_pid, idle_seconds=CLEAN_STOP_SECONDS)):
+                return "mysqld stopped"
         self._killer.kill()
         return "mysqld did not stop in time and was killed"
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import Kept
+from raftctl.cluster.facts import Kept, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
 from raftctl.controller import kept_files
@@ -88,7 +88,7 @@ class KeptDataWatch(Watcher):
         copy = Copy(str(place / _name("data")), size, why, until, is_missed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
         REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured))
-        self.note = f"copies its data directory ({size >> 20} MiB) to {copy.path} before the rebuild"
+        self.note = _copies(copy)
 
     def withdraw(self) -> None:
         self.note = ""
@@ -132,7 +132,17 @@ class KeptDataWatch(Watcher):
     async def check(self) -> None:
         self._loop = asyncio.get_running_loop()
         self.kept = await asyncio.to_thread(self._review)
-        self.pause_seconds = CHECK_SECONDS if self.kept else EMPTY_CHECK_SECONDS
+        if self.note and self._mysqld.last_probe.state is MySQLState.DOWN:
+            note = await asyncio.to_thread(self._progress)
+            self.note = note if self._mysqld.last_probe.observation is None else ""
+        self.pause_seconds = CHECK_SECONDS if self.kept or self.note else EMPTY_CHECK_SECONDS
+
+    def _progress(self) -> str:
+        """Say how far the pre-start check is with the requested copy, "" if there is none."""
+        request = REQUEST.load(self._directory)
+        if request is None or request.error:
+            return ""
+        return f"{_copies(request.copy)}: {kept_files.size_of([Path(request.copy.path)]) >> 20} MiB are done"
 
     def _review(self) -> tuple[Kept, ...]:
         kept = []
@@ -156,6 +166,10 @@ class KeptDataWatch(Watcher):
         kept_files.remove(Path(copy.path))
         kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
         self._loop.call_soon_threadsafe(self._context.history.add, Event.KEPT_DATA_REMOVED, f"{copy.path}: {why}")
+
+
+def _copies(copy: Copy) -> str:
+    return f"copies its data directory ({copy.bytes >> 20} MiB) to {copy.path} before the rebuild"
 
 
 def _name(what: str) -> str:

@@ -26,6 +26,7 @@ _RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts
 _XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account without XA_RECOVER_ADMIN
 _STATEMENT_SECONDS = 5.0
 DROP_DATA = "DROP DATA"  # the first stage
+BANDWIDTH_MAX: Final = 4095  # MiB a second. MySQL accepts more, but converts it to bytes in 32 bits
 
 _DEBIAN_FILE: Final = Path("/etc/mysql/debian.cnf")
 DEBIAN_USER: Final = "debian-sys-maint"
@@ -103,6 +104,18 @@ def clone_from(conn: Connection, donor: Source, clearance: Clearance, *, timeout
         _reopen(conn)
         raise
     return AfterClone.RESTARTS
+
+
+def bandwidth(conn: Connection) -> int:
+    """Return what `limit_bandwidth` changes."""
+    return int(conn.scalar("SELECT @@GLOBAL.clone_max_network_bandwidth"))
+
+
+def limit_bandwidth(conn: Connection, mebibytes: int) -> None:
+    """Limit what this server receives in each second of a CLONE, until it restarts. 0 means no limit.
+
+    A running CLONE follows within seconds. clone_max_data_bandwidth would also slow a backup's local CLONE."""
+    conn.execute("SET GLOBAL clone_max_network_bandwidth = %s", (mebibytes,))
 
 
 def _reopen(conn: Connection) -> None:

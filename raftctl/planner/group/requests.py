@@ -16,9 +16,9 @@ from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
 
 
-def decide_start(state: ClusterState, me: str, *, waited: float) -> Start:
+def decide_start(state: ClusterState, me: str, view: ClusterView, *, waited: float) -> Start:
     """Always let mysqld start. No check is needed: its group has accepted all that it logged."""
-    del state, me, waited
+    del state, me, view, waited
     return Start("joins its group afterwards")
 
 

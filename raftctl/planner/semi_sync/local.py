@@ -8,18 +8,27 @@ That is unsafe, because a failover may rely on this replica to stay disconnected
 
 from __future__ import annotations
 
+import math
+
+from msgspec.structs import replace
+
+from raftctl.cluster.commands import BeginFailover, Promote
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Wait
+from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
 from raftctl.planner.semi_sync.replica import has_lost_its_data, plan_replica, plan_standby, points_to
+from raftctl.planner.view import ClusterView
 
 # After a crash the primary's mysqld stays down this long, so that the leader can begin a failover. If it started
 # earlier, it would commit transactions that the next primary lacks.
 GRACE_SECONDS = 1.0
-# During a failover the old primary's mysqld stays down this long. After that, the failover may need its report.
+# During a failover the old primary's mysqld stays down this long, even if the failover seems to need its report.
 CHANGE_SECONDS = 5.0
+# The same if it seems not to. After that the failover counts as stuck, and writes matter more than a full copy.
+STUCK_SECONDS = 60.0
 
 
 def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -64,20 +73,21 @@ def describe(state: ClusterState, me: str, seen: MySQLObservation) -> MySQLState
     return MySQLState.REPLICA if channel.applier_running or is_held else MySQLState.JOINING
 
 
-def decide_start(state: ClusterState, me: str, *, waited: float) -> Start | Wait | Compare:
+def decide_start(state: ClusterState, me: str, view: ClusterView, *, waited: float) -> Start | Wait | Compare:
     """Decide whether mysqld of `me` may start (rule R9).
 
     Crash recovery commits everything in the binary log, even transactions that the current primary lacks. Only a CLONE
     could then remove them. So before the start, a member removes them from its binary log. Exception: a replica in the
     sync set starts at once. It is never ahead of the primary, and a failover may need to know its GTIDs.
 
-    `state` must be current: a majority confirmed it after mysqld ended. `waited`: seconds since that confirmation."""
+    `state` must be current: a majority confirmed it after mysqld ended. `waited`: how long a majority has been
+    confirming this epoch. `view`: the reports that this member has heard."""
     if state.phase is Phase.UNINITIALIZED:
         return Start("not bootstrapped")
     if state.primary == me:
-        return _as_primary(state, me, waited)
+        return _as_primary(state, me, view, waited)
     if not state.primary and state.previous_primary == me:
-        if waited < CHANGE_SECONDS:
+        if waited < CHANGE_SECONDS or (waited < STUCK_SECONDS and _replicas_suffice(state, view)):
             return Wait(f"the new primary is not chosen yet (epoch {state.epoch})")
         return Start("raftctl may need this member's GTIDs to choose a new primary")
     if me in state.sync_set:
@@ -87,8 +97,24 @@ def decide_start(state: ClusterState, me: str, *, waited: float) -> Start | Wait
     return Compare(state.primary)
 
 
-def _as_primary(state: ClusterState, me: str, waited: float) -> Start | Wait:
-    replaceable = any(member != me for member in state.sync_set)
-    if state.is_failover_automatic and replaceable and waited < GRACE_SECONDS:
+def _as_primary(state: ClusterState, me: str, view: ClusterView, waited: float) -> Start | Wait:
+    replaceable = state.is_failover_automatic and any(member != me for member in state.sync_set)
+    is_due = replaceable and isinstance(consider_failover(state, view), BeginFailover)
+    if replaceable and waited < (CHANGE_SECONDS if is_due else GRACE_SECONDS):
         return Wait("this member was the primary, and a failover may still replace it")
     return Start("is the primary")
+
+
+def _replicas_suffice(state: ClusterState, view: ClusterView) -> bool:
+    """Whether the leader will promote a replica, once those that work are fenced and all its waits are over."""
+    if state.phase is not Phase.FAILOVER:
+        return False
+    members = {}
+    for name, seen in view.members.items():
+        report = seen.report
+        works = view.up(state, name) and report.mysql and not report.mysql.keeps_failing
+        if works and name != state.previous_primary and report.fenced_epoch != state.epoch:
+            report = replace(report, fenced_epoch=state.epoch, holds=report.on_disk)
+        members[name] = replace(seen, report=report, fenced_seconds=math.inf)
+    later = replace(view, members=members, listening_seconds=math.inf, version_seconds=math.inf)
+    return isinstance(choose(state, later), Promote)

@@ -39,6 +39,7 @@ from raftctl.errors import RaftctlError
 from raftctl.mysql.binlog.saved import save_transactions
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication.relay_log import sync_relay_logs
+from raftctl.planner.view import ClusterView
 from tests.support.builders import binlog_files as made
 from tests.support.builders.member_facts import cluster_state
 
@@ -253,6 +254,7 @@ class Controllers:
         server = PreStartServer(
             me="db1",
             current=current,
+            view=lambda: ClusterView({}, 0.0, 0.0),
             held_by=held_by,
             history=self.history,
             note=lambda _: None,

@@ -27,7 +27,7 @@ ExecStop GuessMainPID KillMode LimitMEMLOCK LimitNOFILE LockPersonality Nice NoN
 PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules ProtectKernelTunables ProtectSystem
 ReadOnlyPaths ReadWritePaths Restart RestartPreventExitStatus RestartSec RestrictAddressFamilies RestrictNamespaces
 RestrictRealtime RestrictSUIDSGID StartLimitIntervalSec SystemCallArchitectures SystemCallErrorNumber SystemCallFilter
-TimeoutStartSec TimeoutStopSec Type UMask User WantedBy Wants WatchdogSec
+TimeoutStartSec TimeoutStopSec Type UMask User WantedBy Wants WatchdogSec Before Conflicts Requires
 """
 
 

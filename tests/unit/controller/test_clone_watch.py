@@ -193,3 +193,13 @@ def test_only_the_first_stage_waits_for_locks(tmp_path: Path, stage: str, blocke
     rebuilding = begun(tmp_path)
     rebuilding.is_futile("db1", progress(stage=stage), 1.0)
     assert (rebuilding.may_be_blocked(1.1), rebuilding.may_be_blocked(5.0)) == (False, blocked)
+
+
+def test_a_clone_that_has_begun_outlives_its_statement(tmp_path: Path) -> None:
+    rebuilding = begun(tmp_path)
+    assert not rebuilding.outlives_its_session()
+    assert not rebuilding.is_futile("db1", progress(), 1.0)
+    assert rebuilding.outlives_its_session()
+    for seen, running in ((progress(done=50), True), (None, False)):
+        rebuilding.adopt(seen, 2.0)
+        assert rebuilding.running == running

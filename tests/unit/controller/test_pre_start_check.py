@@ -19,10 +19,13 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
+from raftctl.controller.mysqld_unit.patience import LOST_CONTROLLERS_MAX, Patience
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck, run
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.errors import MySQLError
+from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.observe.files import ServerFiles
+from raftctl.planner.view import ClusterView
 from raftctl.untrusted_files import UnexpectedFile
 from tests.support.builders import binlog_files as made
 from tests.support.builders.member_facts import cluster_state
@@ -43,6 +46,7 @@ class Host:
     state: ClusterState = FOLLOWER
     holdings: dict[str, str] = dataclasses.field(default_factory=lambda: {"db2": f"{A}:1-7"})
     quorum: bool = True
+    cut_off: str = ""
     asked: list[str] = dataclasses.field(default_factory=list)
     log: ClusterLog = dataclasses.field(default_factory=ClusterLog)
     notes: list[str] = dataclasses.field(default_factory=list)
@@ -67,7 +71,11 @@ class Host:
         return holds
 
     async def run_pre_start_check(self, *, seconds: float = LONG) -> None:
-        await asyncio.to_thread(PreStartCheck(self.directory, seconds=seconds).pass_through)
+        check = PreStartCheck(self.directory, seconds=seconds, why_to_wait=lambda _: self.cut_off)
+        await asyncio.to_thread(check.pass_through)
+
+    def was_primary(self) -> None:
+        Path(self.files.datadir, "auto.cnf").write_text(f"[auto]\nserver-uuid={A}\n")
 
     @property
     def records(self) -> list[Record]:
@@ -95,6 +103,7 @@ class Host:
         return PreStartServer(
             me="db1",
             current=self.current,
+            view=lambda: ClusterView({}, 0.0, 0.0),
             held_by=self.held_by,
             history=self.history,
             note=self.notes.append,
@@ -218,7 +227,62 @@ async def test_a_new_primary_is_compared_again(host: Host) -> None:
     assert host.held == GTIDSet.parse(f"{A}:1-8")
 
 
-async def test_the_wait_for_a_quorum_is_limited(host: Host) -> None:
+@pytest.mark.parametrize("lacks", ["the network", "the primary's answer"])
+async def test_a_former_primary_waits_beyond_the_limit(host: Host, lacks: str) -> None:
+    host.was_primary()
+    holdings, host.holdings = host.holdings, {}
+    if lacks == "the network":
+        host.quorum, host.cut_off = False, "cut off"
+    check = asyncio.create_task(host.run_pre_start_check(seconds=1.0))
+    await asyncio.wait([check], timeout=2.0)
+    note = host.notes[-1]
+    host.quorum, host.cut_off, host.holdings = True, "", holdings
+    await check
+    assert host.held == GTIDSet.parse(f"{A}:1-7")
+    assert str(host.directory / protocol.OPEN) in note
+
+
+async def test_a_long_scan_does_not_use_up_the_time(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    plan_cut = unacknowledged.plan_cut
+
+    def during_a_change(*arguments):
+        monkeypatch.undo()
+        host.state = cluster_state(primary="db2", epoch=99, sync_set=("db2", "db3"), required_gtids=REQUIRED)
+        time.sleep(1.1)
+        return plan_cut(*arguments)
+
+    host.was_primary()
+    monkeypatch.setattr(unacknowledged, "plan_cut", during_a_change)
+    await host.run_pre_start_check(seconds=1.0)
+    assert host.held == GTIDSet.parse(f"{A}:1-7")
+
+
+def test_a_controller_in_a_crash_loop_does_not_hold_mysqld(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 0
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    patience = Patience(20, may_have_tail=lambda: True, why_to_wait=str)
+    while not patience.has_ended() and now < 1000:
+        now += 1
+        patience.hold()
+        patience.controller_lost()
+    assert now == 20 + LOST_CONTROLLERS_MAX
+
+
+async def test_an_override_that_was_not_needed_is_gone_at_the_next_crash(host: Host) -> None:
+    host.crash(in_use=False)
+    (host.directory / protocol.OPEN).touch()
+    await host.run_pre_start_check()
+    host.crash()
+    await host.run_pre_start_check()
+    assert host.held == GTIDSet.parse(f"{A}:1-7")
+
+
+@pytest.mark.parametrize("who", ["a replica that is cut off", "a primary among dead controllers"])
+async def test_the_wait_for_a_quorum_is_limited(host: Host, who: str) -> None:
+    if "replica" in who:
+        host.cut_off = "cut off"
+    else:
+        host.was_primary()
     host.quorum = False
     await host.run_pre_start_check(seconds=0.3)
     assert host.held == GTIDSet.parse(f"{A}:1-9")
@@ -227,7 +291,7 @@ async def test_the_wait_for_a_quorum_is_limited(host: Host) -> None:
         await asyncio.sleep(0.01)
 
 
-async def test_the_wait_for_the_primary_is_limited(host: Host) -> None:
+async def test_a_replicas_wait_for_the_primary_is_limited(host: Host) -> None:
     host.holdings.clear()
     await host.run_pre_start_check(seconds=0.3)
     assert host.held == GTIDSet.parse(f"{A}:1-9")

@@ -140,7 +140,7 @@ def test_the_group_needs_no_async_member() -> None:
 
 
 def test_mysqld_starts_at_once() -> None:
-    assert isinstance(RULES.decide_start(STATE, "db1", waited=0.0), Start)
+    assert isinstance(RULES.decide_start(STATE, "db1", ClusterView({}, 0.0, 0.0), waited=0.0), Start)
 
 
 def test_members_compare_themselves_only_with_the_primary_of_a_majority() -> None:

@@ -6,11 +6,15 @@ from typing import Any
 
 import pytest
 
+from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
 from raftctl.planner.plans import Compare, Start, Wait
-from raftctl.planner.semi_sync.local import CHANGE_SECONDS, GRACE_SECONDS, decide_start
+from raftctl.planner.semi_sync.local import CHANGE_SECONDS, GRACE_SECONDS, STUCK_SECONDS, decide_start
+from raftctl.planner.view import ClusterView
 from tests.support.builders.member_facts import cluster_state
+from tests.support.builders.planner_builders import a_change, a_report, a_state, a_view
 
+NOTHING_HEARD = ClusterView({}, 0.0, 0.0)
 FAILOVER: dict[str, Any] = {"phase": Phase.FAILOVER, "epoch": 5, "primary": "", "previous_primary": "db1"}
 
 
@@ -41,9 +45,38 @@ def state(**changes: Any) -> ClusterState:
     ],
 )
 def test_who_may_start(me: str, now: ClusterState, waited: float, kind: type) -> None:
-    assert isinstance(decide_start(now, me, waited=waited), kind)
+    assert isinstance(decide_start(now, me, NOTHING_HEARD, waited=waited), kind)
 
 
 def test_compared_with_the_primary_of_now() -> None:
     now = state(primary="db2", previous_primary="db1", sync_set=("db2", "db3"))
-    assert decide_start(now, "db1", waited=0.0) == Compare("db2")
+    assert decide_start(now, "db1", NOTHING_HEARD, waited=0.0) == Compare("db2")
+
+
+@pytest.mark.parametrize(
+    ("db3", "waited", "kind"),
+    [
+        ({}, CHANGE_SECONDS, Wait),
+        ({}, STUCK_SECONDS, Start),
+        ({"forgot": True}, CHANGE_SECONDS, Start),
+        ({"mysql": MySQLState.DOWN}, CHANGE_SECONDS, Start),
+    ],
+)
+def test_a_slow_failover_starts_the_old_primary_only_if_it_needs_it(db3, waited, kind):
+    now = a_change(Phase.FAILOVER)
+    reports = [
+        a_report("db1", state=now, mysql=MySQLState.DOWN),
+        a_report("db2", state=now, fenced=True),
+        a_report("db3", state=now, **db3),
+    ]
+    assert isinstance(decide_start(now, "db1", a_view(now, reports=reports), waited=waited), kind)
+
+
+@pytest.mark.parametrize(
+    ("missing", "waited", "kind"),
+    [((), GRACE_SECONDS, Wait), ((), CHANGE_SECONDS, Start), (("db3",), GRACE_SECONDS, Start)],
+)
+def test_a_crashed_primary_waits_for_a_slow_leader_only_if_a_failover_is_due(missing, waited, kind):
+    now = a_state()
+    view = a_view(now, reports=[a_report("db1", state=now, mysql=MySQLState.DOWN)], missing=missing)
+    assert isinstance(decide_start(now, "db1", view, waited=waited), kind)

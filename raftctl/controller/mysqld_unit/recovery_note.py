@@ -1,0 +1,48 @@
+"""Show that a mysqld which does not listen yet is working, as in a long crash recovery."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from raftctl.controller.process.tasks import Periodic
+from raftctl.errors import HostError
+from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.hosts.work_done import cpu_seconds
+
+LOOK_SECONDS: Final = 5.0
+
+
+class RecoveryNote(Periodic):
+    """Passes one line about the mysqld that `is_down` to `show`. Poke it when that may have changed.
+
+    The line changes while mysqld works, which commands that wait for this member take as progress. MySQL logs
+    percentages only with log_error_verbosity = 3, and the controller may not read another user's I/O counters."""
+
+    what = "watching mysqld's start"
+    checks_at_start = True
+    expected = (HostError,)
+
+    def __init__(self, services: ServiceManager, *, is_down: Callable[[], bool], show: Callable[[str], None]) -> None:
+        super().__init__()
+        self._services, self._is_down, self._show = services, is_down, show
+        self._waits = ""
+
+    def waits(self, why: str) -> None:
+        """Record why the pre-start check holds mysqld back, "" if it does not."""
+        self._waits = why
+        self._show(why)
+
+    def poke(self) -> None:
+        if self._is_down() != (self.pause_seconds is not None):
+            super().poke()
+
+    async def check(self) -> None:
+        was_down, self.pause_seconds = self.pause_seconds, LOOK_SECONDS if self._is_down() else None
+        pid = None
+        if was_down and self._is_down() and not self._waits:  # not at once: a failover needs the CPU
+            pid = await asyncio.to_thread(self._services.main_pid, Unit.MYSQLD, timeout=LOOK_SECONDS)
+        used = cpu_seconds(pid) if pid else None
+        works = "" if used is None else f"mysqld starts, recovers or shuts down: {used} s of CPU time so far"
+        self._show(self._waits or works)
