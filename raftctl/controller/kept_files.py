@@ -20,7 +20,7 @@ from raftctl import untrusted_files
 from raftctl.durable_file import sync_directory
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
 T = TypeVar("T")
 
@@ -157,7 +157,7 @@ def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cance
 
 
 def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancelled: Callable[[], bool]) -> None:
-    target, deadline, copied = Path(request.copy.path), Deadline(STALL_SECONDS), 0
+    target, deadline = Path(request.copy.path), Deadline(Patience(STALL_SECONDS))
     is_own = target.parent == directory / DIRECTORY
     with contextlib.nullcontext() if is_own else untrusted_files.acting_as(files.owner):
         target.parent.mkdir(mode=0o700, exist_ok=True)
@@ -166,12 +166,10 @@ def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancell
         os.chown(target, files.owner, -1)
 
     def why_to_stop() -> str:
-        nonlocal copied
-        if deadline.has_passed:
-            before, copied = copied, size_of([target])
-            if copied <= before:
-                return f"the copy has not grown for {STALL_SECONDS:g} s"
-            deadline.restart(STALL_SECONDS)
+        if deadline.has_passed:  # only then, because it visits every file
+            deadline.note(size_of([target]))
+            if deadline.has_passed:
+                return f"the copy was given up after {deadline}"
         if is_crowded(target, request.copy.bytes):
             return f"the disk of {target} is getting full"
         return "the copy was cancelled" if is_cancelled() else ""

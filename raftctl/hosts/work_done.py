@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from raftctl.waiting import POLL_SECONDS, Deadline
+from raftctl.waiting import POLL_SECONDS, Deadline, Patience
 
 _TIMES: Final = slice(11, 13)  # utime and stime, counted from the field after the name: see proc_pid_stat(5)
 
@@ -26,8 +26,8 @@ def while_it_works(
 ) -> Iterator[int | None]:
     """Yield `find_pid()` again and again, until that process has used no second of CPU time for `idle_seconds`."""
     most = 0
-    for deadline in Deadline(idle_seconds).tries(every):
+    for deadline in Deadline(Patience(idle_seconds)).tries(every):
         yield (pid := find_pid())
         if pid and (used := cpu_seconds(pid) or 0) > most:
             most = used
-            deadline.restart(idle_seconds)
+            deadline.renew()

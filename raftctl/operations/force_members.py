@@ -47,13 +47,13 @@ from raftctl.planner.forced import ForcePlan, ForceReason, judge_again
 from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.runner.lock import FORCE_FILE, lock_this_machine
 from raftctl.runner.steps import Progress
-from raftctl.waiting import POLL_SECONDS, Deadline
+from raftctl.waiting import POLL_SECONDS, Deadline, Patience
 
 ASK_SECONDS = 10.0  # a host that is only slow must not count as lost
-SURVIVOR_SECONDS = 90.0  # without progress in a survivor's start or crash recovery
+SURVIVOR_SECONDS = Patience(90)  # for a survivor's start or crash recovery
 HELD_SECONDS = 5.0  # a pre-start check that takes longer waits for the lost hosts
 CALL_SECONDS = 30.0
-TIMEOUT_SECONDS = 60.0
+TIMEOUT_SECONDS = Patience(60)
 
 
 def wake(cluster: ClusterInventory, survivors: Sequence[str]) -> None:
@@ -115,10 +115,10 @@ def probe_survivors(
 
 
 class _Movement:
-    """A `deadline` that begins again whenever a member gets further with its recovery or its relay log."""
+    """A `deadline` that is renewed whenever a member gets further with its recovery or its relay log."""
 
     def __init__(self, seconds: float, progress: Progress) -> None:
-        self._seconds, self._progress = seconds, progress
+        self._progress = progress
         self._visited: set[tuple[str, str]] = set()
         self.deadline = Deadline(seconds)
 
@@ -132,7 +132,7 @@ class _Movement:
             self._progress(f"waiting: {facts.node}: {text}")
         is_applying = seen and seen.gtid_owned and facts.still_seconds is not None and facts.still_seconds < 1
         if is_new or is_applying:
-            self.deadline.restart(self._seconds)
+            self.deadline.renew()
 
 
 def _is_primary(found: SurvivorProbe) -> bool:
@@ -241,11 +241,9 @@ def _greets(member: Member) -> bool:
 
 
 def force(
-    cluster: ClusterInventory, plan: ForcePlan, *, by: str, progress: Progress, timeout: float | None = None
+    cluster: ClusterInventory, plan: ForcePlan, *, by: str, progress: Progress, timeout: float = TIMEOUT_SECONDS
 ) -> None:
-    """Carry out the plan and wait until the new primary is writable. Raises RaftctlError.
-
-    Without a `timeout`, wait for as long as that member makes progress."""
+    """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
     cluster = with_known_ports(cluster)
     # Not the lock of the long operations: one that hangs without a majority must not delay this command.
     with lock_this_machine(cluster, "force-members", file=FORCE_FILE):
@@ -418,10 +416,8 @@ def _has_controller(host: InventoryHost) -> bool:
     return True
 
 
-def _wait_until_writable(
-    cluster: ClusterInventory, plan: ForcePlan, progress: Progress, *, timeout: float | None
-) -> None:
-    movement = _Movement(TIMEOUT_SECONDS, progress)
+def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, progress: Progress, *, timeout: float) -> None:
+    movement = _Movement(timeout, progress)
 
     def problem(facts: MemberFacts) -> str:
         seen = facts.report.observation
@@ -431,12 +427,11 @@ def _wait_until_writable(
         return facts.report.note or "its controller answers, but reports no reason"
 
     api, member = api_of(cluster), cluster.host(plan.target).member
-    for _ in (Deadline(timeout) if timeout else movement.deadline).tries():
+    for _ in movement.deadline.tries():
         if not (last := wait_for_member(api, member, timeout=0.0, problem=problem)):
             return
-    waited = f"{timeout:g} s" if timeout else f"{TIMEOUT_SECONDS:g} s without progress"
     raise NoQuorumError(
-        f"the membership changed, but {plan.target} is not writable after {waited}",
+        f"the membership changed, but {plan.target} is not writable after {movement.deadline}",
         causes=[last],
         hint=f"see `raftctl status` and `raftctl logs {plan.target}`",
     )

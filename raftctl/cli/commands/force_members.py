@@ -95,7 +95,9 @@ def force_members(
             why = "the hosts have changed since you saw the plan: nothing was done"
             raise RefusedError(why, reason=ForceReason.PLAN_CHANGED.value, hint="run the command again")
     with shown() as progress:
-        forced.force(cluster, plan, by=requester(), progress=progress, timeout=options.timeout)
+        forced.force(
+            cluster, plan, by=requester(), progress=progress, timeout=options.timeout or forced.TIMEOUT_SECONDS
+        )
     text = f"{plan.target} is the primary of {cluster.name} now"
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
     swap = plan.swap

@@ -27,7 +27,6 @@ from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.events import Event
 from raftctl.controller import kept_files
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
-from raftctl.controller.mysqld_unit.patience import Patience
 from raftctl.controller.mysqld_unit.pre_start_protocol import (
     AddHistory,
     Compared,
@@ -37,6 +36,7 @@ from raftctl.controller.mysqld_unit.pre_start_protocol import (
     Question,
     Starts,
 )
+from raftctl.controller.mysqld_unit.start_limit import StartLimit
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
@@ -61,7 +61,7 @@ _Ask = Callable[[Question], PreStartAnswer]
 
 
 class PreStartCheck:
-    """The check before one start of mysqld. See `Patience` for `seconds`, and `Surroundings` for `why_to_wait`."""
+    """The check before one start of mysqld. See `StartLimit` for `seconds`, and `Surroundings` for `why_to_wait`."""
 
     def __init__(self, directory: Path, *, seconds: float, why_to_wait: Callable[[bool], str] = lambda _: "") -> None:
         self._directory = directory
@@ -140,25 +140,25 @@ class PreStartCheck:
             self._print(f"may have files of an earlier CLONE: {error}")
 
     def _ask(self, files: ServerFiles) -> None:
-        patience = Patience(
+        limit = StartLimit(
             self._seconds,
             may_have_tail=lambda: _may_have_tail(files),
             why_to_wait=lambda: self._why_to_wait(self._has_answered),
         )
-        while not self._is_open(patience):
+        while not self._is_open(limit):
             try:
                 with _controller(self._directory) as ask:
-                    self._converse(ask, files, patience)
+                    self._converse(ask, files, limit)
             except _UNANSWERED as error:
-                patience.controller_lost()
-                self._wait(f"the controller does not answer ({error})", patience)
+                limit.controller_lost()
+                self._wait(f"the controller does not answer ({error})", limit)
 
-    def _is_open(self, patience: Patience) -> bool:
+    def _is_open(self, limit: StartLimit) -> bool:
         """Whether mysqld may start: the check passed, `skip-pre-start` exists, or time is up."""
         for override in self._overrides:
             if not self._open and override.exists():
                 self._start(f"{override} exists")
-        if not self._open and patience.has_ended():
+        if not self._open and limit.has_ended():
             self._start(f"the check reached its time limit of {self._seconds:g} s")
         return self._open
 
@@ -169,14 +169,14 @@ class PreStartCheck:
             with contextlib.suppress(OSError):
                 override.unlink()
 
-    def _wait(self, why: str, patience: Patience) -> None:
-        cause = f"; {patience.why}" if patience.why else ""
-        advice = f". {protocol.how_to_skip(self._directory)}" if cause or patience.is_extended else ""
+    def _wait(self, why: str, limit: StartLimit) -> None:
+        cause = f"; {limit.why}" if limit.why else ""
+        advice = f". {protocol.how_to_skip(self._directory)}" if cause or limit.is_extended else ""
         self._print(f"waits: {why}{cause}{advice}")
-        time.sleep(SLOW_POLL_SECONDS if patience.is_extended else POLL_SECONDS)
+        time.sleep(SLOW_POLL_SECONDS if limit.is_extended else POLL_SECONDS)
 
-    def _converse(self, ask: _Ask, files: ServerFiles, patience: Patience) -> None:
-        while not self._is_open(patience):
+    def _converse(self, ask: _Ask, files: ServerFiles, limit: StartLimit) -> None:
+        while not self._is_open(limit):
             answer = ask(MayStart(read_only=_starts_read_only(files)))
             self._has_answered = True
             match answer:
@@ -184,11 +184,11 @@ class PreStartCheck:
                     self._start(why)
                 case Wait(why, is_confirmed):
                     if is_confirmed:
-                        patience.hold()
-                    self._wait(why, patience)
+                        limit.hold()
+                    self._wait(why, limit)
                 case Compared():
-                    patience.hold()
-                    with patience.paused():
+                    limit.hold()
+                    with limit.paused():
                         self._compare(ask, files, answer)
 
     def _compare(self, ask: _Ask, files: ServerFiles, compared: Compared) -> None:

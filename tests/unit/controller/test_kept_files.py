@@ -73,8 +73,8 @@ async def test_only_a_precaution_gives_way_to_time_or_a_full_disk(tmp_path, monk
 @pytest.mark.parametrize("grows", [True, False])
 def test_a_slow_copy_goes_on_while_it_grows(tmp_path, monkeypatch, grows):
     sizes = itertools.count(1, int(grows))
-    monkeypatch.setattr(kept_files, "STALL_SECONDS", 0.0)
-    monkeypatch.setattr(kept_files, "_COPY", ("sh", "-c", 'sleep 0.5; exec cp -R "$@"', "sh"))
+    monkeypatch.setattr(kept_files, "STALL_SECONDS", 0.2)
+    monkeypatch.setattr(kept_files, "_COPY", ("sh", "-c", 'sleep 1.5; exec cp -R "$@"', "sh"))
     monkeypatch.setattr(kept_files, "size_of", lambda _: next(sizes))
     _, target = copy_of(tmp_path)
     assert (target / "app" / "t.ibd").exists() == grows

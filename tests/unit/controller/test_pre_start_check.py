@@ -19,9 +19,9 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
-from raftctl.controller.mysqld_unit.patience import LOST_CONTROLLERS_MAX, Patience
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck, run
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
+from raftctl.controller.mysqld_unit.start_limit import LOST_CONTROLLERS_MAX, StartLimit
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.observe.files import ServerFiles
@@ -260,11 +260,11 @@ async def test_a_long_scan_does_not_use_up_the_time(host: Host, monkeypatch: pyt
 def test_a_controller_in_a_crash_loop_does_not_hold_mysqld(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 0
     monkeypatch.setattr(time, "monotonic", lambda: now)
-    patience = Patience(20, may_have_tail=lambda: True, why_to_wait=str)
-    while not patience.has_ended() and now < 1000:
+    limit = StartLimit(20, may_have_tail=lambda: True, why_to_wait=str)
+    while not limit.has_ended() and now < 1000:
         now += 1
-        patience.hold()
-        patience.controller_lost()
+        limit.hold()
+        limit.controller_lost()
     assert now == 20 + LOST_CONTROLLERS_MAX
 
 

@@ -67,7 +67,7 @@ def test_a_process_gets_time_while_it_works(clock, monkeypatch):
 
 
 def test_force_members_waits_for_progress_but_not_for_a_circle(clock):
-    facts, movement = healthy()["db2"], force_members._Movement(90, lambda _: None)
+    facts, movement = healthy()["db2"], force_members._Movement(force_members.SURVIVOR_SECONDS, lambda _: None)
     for _ in movement.deadline.tries():
         movement.note(replace(facts, report=replace(facts.report, note=str(clock.now % 501))))
     assert clock.now == 590

@@ -13,7 +13,7 @@ LOOKS: Final = 4  # at the surroundings, within one time limit
 LOST_CONTROLLERS_MAX: Final = 3
 
 
-class Patience:
+class StartLimit:
     """A time limit of `seconds`. For a server that `may_have_tail`, it runs only while raftctl itself fails.
 
     raftctl does not fail while the controller holds mysqld back on a majority's word, or while `why_to_wait` names
