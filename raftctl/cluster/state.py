@@ -127,6 +127,7 @@ SETTING_VERSIONS = {
     "fast_catch_up": 5,
     "rebuild_max_bandwidth": 5,
 }
+CATCH_UP_VERSION: Final = 5  # a program that knows it follows a new primary with its backlog, and knows rule R21
 BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_network_bandwidth takes
 
 

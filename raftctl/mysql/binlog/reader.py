@@ -301,7 +301,7 @@ def read_index(index: Path, *, owner: int | None) -> list[str]:
     return [name for name in names if name]
 
 
-def binlog_files(files: ServerFiles) -> list[Path]:
+def binlog_files(files: ServerFiles, *, only_last: bool = False) -> list[Path]:
     """Return a server's binary log files, oldest first; at least one.
 
     Raises BinlogError."""
@@ -312,7 +312,7 @@ def binlog_files(files: ServerFiles) -> list[Path]:
         raise _not_read(index, error) from None
     if not names:
         raise BinlogError(index, Unreadable.NO_FILE, "lists no binary log")
-    return [Path(files.datadir, name) for name in names]
+    return [Path(files.datadir, name) for name in (names[-1:] if only_last else names)]
 
 
 def _not_read(path: Path, error: OSError) -> BinlogError:

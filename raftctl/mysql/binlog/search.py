@@ -21,6 +21,7 @@ PAGE_EVENTS: Final = 2000
 _OVERLAP_EVENTS: Final = 50  # a transaction of up to this many events is whole in one of the pages
 _FIRST_POSITION: Final = 4
 _PARSE_ERROR: Final = 1064
+_NO_SUCH_LOG: Final = 1220  # ER_ERROR_WHEN_EXECUTING_COMMAND
 _GTID: Final = re.compile(r"SET @@SESSION\.GTID_NEXT= '([0-9a-f-]{36})(?::(\w+))?:([0-9]+)'")
 _BETWEEN_TRANSACTIONS: Final = frozenset({"Rotate", "Stop"})
 
@@ -69,14 +70,32 @@ def newest_first(
     `timeout` seconds. Close `conn` afterwards: its results have no character set any more."""
     deadline = Deadline(timeout)
     conn.execute("SET SESSION character_set_results = binary, sql_quote_show_create = ON")  # statements have any bytes
-    for file in reversed([_text(row["Log_name"]) for row in conn.query("SHOW BINARY LOGS")]):
-        if not wanted:
-            return
+    for file in _files_backwards(conn, deadline):
         head = [row.event for row in _rows(conn, Position(file, _FIRST_POSITION), 0, 2, deadline)]
         earlier = GTIDSet.parse(next((event.info for event in head if event.kind == "Previous_gtids"), ""))
         starts = [after] if after is not None and after.file == file else []
         yield from _in_file(conn, [*starts, Position(file, _FIRST_POSITION)], wanted - earlier, deadline)
         wanted &= earlier
+        if not wanted:
+            return
+
+
+def _files_backwards(conn: Connection, deadline: Deadline) -> Iterator[str]:
+    """SHOW BINARY LOGS opens every file, and no replica can connect meanwhile. So count down as far as that works."""
+    file = end_of_log(conn).file
+    while True:
+        yield file
+        stem, _, number = file.rpartition(".")
+        before = f"{stem}.{int(number) - 1:06d}"
+        try:
+            _rows(conn, Position(before, _FIRST_POSITION), 0, 1, deadline)
+        except MySQLError as error:
+            if error.code != _NO_SUCH_LOG:
+                raise
+            break
+        file = before
+    names = [_text(row["Log_name"]) for row in conn.query("SHOW BINARY LOGS", timeout=deadline.left)]
+    yield from reversed(names[: names.index(file)] if file in names else [])
 
 
 def _in_file(

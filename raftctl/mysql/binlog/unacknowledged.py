@@ -80,7 +80,7 @@ class Cut(msgspec.Struct, frozen=True):
 
 def last_file(files: ServerFiles) -> Path:
     """Return the last file in the server's binary log index. Raises BinlogError."""
-    return binlog_files(files)[-1]
+    return binlog_files(files, only_last=True)[-1]
 
 
 @contextlib.contextmanager

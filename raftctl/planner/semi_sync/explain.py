@@ -14,7 +14,7 @@ from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState
 from raftctl.cluster.zones import is_zoned, zones_of
 from raftctl.planner.estimates import about
 from raftctl.planner.explanation import (
@@ -39,7 +39,6 @@ from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, r
 replace = msgspec.structs.replace
 
 _BACKLOG: Final = (Reason.APPLIER_STOPPED, Reason.LAGGING)
-_FOLLOWS_AT_ONCE: Final = 5  # the cluster version of the first release whose replicas all keep their relay logs
 _LAST_WRITE: Final = GTIDSet.parse("00000000-0000-0000-0000-000000000001:1")  # stands for a write that is yet to come
 
 
@@ -98,13 +97,13 @@ def awaited_appliers(state: ClusterState, view: ClusterView, loss: Explanation) 
 def _follows_at_once(state: ClusterState, report: MemberReport) -> bool:
     """Whether this replica would acknowledge to a new primary before it has applied its backlog (rule R5)."""
     channel = report.observation.channel if report.observation else None
-    keeps_relay_log = report.knows_version >= _FOLLOWS_AT_ONCE or report.member in state.drains
+    keeps_relay_log = report.knows_version >= CATCH_UP_VERSION or report.member in state.drains
     return keeps_relay_log and channel is not None and not channel.applier_error_code
 
 
 def _only_lags(report: MemberReport) -> bool:
     slow = why_not_ready(report)
-    return slow is not None and slow.reason is Reason.LAGGING and report.knows_version >= _FOLLOWS_AT_ONCE
+    return slow is not None and slow.reason is Reason.LAGGING and report.knows_version >= CATCH_UP_VERSION
 
 
 def _unlucky(state: ClusterState, view: ClusterView, promoted: str) -> list[str]:

@@ -121,7 +121,7 @@ def _replicas_suffice(state: ClusterState, view: ClusterView) -> bool:
     members = {}
     for name, seen in view.members.items():
         report = seen.report
-        works = view.up(state, name) and report.mysql and not report.mysql.keeps_failing
+        works = view.up(state, name) and report.mysql and not (report.mysql.keeps_failing or report.incomplete)
         if works and name != state.previous_primary and report.fenced_epoch != state.epoch:
             report = replace(report, fenced_epoch=state.epoch, holds=report.on_disk)
         members[name] = replace(seen, report=report, fenced_seconds=math.inf)

@@ -17,7 +17,7 @@ from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.member_changes import switchover_target
@@ -84,10 +84,15 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
     commits. If it crashes now, no write is lost: a replica keeps its transactions when its source changes (R3, R6)."""
     others = [m for m in state.unlocked_acknowledgers if m != target]
     receiving = [m for m in others if receives(state, view.up(state, m))]
-    fit = [m for m in receiving if unfit(state, view, m) is None]  # a lagging replica would have to catch up first
+    fit = [m for m in receiving if _follows_at_once(state, view, m)]
     fit = [m for m in fit if not is_too_near(state, m, target)]
     stay = state.source_acks - (target not in state.passive) - (len(receiving) - len(fit))
     return tuple(fit[max(stay, 0) :])
+
+
+def _follows_at_once(state: ClusterState, view: ClusterView, member: str) -> bool:
+    refusal, report = unfit(state, view, member), view.members[member].report
+    return refusal is None or (refusal.reason is Reason.LAGGING and report.knows_version >= CATCH_UP_VERSION)
 
 
 def request_failover(
