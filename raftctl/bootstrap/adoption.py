@@ -269,7 +269,8 @@ class Adoption:
 
     def _copy(self, server: ServerChange) -> None:
         server.is_copy = True
-        seed(server.host, donor=self._primary.host, secrets=self.secrets, progress=self.progress)
+        limit = self.cluster.settings.rebuild_max_bandwidth
+        seed(server.host, donor=self._primary.host, secrets=self.secrets, bandwidth=limit, progress=self.progress)
 
     def _attach(self, server: ServerChange) -> None:
         if server in self._acknowledging:

@@ -37,7 +37,14 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication import replica as replication
-from raftctl.mysql.replication.clone import AfterClone, CloneProgress, clone_from, clone_progress
+from raftctl.mysql.replication.clone import (
+    BANDWIDTH_MAX,
+    AfterClone,
+    CloneProgress,
+    clone_from,
+    clone_progress,
+    limit_bandwidth,
+)
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
 from raftctl.waiting import WATCHED_SECONDS, Deadline, Patience
@@ -129,11 +136,15 @@ def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets)
     )
 
 
-def seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, progress: Callable[[str], None]) -> None:
+def seed(
+    host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, bandwidth: int, progress: Callable[[str], None]
+) -> None:
     """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
     endpoint, source = own_endpoint(host, secrets), trusted_source(host, donor, secrets)
     with log_in(endpoint) as conn:
         stop_replica(conn, timeout=CALL_SECONDS)
+        if bandwidth:
+            limit_bandwidth(conn, min(bandwidth, BANDWIDTH_MAX))
         clearance = clear(gtid_executed(conn), accepted=True)  # bootstrap's plan has named the copy
         with watched(conn, f"the CLONE to {host.name}", CLONE_SECONDS, partial(_report, host.name, endpoint, progress)):
             after = clone_from(conn, source, clearance, timeout=WATCHED_SECONDS)

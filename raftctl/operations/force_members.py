@@ -479,5 +479,5 @@ def _mysql_line(found: SurvivorProbe) -> str:
         return found.mysql_error or "none"
     problem = f", InnoDB reports damaged data: {found.damage}" if found.damage else ""
     if found.is_half_copied:
-        problem = ", not used: a CLONE did not finish"
+        problem = ", not used: its data are incomplete"
     return f"{found.mysql.holds.count()} transactions{problem}"

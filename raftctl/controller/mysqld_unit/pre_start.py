@@ -100,7 +100,7 @@ class PreStartCheck:
                 mark.unlink()
                 self._start("its data were replaced, so it gets a new server UUID")
             elif rebuilt:
-                self._start("a CLONE did not finish, so its data will be replaced again")
+                self._start("its data are incomplete, so they will be replaced")
             elif is_kept:
                 self._start("its data will be replaced")
             elif why := _nothing_to_remove(files):

@@ -363,7 +363,7 @@ class Memory:
             killed=known.killed,
             has_outside_acks=self.outside_acks.are_about(now),
             mysql=self._facts(state, probe, plan, known),
-            note=self._note(plan, known),
+            note=self._note(probe, plan, known),
             fitness=known.fitness,
             unsynced=known.unsynced,
             forgot=known.forgot,
@@ -372,9 +372,11 @@ class Memory:
             relaxed=known.relaxed,
         )
 
-    def _note(self, plan: LocalPlan, known: Circumstances) -> str:
+    def _note(self, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> str:
         if known.rebuilding and known.note and self._not_rebuilt:
             return f"{known.note}; the last attempt failed: {self._not_rebuilt}"
+        if known.note and probe.state is MySQLState.DOWN:  # how its start goes matters more than its last action
+            return known.note
         return self._error(plan) or known.note or plan.note
 
     def _facts(self, state: ClusterState, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> MySQLFacts:

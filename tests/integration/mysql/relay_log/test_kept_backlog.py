@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
+from pathlib import Path
 
 import pytest
 
@@ -40,6 +42,22 @@ def test_a_backlog_is_kept_or_its_loss_is_told(mysqld_factory, monkeypatch):
         admin.execute("CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0")
         with pytest.raises(NotApplied):
             replica.point_receiver_to(admin, db1.as_source_of(db3), timeout=DEADLINE_S)
+
+
+def test_the_recipe_for_writes_without_raftctl_applies_the_backlog(mysqld_factory):
+    page = (Path(__file__).parents[4] / "docs/operate/recovery.md").read_text()
+    *statements, _ = page.partition("mysql --force <<END")[2].partition("END")[0].split(";")
+    db1, db2 = start_members(mysqld_factory, "db1", "db2")
+    with db1.root() as primary, db2.root() as other:
+        other.execute("STOP REPLICA SQL_THREAD")
+        primary.execute("CREATE DATABASE late")
+        written = observe(primary).gtid_executed
+        wait_until(lambda: written <= observe(other).holds, what="a backlog")
+        for conn in (other, primary):
+            for statement in statements:
+                with contextlib.suppress(MySQLError):  # as with --force
+                    conn.execute(statement)
+            assert (observe(conn).gtid_executed, observe(conn).writable) == (written, True)
 
 
 def test_a_sync_does_not_grow_with_the_backlog(mysqld_factory):
