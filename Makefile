@@ -128,9 +128,10 @@ VIP ?= no
 BACKUPS ?= no
 ACKNOWLEDGE_FROM ?=
 ZONES ?=
-chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data; VIP=yes: with a VIP; BACKUPS=yes: with restores; ZONES=a,b,c: zones are lost
+SHAPE ?= empty
+chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data; VIP=yes: with a VIP; BACKUPS=yes: with restores; ZONES=a,b,c: zones are lost; SHAPE=production: large and busy
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
-	  --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
+	  --shape $(SHAPE) --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
 	  $(if $(filter-out no 0,$(BACKUPS)),--backups) $(if $(ZONES),--zones $(ZONES)) \
 	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 

@@ -20,7 +20,7 @@ import pytest
 from raftctl import __version__
 from raftctl.sandbox.distribution import find_or_fetch
 from tests.bench import machine, names, page, parts, results
-from tests.bench.choices import BACKUP_STEPS, DISKS, WAYS, WORKLOADS, Choices
+from tests.bench.choices import BACKUP_STEPS, CASES, DISKS, SHAPES, WAYS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
 from tests.support.drivers.programs import DRIVERS, built
 from tests.support.faults.delay import TUN
@@ -64,6 +64,13 @@ def _parser() -> argparse.ArgumentParser:
     add("--ways", **several, choices=WAYS)
     add("--switchovers", type=_positive, help=f"for each driver and way, in a round; default: {default.switchovers}")
     add("--think-ms", type=_count, help=f"a client's mean time between transactions; default: {default.think_ms}")
+    add = parser.add_argument_group("the part production").add_argument
+    add("--cases", **several, choices=CASES)
+    add("--shapes", **several, choices=SHAPES, help="only the first three cases run in production shape")
+    add("--rate", type=_positive, help=f"updates a second of the steady load; default: {default.rate}")
+    add("--log-megabytes", type=_count, help=f"of binary log before the faults; default: {default.log_megabytes}")
+    add("--behind-seconds", type=_positive, help=f"in `one-behind`; default: {default.behind_seconds}")
+    add("--backlog", type=_positive, help=f"transactions in `all-behind`; default: {default.backlog}")
     return parser
 
 
@@ -115,6 +122,8 @@ def method(part: str, choices: Choices) -> str:
         lengths = ("faults", "seconds")
     if part == parts.DRIVERS:
         lengths = ("switchovers", "think_ms")
+    if part == parts.PRODUCTION:
+        lengths = ("cases", "shapes", "rate", "log_megabytes", "behind_seconds", "backlog")
     if part == parts.PACKAGE:
         lengths = ()
     if part == parts.BACKUPS:
@@ -148,7 +157,7 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
         raise SystemExit("$TMPDIR is in memory, where fsync costs nothing: for --docs, point it to a disk")
     if os.geteuid() != 0:
         raise SystemExit("the clusters need network namespaces: run this as root")
-    loaded = [part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS)]
+    loaded = [part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS, parts.PRODUCTION)]
     if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")
     if parts.PACKAGE in chosen and not (shutil.which("micromamba") and shutil.which("strip")):

@@ -32,27 +32,32 @@ from raftctl.sandbox.distribution import MySQLDistribution, find_or_fetch
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.mysqld import MySQLPlace, prepare
 from raftctl.sandbox.network import LOOPBACK, free_ports
-from tests.bench.sandboxes import as_root, place, plan, planned
+from tests.bench.sandboxes import as_root, place, plan, planned, set_options
 from tests.support.mysqld import RunningMySQL
 from tests.support.stage import Stage, stage_of
 
 TABLES_PER_SCHEMA: Final = 200
 SPARE_CONNECTIONS: Final = 500
+BULK: Final = "bulk"  # the schema of the wide rows
+ROW_BYTES: Final = 2000
+BATCH_ROWS: Final = 500
 
 
 class Age(NamedTuple):
-    """What each server has. The connections are an application's, and idle."""
+    """What each server has. The connections are an application's, and idle. `rows`: of ROW_BYTES, in one table."""
 
     uuids: int = 0
     tables: int = 0
     connections: int = 0
+    rows: int = 0
 
     @property
     def options(self) -> dict[str, str]:
         return {"max_connections": str(self.connections + SPARE_CONNECTIONS)} if self.connections else {}
 
 
-AGES: Final = {"new": Age(), "medium": Age(500, 2000), "large": Age(5000, 20_000, 2000)}
+PRODUCTION: Final = Age(1, 10_000, 2000, 100_000)  # the rows are three times a sandbox's buffer pool
+AGES: Final = {"new": Age(), "medium": Age(500, 2000), "large": Age(5000, 20_000, 2000), "production": PRODUCTION}
 
 
 class Crowd:
@@ -60,7 +65,7 @@ class Crowd:
 
     def __init__(self, stage: Stage, count: int) -> None:
         self._stage, self._count = stage, count
-        self._open: dict[str, list[Connection]] = {name: [] for name in stage.sandbox.layout.names}
+        self._open: dict[str, list[Connection]] = {name: [] for name in _servers(stage.sandbox)}
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
@@ -85,7 +90,7 @@ class Crowd:
 @contextlib.contextmanager
 def start_aged(age: Age, *, settings: tuple[str, ...] = (), namespaces: bool = True) -> Iterator[tuple[Stage, Crowd]]:
     """Start a healthy cluster of three such servers, and remove it at the end."""
-    with planned(Shape(3, 0, namespaces, parse_settings(settings)), age.options) as sandbox:
+    with planned(Shape(3, 0, namespaces, parse_settings(settings))) as sandbox:
         stage = _bring_up(sandbox, age)
         with contextlib.closing(Crowd(stage, age.connections)) as crowd:
             crowd.fill()
@@ -98,44 +103,64 @@ def history(uuids: int) -> str:
     return ",".join(f"{uuid.UUID(int=draw.getrandbits(128))}:1-{draw.randrange(2, 10**9)}" for _ in range(uuids))
 
 
-def _bring_up(sandbox: AnySandbox, age: Age) -> Stage:
-    places = [place(sandbox, name) for name in sandbox.layout.names]
-    if age.tables:
-        template = _template(age.tables)
+def create_rows(conn: Connection, table: str, rows: int) -> None:
+    """Create a table in BULK whose ids count from 0."""
+    conn.execute(f"CREATE DATABASE IF NOT EXISTS {BULK}")
+    conn.execute(f"CREATE TABLE {BULK}.{table} (id INT PRIMARY KEY, n INT, body VARBINARY({ROW_BYTES}))")
+    half = f"RANDOM_BYTES({ROW_BYTES // 2})"  # it returns 1024 at most
+    for first in range(0, rows, BATCH_ROWS):
+        values = (f"({key}, 0, CONCAT({half}, {half}))" for key in range(first, min(rows, first + BATCH_ROWS)))
+        conn.execute(f"INSERT INTO {BULK}.{table} VALUES {','.join(values)}")
+
+
+def _servers(sandbox: AnySandbox) -> list[str]:
+    return [member.name for member in sandbox.layout.members if not member.witness]
+
+
+def furnish(sandbox: AnySandbox, age: Age) -> None:
+    """Give options and data to the servers of a sandbox that has never run."""
+    set_options(sandbox, age.options)
+    places = [place(sandbox, name) for name in _servers(sandbox)]
+    if age.tables or age.rows:
+        template = _template(age)
         for own in places:
-            own.directory.mkdir(mode=0o700, exist_ok=True)
             shutil.copytree(template, own.datadir)
         # Otherwise the kernel writes the copies during the measurement.
         subprocess.run(["sync", "--file-system", str(sandbox.directory)], check=True, timeout=600)
-    if age.uuids or age.tables:  # bootstrap refuses tables without any GTID
+    if age.uuids or age.tables or age.rows:  # bootstrap refuses tables without any GTID
         sandbox.start_all()
         for own in places:
             with as_root(own.socket) as conn:
                 conn.execute("SET GLOBAL gtid_purged = %s", (history(max(age.uuids, 1)),))
                 conn.execute("FLUSH LOCAL BINARY LOGS")
+
+
+def _bring_up(sandbox: AnySandbox, age: Age) -> Stage:
+    furnish(sandbox, age)
     stage = stage_of(sandbox)
     stage.wait_healthy()
     return stage
 
 
-def _template(tables: int) -> Path:
-    """Return a data directory with this many tables, and no GTIDs."""
+def _template(age: Age) -> Path:
+    """Return a data directory with these tables and rows, and no GTIDs."""
     distribution = find_or_fetch()
-    entry = cache_directory() / "bench" / f"{'.'.join(map(str, distribution.version))}-{tables}-tables"
+    version = ".".join(map(str, distribution.version))
+    entry = cache_directory() / "bench" / f"{version}-{age.tables}-tables-{age.rows}-rows"
     entry.parent.mkdir(exist_ok=True)
     with (entry.parent / f"{entry.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not entry.exists():
-            print(f"creating {tables} tables in {entry}, only this once", flush=True)
+            print(f"creating {age.tables} tables in {entry}, only this once", flush=True)
             draft = entry.with_name(f"{entry.name}.draft")
             shutil.rmtree(draft, ignore_errors=True)
             with tempfile.TemporaryDirectory(prefix="rc-") as work:
-                shutil.move(_create_tables(Path(work), distribution, tables), draft)
+                shutil.move(_create_tables(Path(work), distribution, age), draft)
             draft.rename(entry)
     return entry
 
 
-def _create_tables(directory: Path, distribution: MySQLDistribution, tables: int) -> Path:
+def _create_tables(directory: Path, distribution: MySQLDistribution, age: Age) -> Path:
     own = MySQLPlace(directory, 1, LOOPBACK, *free_ports(2))
     # A file for each table would take seven times the space, and time to copy.
     quick = {"innodb_file_per_table": "OFF", "innodb_flush_log_at_trx_commit": "0"}
@@ -145,7 +170,9 @@ def _create_tables(directory: Path, distribution: MySQLDistribution, tables: int
         server.start()
         with as_root(own.socket) as conn:
             conn.execute("SET SESSION sql_log_bin = 0")
-            for number in range(tables):
+            if age.rows:
+                create_rows(conn, "documents", age.rows)
+            for number in range(age.tables):
                 schema = f"tenant{number // TABLES_PER_SCHEMA}"
                 if number % TABLES_PER_SCHEMA == 0:
                     conn.execute(f"CREATE DATABASE {schema}")
@@ -170,7 +197,7 @@ def main() -> None:
     if options.directory.exists():
         parser.error(f"{options.directory} exists: name a new directory")
     age = AGES[options.age]._replace(**{key: n for key in Age._fields if (n := getattr(options, key)) is not None})
-    sandbox = plan(options.directory, Shape(settings=parse_settings(options.set)), age.options)
+    sandbox = plan(options.directory, Shape(settings=parse_settings(options.set)))
     crowd = Crowd(_bring_up(sandbox, age), age.connections)
     crowd.fill()
     print(f"ready: raftctl -i {sandbox.inventory} status", flush=True)

@@ -14,6 +14,8 @@ WAYS: Final = (HAPROXY, VIP)
 WORKLOADS: Final = ("oltp_write_only", "oltp_read_write")
 DISKS: Final = {"local": 0.0, "slow": 0.001}  # the seconds that are added to each fsync
 BACKUP_STEPS: Final = ("data", "archive", "outage")
+CASES: Final = ("switchover", "killed", "host-lost", "one-behind", "all-behind", "all-slow", "last-write")
+SHAPES: Final = ("production", "empty")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -37,6 +39,12 @@ class Choices:
     ways: Sequence[str] = WAYS
     switchovers: int = 15
     think_ms: int = THINK_MS
+    cases: Sequence[str] = CASES
+    shapes: Sequence[str] = SHAPES
+    rate: int = 150
+    log_megabytes: int = 900
+    behind_seconds: int = 120
+    backlog: int = 6000
 
 
 def in_turn(names: Sequence[str], number: int) -> list[str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.bench import names, plots, tables
-from tests.bench.choices import WAYS, Choices
+from tests.bench.choices import SHAPES, WAYS, Choices
 from tests.bench.results import Results, Run, load, save
 from tests.support.drivers.programs import DRIVERS
 
@@ -37,6 +37,7 @@ SYSTEMS: Final = frozenset(system for systems in PUBLISHED.values() for system i
 CHOICES: Final = Choices(
     rounds=2, faults=3, idle_seconds=10, dead_seconds=15, seconds=4, workloads=("oltp_write_only",), disks=("local",)
 )
+_UNDER_LOAD: Final = tuple(f"{fault} {shape}" for fault in ("killed", "host_lost", "switchover") for shape in SHAPES)
 # These parts take long, so each has its own run, file and table. It needs these samples, by system.
 APART: Final = {
     "drivers": dict.fromkeys(names.WITH_DRIVERS, tuple(f"{driver} {way} lost" for driver in DRIVERS for way in WAYS)),
@@ -44,6 +45,11 @@ APART: Final = {
     "new-login": {names.WITH_VIP: (f"killed {names.SEARCHING}",)},
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
     "package": {names.RAFTCTL: ("check package", "check wheel", "controller_mb package", "controller_mb wheel")},
+    "production": {
+        names.RAFTCTL: (*_UNDER_LOAD, "none_behind", "one_behind", "all_behind", "all_slow"),
+        names.SCRIPT: ("by_hand", "lead light", "lead full"),
+        names.ENGINE_GROUP: _UNDER_LOAD,
+    },
     "zones": {
         names.PLAIN_ZONED: ("commit",),
         names.ZONED: ("zone_lost",),
@@ -60,14 +66,14 @@ _OUTAGES: Final = {
     "switchover": "planned switchover",
 }
 _OUTAGE_PARTS: Final = ("killed", "frozen", "host-lost", "isolated", "switchover")
-# The READMEs' table: the titles of the systems in COMPARED, and of the parts.
+# The READMEs' table: the titles of the systems in COMPARED, with production shape in second place, and of the parts.
 _COMPARISONS: Final = {
     "comparison": (
-        ("raftctl", "Group Replication, tuned", "Group Replication, default"),
+        ("raftctl", "raftctl, large and busy", "Group Replication, tuned", "Group Replication, default"),
         {"killed": "primary's mysqld killed", "host-lost": "primary's host frozen", "switchover": "planned switchover"},
     ),
     "comparison-zh": (
-        ("raftctl", "调优的组复制", "默认的组复制"),
+        ("raftctl", "大库且有负载的 raftctl", "调优的组复制", "默认的组复制"),
         {"killed": "主库的 mysqld 被杀", "host-lost": "主库的服务器卡死", "switchover": "计划内切换"},
     ),
 }
@@ -103,6 +109,7 @@ BLOCKS: Final = {
     "bare-switchover": Block(("bare-switchover",), tables.bare_switchover),
     "new-login": Block(("new-login",), tables.new_login),
     "outages": _columns(*_OUTAGE_PARTS, corner="no writes for (s)", **_OUTAGES),
+    "production": Block(("production",), tables.production),
     "modes": Block(("modes",), tables.modes),
     "aged": Block(("aged",), tables.aged),
     "recovery": _columns(
@@ -155,21 +162,26 @@ def report(results: Results) -> str:
     return "\n\n".join(["", *found, *sources(results)])
 
 
-def _comparison(name: str, results: Results) -> str:
+def _comparison(name: str, results: Results, production: Run | None) -> str:
     systems, titles = _COMPARISONS[name]
 
     def median(part: str, system: str) -> str:
         (samples,) = results[part].samples.values()
         return tables.number(statistics.median(samples[system]))
 
-    rows = ([title, *(median(part, system) for system in COMPARED)] for part, title in titles.items())
+    rows = []
+    for part, title in titles.items():
+        idle, *groups = (median(part, system) for system in COMPARED)
+        busy = production.of(f"{part.replace('-', '_')} production", names.RAFTCTL) if production else []
+        rows.append([title, idle, tables.number(statistics.median(busy)) if busy else "", *groups])
     return tables.markdown(["", *systems], rows)
 
 
 def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
     """Return the pages with these results, and the plots, by their paths below `root`."""
     texts = {name: block(name, results) for name in BLOCKS}
-    texts |= {name: _comparison(name, results) for name in _COMPARISONS}
+    production = load(_samples_of("production", root)).get("production")
+    texts |= {name: _comparison(name, results, production) for name in _COMPARISONS}
     texts["source"] = "\n\n".join(sources(results))
     for part in APART:
         own = load(_samples_of(part, root))
@@ -195,7 +207,9 @@ def publish_apart(part: str, stored: Results, root: Path = ROOT) -> None:
     if run is None or not all(run.of(key, system) for system, keys in APART[part].items() for key in keys):
         raise SystemExit(f"the docs are unchanged, because the part {part} lacks samples: measure the rest with --add")
     save(_samples_of(part, root), {part: run})
-    (root / PAGE).write_text(generated(load(root / SAMPLES), root)[PAGE])
+    files = generated(load(root / SAMPLES), root)
+    for name in PAGES:
+        (root / name).write_text(files[name])
 
 
 def publish(stored: Results, root: Path = ROOT) -> None:

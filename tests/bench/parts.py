@@ -14,6 +14,7 @@ from tests.bench import address, drivers, footprint, group_commits, names, outag
 from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
+from tests.bench.production import course
 from tests.bench.results import Results, Samples
 
 Step = Callable[[System, Choices], Samples]
@@ -38,6 +39,7 @@ DRIVERS: Final = "drivers"
 ZONES: Final = "zones"
 PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
+PRODUCTION: Final = "production"  # its clusters serve all rounds
 _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
@@ -69,6 +71,7 @@ PARTS: Final = {
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),
     PACKAGE: Part((names.RAFTCTL,)),
     ZONES: Part((names.PLAIN_ZONED, names.ZONED, names.WITH_REGION), (zones.links, zones.commits, zones.losses)),
+    PRODUCTION: Part((*_ENGINES, names.SCRIPT)),
     BACKUPS: Part((names.RAFTCTL,)),
 }
 
@@ -96,6 +99,8 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
+    if PRODUCTION in results:
+        yield from guarded([PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems, choices)))
     if PACKAGE in results:
         yield from guarded([PACKAGE], ((PACKAGE, names.RAFTCTL, samples) for samples in package.measure(choices)))
     if ZONES in results:

@@ -24,12 +24,17 @@ def plan(directory: Path, shape: Shape, options: Mapping[str, str] | None = None
     """Create the files of a sandbox and start nothing. `options` go to every mysqld, and override all others."""
     with exclusive(directory):
         sandbox = open_or_plan(directory, shape)
-    for name in sandbox.layout.names if options else ():
+    if options:
+        set_options(sandbox, options)
+    return sandbox
+
+
+def set_options(sandbox: AnySandbox, options: Mapping[str, str]) -> None:
+    for name in sandbox.layout.names:
         own = place(sandbox, name)
         for path in (own.directory, own.option_directory):
             path.mkdir(mode=0o700, exist_ok=True)
         (own.option_directory / OPTION_FILE).write_text(render((), options))
-    return sandbox
 
 
 @contextlib.contextmanager

@@ -283,6 +283,52 @@ def zones(runs: Sequence[Run]) -> str:
     return _with_targets(rows)
 
 
+def production(runs: Sequence[Run]) -> str:
+    """Return the outages of busy clusters, then the conditions before the faults, and who had the last write."""
+    (run,) = runs
+    faults = {"killed": "mysqld killed", "host_lost": "host frozen", "switchover": "switchover"}
+    mine = names.RAFTCTL
+
+    def row(
+        title: str, system: str, key: str, against: str = "", its: Sequence[float] = (), target: str = ""
+    ) -> list[str]:
+        return [
+            *_row(title, run.of(key, system), against, its, target),
+            spread(run.of(f"{key} forecast_ratio", system)),
+        ]
+
+    outages = [
+        row(prefix + title, system, f"{key} production", "empty", run.of(f"{key} empty", system), target)
+        for system, prefix, target in ((mine, "", "≤ 2"), (names.ENGINE_GROUP, "group: ", ""))
+        for key, title in faults.items()
+    ]
+    outages += (
+        row("one replica behind", mine, "one_behind", "none", run.of("none_behind", mine), "≤ 2"),
+        row("all replicas behind", mine, "all_behind", "by hand", run.of("by_hand", names.SCRIPT), "≤ 1.5, plus 1 s"),
+        row("all replicas slow", mine, "all_slow"),
+    )
+    conditions = [
+        [title, *(spread(run.of(f"{key} production {what}", mine)) for what in ("tps", "log_mb", "backlog"))]
+        for key, title in faults.items()
+    ]
+    stops = [
+        [
+            load,
+            str(len(leads)),
+            *(f"{100 * sum(sign * lead > 0 for lead in leads) / len(leads):.1f}" for sign in (1, -1)),
+        ]
+        for load in ("light", "full")
+        if (leads := run.of(f"lead {load}", names.SCRIPT))
+    ]
+    found = {
+        ("no writes for (s)", "measured", "against", "ratio", "target", "forecast / outage"): outages,
+        ("before the fault", "commits a second", "next primary's active log (MB)", "its backlog"): conditions,
+        ("load", "stops of the source", "only replica 1 has the last write (%)", "only replica 2 (%)"): stops,
+    }
+    measured = {head: [cells for cells in rows if any(cells[1:3])] for head, rows in found.items()}
+    return "\n\n".join(markdown(head, rows) for head, rows in measured.items() if rows)
+
+
 def _row(
     title: str, mine: Sequence[float], against: str = "", its: Sequence[float] = (), target: str = ""
 ) -> list[str]:

@@ -11,6 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.bench.choices import SHAPES
 from tests.chaos.run import Plan, Run, tell
 from tests.chaos.schedule import Habit
 from tests.chaos.summary import summary
@@ -44,6 +45,7 @@ def main() -> int:
     )
     parser.add_argument("--vip", action="store_true", help="adds clients at a VIP, and controllers that stay dead")
     parser.add_argument("--backups", action="store_true", help="adds backups, their faults, and restores at the end")
+    parser.add_argument("--shape", choices=SHAPES, default="empty", help="production: large, busy, with lag [empty]")
     disks = parser.add_mutually_exclusive_group()
     disks.add_argument("--no-disks", action="store_true", help="where no file system on a loop device can be mounted")
     disks.add_argument("--power-cuts", action="store_true", help="hosts lose what they have not synced; adds blackouts")
@@ -65,6 +67,7 @@ def main() -> int:
         habits=options.dba,
         vip=options.vip,
         backups=options.backups,
+        production=options.shape == "production",
     )
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-"))
     directory.mkdir(parents=True, exist_ok=True)

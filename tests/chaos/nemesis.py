@@ -28,6 +28,7 @@ from tests.chaos.checker import Lapse
 from tests.chaos.journal import DETECTED_SECONDS, HEALED, NOTICED_SECONDS, Happened, Journal
 from tests.chaos.outcome import describe
 from tests.chaos.power import Power
+from tests.chaos.production import Backlogs
 from tests.chaos.schedule import ZONE_LOSSES, Fault, Kind, Whom
 from tests.chaos.settings import Settings
 from tests.support.faults.disk import Disk
@@ -70,6 +71,7 @@ class Nemesis:
         self._by_hand = Settings(stage, journal, has_outsider, power_cuts=power_cuts)
         self._power_cuts = power_cuts
         self.power = Power(stage)
+        self.backlogs = Backlogs(stage)
         self.backups = backups.Faults(stage, journal.directory)
         self._bad_disks: set[str] = set()
         self._disk_faults = contextlib.ExitStack()
@@ -140,6 +142,16 @@ class Nemesis:
         detail = self._cut_power([victim], fault)
         power_on(self._stage, [victim])
         return detail
+
+    def _fall_behind(self, fault: Fault, _: str) -> str:
+        return self.backlogs.build(fault.draw, everywhere=fault.kind is Kind.ALL_BEHIND)
+
+    def _cut_catch_up(self, fault: Fault, _: str) -> str:
+        victim = self.backlogs.await_victim(fault.draw, has_caught_up=fault.kind is Kind.CUT_AFTER_CATCH_UP)
+        names = self._names if fault.draw * 10 % 1 < 0.25 else [victim]
+        detail = self.power.cut(names, fault.draw, may_lag=False)
+        power_on(self._stage, names)
+        return f"the catch-up of {victim}: {detail}"
 
     def _cut_power(self, names: list[str], fault: Fault) -> str:
         if self._bad_disks.intersection(names):
@@ -408,6 +420,10 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.REPOSITORY_HANGS: lambda nemesis, *_: nemesis.backups.hang(),
     Kind.DURABILITY_OFF: Nemesis._set_durability,
     Kind.DURABILITY_ON: Nemesis._set_durability,
+    Kind.ONE_BEHIND: Nemesis._fall_behind,
+    Kind.ALL_BEHIND: Nemesis._fall_behind,
+    Kind.CUT_IN_CATCH_UP: Nemesis._cut_catch_up,
+    Kind.CUT_AFTER_CATCH_UP: Nemesis._cut_catch_up,
     **dict.fromkeys(ZONE_LOSSES, Nemesis._lose_zone),
 }
 

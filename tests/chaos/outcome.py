@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 from raftctl.errors import MySQLError, RaftctlError
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
@@ -81,10 +82,18 @@ def unequal(stage: Stage) -> str:
     return ""
 
 
-def different_rows(stage: Stage) -> list[str]:
-    """Compare all tables of the members, which have the same transactions. Raises RaftctlError."""
+def different_rows(stage: Stage, large: Sequence[str] = ()) -> list[str]:
+    """Compare all tables of the members, which have the same transactions. Raises RaftctlError.
+
+    `large`: further tables, which are compared by their checksums."""
     names = data_members(stage)
-    return check_tables({name: tables(stage, name) for name in names}, stage.status().primary or names[0])
+    found = {name: {**tables(stage, name), **_checksums(stage, name, large)} for name in names}
+    return check_tables(found, stage.status().primary or names[0])
+
+
+def _checksums(stage: Stage, member: str, names: Sequence[str]) -> Tables:
+    with _reading(stage, member) as conn:
+        return {name: _rows(conn, f"CHECKSUM TABLE {name}") for name in names}
 
 
 def tables(stage: Stage, member: str) -> Tables:
@@ -184,6 +193,15 @@ def periods(history: Sequence[HistoryEntry], *, wall_ahead: float) -> list[Prima
         PrimaryPeriod(epoch=entry.epoch, member=entry.after, since=entry.at_ms / 1000 - wall_ahead)
         for entry in history
         if entry.after and (entry.after != entry.before or entry.kind == "init-cluster")
+    ]
+
+
+def copies(history: Sequence[HistoryEntry], *, wall_ahead: float) -> list[str]:
+    """Return each CLONE that was begun, with its member, time and reason."""
+    return [
+        f"{entry.member} @{entry.at_ms / 1000 - wall_ahead:.3f}: {entry.why}"
+        for entry in history
+        if entry.kind == Event.REBUILD_STARTED
     ]
 
 

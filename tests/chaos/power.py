@@ -29,9 +29,9 @@ class Power:
         self._stage = stage
         self.done: Counter[str] = Counter()
 
-    def cut(self, members: Sequence[str], draw: float) -> str:
+    def cut(self, members: Sequence[str], draw: float, *, may_lag: bool = True) -> str:
         """Cut the power of these members at once. Returns what they have lost."""
-        tear, lags = TEARS[int(draw * 100 % 1 * len(TEARS))], draw * 10 % 1 < 0.5
+        tear, lags = TEARS[int(draw * 100 % 1 * len(TEARS))], may_lag and draw * 10 % 1 < 0.5
         with self._appliers_held() if lags else contextlib.nullcontext():
             losses = cut_power(self._stage, members, dict.fromkeys(members, tear))
         self.done[HOSTS] += len(losses)

@@ -12,6 +12,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +20,10 @@ import msgspec
 
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
-from tests.chaos import address, backups, checker, claims, event, habits, outcome, timeline
+from tests.bench.aged import PRODUCTION, Crowd, furnish
+from tests.bench.production import load
+from tests.bench.slow_disk import slow_disk
+from tests.chaos import address, backups, checker, claims, event, habits, outcome, production, timeline
 from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, Marker, RootJob, Teller
 from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
@@ -59,6 +63,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     vip: bool = False  # some clients know only a VIP, and controllers stay dead for long
     backups: bool = False  # they have faults too, and the run ends with restores
     zones: tuple[str, ...] = ()  # of each member; whole zones are lost too
+    production: bool = False  # the shape of the benchmark; replicas fall far behind too
 
     @property
     def is_group(self) -> bool:
@@ -76,6 +81,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--set {setting}" for setting in self.settings]
         words += [] if self.disks else ["--no-disks"]
         words += ["--power-cuts"] if self.power_cuts else []
+        words += ["--shape production"] if self.production else []
         words += ["--vip"] if self.vip else []
         words += ["--backups"] if self.backups else []
         words += [] if self.habits == tuple(Habit) else [f"--dba {','.join(self.habits) or 'none'}"]
@@ -100,6 +106,7 @@ class Run:
         self._say(f"a cluster of {plan.nodes} data members and {plan.witnesses} witnesses")
         settings = (*(backups.prepare(self._directory) if plan.backups else ()), *plan.settings)
         with contextlib.ExitStack() as stack:
+            disk = stack.enter_context(slow_disk()) if plan.production else None
             made = stack.enter_context(
                 start_stage(
                     nodes=plan.nodes,
@@ -108,9 +115,14 @@ class Run:
                     settings=settings,
                     disks=plan.disks,
                     vip=plan.vip,
+                    furnish=partial(furnish, age=PRODUCTION) if plan.production else None,
                 )
             )
             stack.callback(_keep_logs, made, self._directory)
+            if disk:
+                self._say("writing a large binary log")
+                production.prepare(made)
+                disk.add(load.FSYNC_SECONDS)
             outsider = None
             if set(OUTSIDERS) & set(plan.habits):
                 # It never connects by itself: that could be in a partition, before a controller can count it.
@@ -145,6 +157,8 @@ class _Course:
         self._sightings: list[checker.Sighting] = []
         self._ticks: list[checker.Ticks] = []
         self._rounds = 0
+        self._crowd = Crowd(made, PRODUCTION.connections if plan.production else 0)
+        self._skipped: list[str] = []
         self._restores: backups.Restores | None = None
 
     def run(self) -> Result:
@@ -158,7 +172,8 @@ class _Course:
         violations: list[str] = []
         contents: checker.Final | None = None
         try:
-            with _working(self._clients):
+            busy = production.steady(self._made) if self._plan.production else contextlib.nullcontext()
+            with _working(self._clients), busy, contextlib.closing(self._crowd):
                 self._break()
             violations += self._recovered()
             contents = outcome.contents(self._made)
@@ -183,6 +198,7 @@ class _Course:
             backups=self._plan.backups,
             zones=bool(self._plan.zones),
             zone_durability="durability=zone" in self._plan.settings,
+            production=self._plan.production,
         )
         try:
             for plan in rounds:
@@ -197,6 +213,10 @@ class _Course:
         self._await_health()
 
     def _play(self, plan: Round, until: float) -> None:
+        if plan.from_health:
+            self._await_health()
+        with contextlib.suppress(RaftctlError):  # a member is down
+            self._crowd.fill()
         self._rounds += 1
         self._journal.note("round", str(self._rounds), "of trials" if plan.is_trial else "")
         self._strike(plan, until)
@@ -213,7 +233,8 @@ class _Course:
         """Give more rounds to the habits that have had no effect: on a slow machine, each may get only one turn."""
         choose = random.Random(f"{self._plan.seed} more")
         for plan in itertools.islice(
-            (plan for plan in rounds if not (plan.is_trial or plan.outlasts_leases)), checker.TRIES_ENOUGH
+            (plan for plan in rounds if not (plan.is_trial or plan.outlasts_leases or plan.from_health)),
+            checker.TRIES_ENOUGH,
         ):
             self._await_health()
             effects = self._effects()
@@ -273,6 +294,8 @@ class _Course:
         if self._plan.vip:
             self._await_vip()
         self._sightings += outcome.sightings(self._made)
+        if self._plan.production:
+            self._skipped += production.skipped_rows(self._made)
         if Habit.EVENT in self._plan.habits and not any(map(checker.check_events, self._ticks)):
             self._ticks += filter(None, [event.watch(self._desk)])
 
@@ -303,7 +326,8 @@ class _Course:
         self._await(lambda: event.drop(self._desk), PROGRESS_SECONDS)
         found = [outcome.wait(lambda: outcome.ill(made), HEALTHY_SECONDS)]
         found.append(outcome.wait(lambda: outcome.unequal(made), outcome.EQUAL_SECONDS))
-        complaints = [text for text in found if text] or outcome.different_rows(made)
+        large = load.TABLES if self._plan.production else ()
+        complaints = [text for text in found if text] or outcome.different_rows(made, large)
         if complaints:
             outcome.snapshot(made, self._directory / "unequal.json")
         return complaints
@@ -328,6 +352,7 @@ class _Course:
         violations += [text for seen in self._sightings for text in checker.check_sighting(seen, operations)]
         violations += [text for ticks in self._ticks for text in checker.check_events(ticks)]
         violations += [text for spell in self._trials.spells for text in address.check_spell(spell, operations)]
+        violations += self._skipped
         violations += outcome.crashes(made.sandbox.directory, made.sandbox.layout.names, has_jobs=self._plan.backups)
         if not self._plan.is_group:  # a group elects its primary before the log knows
             periods = outcome.periods(history, wall_ahead=self._wall_ahead)
@@ -337,6 +362,8 @@ class _Course:
         if not violations:
             proved = effects | {"claims": judged.tolerated} | self._power_effects() | self._backup_effects()
             proved |= {"zone claims": judged.zones} if self._plan.zones else {}
+            if self._plan.production:
+                proved[production.BACKLOGS] = self._nemesis.backlogs.done[production.BACKLOGS]
             required = proved if self._plan.minutes >= THOROUGH_MINUTES else ()
             violations += checker.check_effort(self._dba.tried, proved, required=required)
         excerpt = timeline.write(
@@ -367,6 +394,8 @@ class _Course:
             power=dict(sorted(self._nemesis.power.done.items())),
             vip=self._vip_counts(),
             backups=dict(self._restores.done) if self._restores else {},
+            behind=dict(self._nemesis.backlogs.done),
+            copies=[timeline.since(self._began, text) for text in outcome.copies(history, wall_ahead=self._wall_ahead)],
         )
         (directory / "result.json").write_bytes(msgspec.json.format(msgspec.json.encode(result), indent=1))
         return result

@@ -47,6 +47,10 @@ class Kind(enum.StrEnum):
     ZONE_DEAF = "zone-deaf"
     DURABILITY_OFF = "durability-off"  # from `zone` to `majority`
     DURABILITY_ON = "durability-on"
+    ONE_BEHIND = "one-behind"  # a replica has thousands of transactions to apply
+    ALL_BEHIND = "all-behind"
+    CUT_IN_CATCH_UP = "cut-in-catch-up"  # such a replica loses power, sometimes with all other hosts
+    CUT_AFTER_CATCH_UP = "cut-after-catch-up"
 
 
 class Habit(enum.StrEnum):
@@ -114,6 +118,7 @@ class Round(msgspec.Struct, frozen=True):
     is_trial: bool = False
     outlasts_leases: bool = False
     of_zone: bool = False
+    from_health: bool = False  # it waits for a healthy cluster first
 
 
 _WEIGHTS: Final = {
@@ -168,6 +173,7 @@ TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
 CALM_SECONDS: Final = 5.0
 POWER_SHARE: Final = 0.4
+BEHIND_SHARE: Final = 0.7
 DEATH_SHARE: Final = 0.3
 BACKUP_SHARE: Final = 0.5
 DURABILITY_OFF_SHARE: Final = 0.3
@@ -185,18 +191,23 @@ def schedule(
     backups: bool = False,
     zones: bool = False,
     zone_durability: bool = False,
+    production: bool = False,
 ) -> Iterator[Round]:
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
     `targets`: more targets than mysqld, controller and host, for example a watchdog.
     `power_cuts` and `vip` add rounds. With `vip`, one without controllers comes before the first trial.
     `backups` puts a fault of the backups at the start of some rounds.
-    `zones` adds rounds in which zones are lost. With `zone_durability`, these also turn that setting off and on."""
+    `zones` adds rounds in which zones are lost. With `zone_durability`, these also turn that setting off and on.
+    `production` adds rounds in which replicas fall behind, and begins with one."""
     choose, acts = random.Random(f"{seed} trials"), _acts(seed, habits)
     power, jobs = random.Random(f"{seed} power"), random.Random(f"{seed} backups")
     deaths, when = _death_rounds(seed), random.Random(f"{seed} when")
     of_zones = _zone_rounds(seed, targets, toggles=zone_durability)
+    behind, lags = _behind_rounds(seed, power_cuts=power_cuts), random.Random(f"{seed} lags")
     for number, plan in enumerate(_rounds(seed, targets)):
+        if production and (lags.random() < BEHIND_SHARE or not number):
+            yield next(behind)
         if zones:
             yield from next(of_zones)
         if vip and (when.random() < DEATH_SHARE or not number):
@@ -249,6 +260,19 @@ def _power_round(choose: random.Random) -> Round:
         pause = choose.choice((0.0, choose.uniform(0, BOOT_SECONDS)))
         faults = (fault(Kind.POWER_CYCLE, Whom.OTHER), fault(Kind.KILL, Whom.PRIMARY, pause))
     return Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy, calm=0.0)
+
+
+def _behind_rounds(seed: int, *, power_cuts: bool) -> Iterator[Round]:
+    """Replicas fall behind. Then the primary fails, or the catch-up loses power, or both. Each case gets its turn."""
+    choose = random.Random(f"{seed} behind")
+    cases = [(Kind.ONE_BEHIND, Kind.KILL), (Kind.ALL_BEHIND, Kind.KILL)]
+    for cut in (Kind.CUT_IN_CATCH_UP, Kind.CUT_AFTER_CATCH_UP) if power_cuts else ():
+        cases += [(Kind.ONE_BEHIND, cut), (Kind.ALL_BEHIND, Kind.KILL, cut), (Kind.ALL_BEHIND, cut, Kind.KILL)]
+    while True:
+        for kinds in choose.sample(cases, len(cases)):
+            target = choose.choice((Target.HOST, Target.MYSQLD))
+            faults = tuple(Fault(kind, Whom.PRIMARY, target, 0.0, choose.random(), restarts=False) for kind in kinds)
+            yield Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy=True, calm=0.0, from_health=True)
 
 
 def _zone_rounds(seed: int, targets: tuple[Target, ...], *, toggles: bool) -> Iterator[list[Round]]:

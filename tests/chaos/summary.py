@@ -18,6 +18,7 @@ class Result(msgspec.Struct):
     `power`: the cuts of hosts, how their relay logs were torn, and the received transactions that these lost.
     `vip`: what was acknowledged at the VIP, and how often its checks were made.
     `backups`: what the repository has, and what the restores have compared.
+    `behind`: the backlogs, and the power cuts in their catch-ups. `copies`: each CLONE, with its reason.
     `excerpt`: the story around the first violation."""
 
     command: str
@@ -37,6 +38,8 @@ class Result(msgspec.Struct):
     power: dict[str, int] = {}
     vip: dict[str, int] = {}
     backups: dict[str, int] = {}
+    behind: dict[str, int] = {}
+    copies: list[str] = []
 
 
 def summary(result: Result, directory: Path) -> str:
@@ -54,6 +57,7 @@ def summary(result: Result, directory: Path) -> str:
         ),
         "faults: " + ", ".join(f"{kind} {n}" for kind, n in result.faults.items()),
         "power: " + (", ".join(f"{kind} {n}" for kind, n in result.power.items()) or "no data were dropped"),
+        "replicas behind: " + (", ".join(f"{what} {n}" for what, n in result.behind.items()) or "none"),
         "VIP: " + (", ".join(f"{what} {n}" for what, n in result.vip.items()) or "none"),
         "backups: " + (", ".join(f"{what} {n}" for what, n in result.backups.items()) or "none"),
         "DBA, with effect: " + (", ".join(_effect(result, habit) for habit in result.effects) or "none"),
@@ -68,6 +72,8 @@ def summary(result: Result, directory: Path) -> str:
             f" zones lost without that claim {judged.unclaimed_zones}"
         ),
         "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),
+        f"full copies (CLONE) begun: {len(result.copies)}",
+        *(f"  {copy}" for copy in result.copies),
         f"lost {c.lost}, duplicates {c.duplicates}, violations {len(result.violations)}",
     ]
     if result.violations:

@@ -289,15 +289,17 @@ def start_stage(
     disks: bool = False,
     mysql_options: tuple[OptionFile, ...] = (),
     vip: bool = False,
+    furnish: Callable[[AnySandbox], None] | None = None,
 ) -> Iterator[Stage]:
     """Start a new healthy cluster, and remove it at the end.
 
     Skips the test if it cannot have network namespaces. With `image`, the hosts are containers based on it. With
     `disks`, each member has its own disk, as `cut_power` needs; raises HostError if that is impossible.
-    `zones`: one for each member, in the order db1, ..., w1, ..., r1, ..."""
+    `zones`: one for each member, in the order db1, ..., w1, ..., r1, ...
+    `furnish` gets the sandbox before its servers first start."""
     shape = Shape(nodes, witnesses, namespaces, parse_settings(settings), image, mysql_options, vip=vip)
     shape = replace(shape, non_voters=non_voters, zones=tuple(zones))
-    with _started(shape, disks=disks) as (sandbox, own):
+    with _started(shape, disks=disks, furnish=furnish) as (sandbox, own):
         yield _stage(sandbox, own)
 
 
@@ -325,7 +327,9 @@ def _stage(sandbox: AnySandbox, disks: Mapping[str, Disk]) -> Stage:
 
 
 @contextlib.contextmanager
-def _started(shape: Shape, *, disks: bool) -> Iterator[tuple[AnySandbox, dict[str, Disk]]]:
+def _started(
+    shape: Shape, *, disks: bool, furnish: Callable[[AnySandbox], None] | None = None
+) -> Iterator[tuple[AnySandbox, dict[str, Disk]]]:
     if shape.namespaces and (os.geteuid() != 0 or not shutil.which("ip")):
         pytest.skip("network namespaces need root and the ip command")
     parent = Path(tempfile.mkdtemp(prefix="rc-"))  # a unix socket's path must stay short
@@ -335,6 +339,9 @@ def _started(shape: Shape, *, disks: bool) -> Iterator[tuple[AnySandbox, dict[st
             own = _disks(directory, shape, mounts) if disks else {}
             try:
                 with watched_sandbox(directory, in_containers=bool(shape.image)):
+                    if furnish:
+                        with exclusive(directory):
+                            furnish(open_or_plan(directory, shape))
                     if own:
                         _install(directory, shape, own)
                     sandbox = bring_up(directory, shape)

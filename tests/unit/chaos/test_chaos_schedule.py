@@ -21,7 +21,7 @@ def test_a_seed_has_one_schedule() -> None:
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
     plans = itertools.islice(
-        schedule(1, power_cuts=True, vip=True, backups=True, zones=True, zone_durability=True), 2000
+        schedule(1, power_cuts=True, vip=True, backups=True, zones=True, zone_durability=True, production=True), 2000
     )
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind) == set(DEEDS)
 
@@ -31,6 +31,14 @@ def test_power_cuts_only_add_rounds() -> None:
     others = [plan for plan in plans if plan.faults[0].kind not in (Kind.BLACKOUT, Kind.POWER_CYCLE)]
     assert 50 < len(others) < 90
     assert others == rounds(1, len(others))
+
+
+def test_production_shape_only_adds_rounds_and_cuts_no_power_unasked() -> None:
+    plans = list(itertools.islice(schedule(1, habits=tuple(Habit), production=True), 100))
+    others = [plan for plan in plans if not plan.from_health]
+    assert others == rounds(1, len(others))
+    added = {tuple(fault.kind for fault in plan.faults) for plan in plans if plan.from_health}
+    assert added == {(Kind.ONE_BEHIND, Kind.KILL), (Kind.ALL_BEHIND, Kind.KILL)}
 
 
 def test_zones_only_add_rounds() -> None:
