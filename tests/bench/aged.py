@@ -15,6 +15,7 @@ import random
 import resource
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -26,12 +27,13 @@ from typing import Final, NamedTuple
 from raftctl.cli.confirmation import parse_settings
 from raftctl.errors import MySQLError
 from raftctl.hosts.local import cache_directory
-from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.client import Connection
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.distribution import MySQLDistribution, find_or_fetch
 from raftctl.sandbox.layout import Shape
 from raftctl.sandbox.mysqld import MySQLPlace, prepare
 from raftctl.sandbox.network import LOOPBACK, free_ports
+from tests.bench.idle_sessions import open_batch, still_open
 from tests.bench.sandboxes import as_root, place, plan, planned, set_options
 from tests.support.mysqld import RunningMySQL
 from tests.support.stage import Stage, stage_of
@@ -65,21 +67,18 @@ class Crowd:
 
     def __init__(self, stage: Stage, count: int) -> None:
         self._stage, self._count = stage, count
-        self._open: dict[str, list[Connection]] = {name: [] for name in _servers(stage.sandbox)}
+        self._open: dict[str, list[socket.socket]] = {name: [] for name in _servers(stage.sandbox)}
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
     def fill(self) -> None:
         """Open the sessions that are missing, for example after a failover."""
         for name, sessions in self._open.items():
-            for session in sessions:
-                if session.has_hung_up():
-                    session.close()
-            sessions[:] = [session for session in sessions if session.is_open]
-            socket = str(place(self._stage.sandbox, name).socket)
-            endpoint = dataclasses.replace(self._stage.login, unix_socket=socket, tls=None)
+            sessions[:] = still_open(sessions)
+            path = str(place(self._stage.sandbox, name).socket)
+            endpoint = dataclasses.replace(self._stage.login, unix_socket=path, tls=None)
             while len(sessions) < self._count:
-                sessions.append(connect(endpoint, connect_timeout=30.0))
+                sessions.extend(open_batch(endpoint, self._count - len(sessions)))
 
     def close(self) -> None:
         for sessions in self._open.values():
@@ -204,7 +203,7 @@ def main() -> None:
     with contextlib.suppress(KeyboardInterrupt):
         while age.connections:
             time.sleep(5)
-            with contextlib.suppress(MySQLError):  # a server is down
+            with contextlib.suppress(MySQLError, OSError):  # a server is down
                 crowd.fill()
 
 

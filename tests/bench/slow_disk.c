@@ -26,6 +26,7 @@ __attribute__((constructor)) static void map_control(void) {
 
 static int delayed(long call, int file) {
     uint64_t delay_ns = control ? __atomic_load_n(&control->delay_ns, __ATOMIC_RELAXED) : 0;
+    if (delay_ns == UINT64_MAX) return 0; /* SlowDisk.skipping */
     if (delay_ns) {
         struct timespec left = {delay_ns / 1000000000, delay_ns % 1000000000};
         while (nanosleep(&left, &left) && errno == EINTR) {}

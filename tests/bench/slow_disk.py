@@ -21,6 +21,16 @@ class SlowDisk:
     def add(self, seconds: float) -> None:
         self._fields[0] = round(seconds * 1e9)
 
+    @contextlib.contextmanager
+    def skipping(self) -> Iterator[None]:
+        """Sync nothing until the end, which shortens a preparation."""
+        before, self._fields[0] = self._fields[0], 2**64 - 1
+        try:
+            yield
+        finally:
+            self._fields[0] = before
+            os.sync()
+
     @property
     def delayed_calls(self) -> int:
         return self._fields[1]

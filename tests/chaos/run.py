@@ -215,7 +215,7 @@ class _Course:
     def _play(self, plan: Round, until: float) -> None:
         if plan.from_health:
             self._await_health()
-        with contextlib.suppress(RaftctlError):  # a member is down
+        with contextlib.suppress(RaftctlError, OSError):  # a member is down
             self._crowd.fill()
         self._rounds += 1
         self._journal.note("round", str(self._rounds), "of trials" if plan.is_trial else "")

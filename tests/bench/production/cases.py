@@ -29,7 +29,7 @@ from tests.support.waiting import wait_until
 
 LOAD_SECONDS: Final = 1.5  # before a fault
 WATCH_SECONDS: Final = 3.0  # the controllers see a slow applier for so long before a fault
-ALL_SLOW_SECONDS: Final = 8.0
+ALL_SLOW_SECONDS: Final = 10.0
 FREEZING_SECONDS: Final = 8
 ARRIVAL_SECONDS: Final = 0.015
 FULL_CLIENTS: Final = 16
@@ -61,12 +61,10 @@ class Bench(NamedTuple):
         finally:
             self.disk.add(0)
 
-    @contextlib.contextmanager
-    def sessions(self, names: Sequence[str], statement: str) -> Iterator[None]:
-        with contextlib.ExitStack() as stack:
-            for name in names:
-                stack.enter_context(self.root(name)).execute(statement)
-            yield
+    def run(self, names: Sequence[str], statement: str) -> None:
+        for name in names:
+            with self.root(name) as conn:
+                conn.execute(statement)
 
     def wait_replicated(self, primary: str, *, behind: Sequence[str] = ()) -> None:
         """Wait until the replicas have applied everything. Those `behind` need only have received it."""
@@ -93,7 +91,8 @@ class Bench(NamedTuple):
 def fill_log(bench: Bench) -> None:
     """Begin a new binary log first, so that MySQL does not rotate it on the way."""
     primary = bench.system.primary
-    with bench.sessions(bench.system.names, "FLUSH LOCAL BINARY LOGS"), bench.root(primary) as conn:
+    bench.run(bench.system.names, "FLUSH LOCAL BINARY LOGS")
+    with bench.root(primary) as conn:
         load.write_log(conn, bench.choices.log_megabytes)
     bench.wait_replicated(primary)
     os.sync()  # otherwise the kernel writes the relay logs during the measurement
@@ -156,11 +155,11 @@ def host_lost(bench: Bench) -> Iterator[Samples]:
     yield _under_load(bench, "host_lost", freeze, thaw)
 
 
-def _crash_at_rest(bench: Bench, key: str, old: str, release: Callable[[], object] = lambda: None) -> Samples:
+def _crash_at_rest(bench: Bench, key: str, old: str, last_step: Callable[[], object]) -> Samples:
     """Nobody writes to the old primary, so each replica has every write. Counts from the kill."""
     with bench.slow_fsyncs(), _writing(bench, bench.others(old)) as acknowledged:
         forecast = bench.forecast()
-        release()
+        last_step()
         began = time.monotonic()
         bench.system.kill_mysqld(old)
         return _outage(key, _first_write(bench, acknowledged, old)[0] - began, forecast)
@@ -169,15 +168,13 @@ def _crash_at_rest(bench: Bench, key: str, old: str, release: Callable[[], objec
 def _with_slow_replicas(bench: Bench, key: str, count: int, seconds: float) -> Iterator[Samples]:
     old = bench.settled_primary()
     slow = bench.others(old)[:count]
-    with bench.sessions(slow, load.SLOW_APPLIER):
-        with bench.root(old) as conn:
-            load.write_slow_backlog(conn, seconds)
-        bench.wait_replicated(old, behind=slow)
-        time.sleep(WATCH_SECONDS if slow else 0)
-        for name in slow:
-            with bench.root(name) as conn:
-                assert load.backlog(conn), f"{name} is not behind"
-        yield _crash_at_rest(bench, key, old)
+    bench.run(slow, load.SLOW_APPLIER)
+    with bench.root(old) as conn:
+        load.write_slow_backlog(conn, seconds)
+    bench.wait_replicated(old, behind=slow)
+    time.sleep(WATCH_SECONDS if slow else 0)
+    yield _crash_at_rest(bench, key, old, partial(_require_backlog, bench, slow, 1))
+    bench.run(slow, load.QUICK_APPLIER)
     bench.system.start_mysqld(old)
 
 
@@ -193,13 +190,18 @@ def all_slow(bench: Bench) -> Iterator[Samples]:
 
 def _held_backlog(bench: Bench, primary: str, held: contextlib.ExitStack) -> None:
     replicas = bench.others(primary)
-    held.enter_context(bench.sessions(replicas, load.HOLD_APPLIER))
-    with bench.root(primary) as conn:
+    for name in replicas:
+        held.enter_context(bench.root(name)).execute(load.HOLD_APPLIER)
+    with bench.disk.skipping(), bench.root(primary) as conn:
         load.write_backlog(conn, bench.choices.backlog)
     bench.wait_replicated(primary, behind=replicas)
-    for name in replicas:
+    _require_backlog(bench, replicas, bench.choices.backlog)
+
+
+def _require_backlog(bench: Bench, names: Sequence[str], least: int) -> None:
+    for name in names:
         with bench.root(name) as conn:
-            assert load.backlog(conn) >= bench.choices.backlog, f"the applier of {name} was not held"
+            assert load.backlog(conn) >= least, f"{name} is not far enough behind"
 
 
 def all_behind(bench: Bench) -> Iterator[Samples]:
@@ -216,8 +218,7 @@ def by_hand(bench: Bench) -> Iterator[Samples]:
     quick, durable = bench.others(primary)
     settings = "SET GLOBAL sync_binlog = %s, GLOBAL innodb_flush_log_at_trx_commit = %s"
     admin = bench.system.running.admin
-    for name in (primary, quick):  # on the primary, it only saves time
-        admin[name].execute(settings, (0, 2))
+    admin[quick].execute(settings, (0, 2))
     with contextlib.ExitStack() as held:
         _held_backlog(bench, primary, held)
         wanted = str(load.executed(admin[primary]))

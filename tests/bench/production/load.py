@@ -22,7 +22,9 @@ RETRY_SECONDS: Final = 0.1
 SLOW_SECONDS: Final = 0.3
 TABLES: Final = tuple(f"{BULK}.{name}" for name in ("documents", "churn", "counter"))
 HOLD_APPLIER: Final = f"LOCK TABLES {BULK}.counter READ"  # on a replica, for `write_backlog`
-SLOW_APPLIER: Final = "DO GET_LOCK('slow', 10)"  # on a replica, for `write_slow_backlog`
+# A harmless variable marks the replicas for `write_slow_backlog`. Unlike a session's lock, it outlasts a fence.
+SLOW_APPLIER: Final = "SET GLOBAL slow_launch_time = 99"
+QUICK_APPLIER: Final = "SET GLOBAL slow_launch_time = DEFAULT"
 
 
 def prepare(root: Connection) -> None:
@@ -48,11 +50,11 @@ def write_backlog(conn: Connection, transactions: int) -> None:
 
 
 def write_slow_backlog(root: Connection, seconds: float) -> None:
-    """Write updates that take `seconds` in all, but only on a replica with an open session that ran SLOW_APPLIER.
+    """Write updates that take `seconds` in all, but only on a replica that has got SLOW_APPLIER.
 
     They sleep: a replica that computed would take the processors from the other members, unlike on its own host."""
     root.execute("SET SESSION binlog_format = STATEMENT")
-    pause = f"SLEEP(IF(IS_FREE_LOCK('slow'), 0, {SLOW_SECONDS}))"
+    pause = f"SLEEP(IF(@@GLOBAL.slow_launch_time = 99, {SLOW_SECONDS}, 0))"
     for _ in range(round(seconds / SLOW_SECONDS)):
         root.execute(f"UPDATE {BULK}.counter SET n = n + 1 + {pause} WHERE id = 1")
 
