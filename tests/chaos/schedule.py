@@ -270,7 +270,8 @@ def _behind_rounds(seed: int, *, power_cuts: bool) -> Iterator[Round]:
         cases += [(Kind.ONE_BEHIND, cut), (Kind.ALL_BEHIND, Kind.KILL, cut), (Kind.ALL_BEHIND, cut, Kind.KILL)]
     while True:
         for kinds in choose.sample(cases, len(cases)):
-            target = choose.choice((Target.HOST, Target.MYSQLD))
+            # To cut a host's power takes seconds, in which the catch-up could end.
+            target = choose.choice((Target.HOST, Target.MYSQLD)) if kinds[-1] is Kind.KILL else Target.MYSQLD
             faults = tuple(Fault(kind, Whom.PRIMARY, target, 0.0, choose.random(), restarts=False) for kind in kinds)
             yield Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy=True, calm=0.0, from_health=True)
 
