@@ -400,6 +400,7 @@ class MysqldReconciler:
             if isinstance(action, do.StopWriting | do.BecomePrimary) and not await self.drain.is_over(state):
                 return True
             if isinstance(action, do.RepairAccounts) and await self.watcher(RehearsalWatch).is_outdated(action, state):
+                self.memory.skipped(action, self._context.clock())
                 continue
             if isinstance(action, do.OPENING) and not self._still_justified(action, state):
                 return True

@@ -43,9 +43,11 @@ NO_QUORUM: Final = Wait("a majority of the controllers must first confirm which 
 class _StartAttempt:
     """One attempt to start mysqld.
 
-    `confirmed_at`: since when a majority of the controllers has been confirming `epoch`, without a gap."""
+    `waited`: how long a majority of the controllers has been confirming `epoch`. Gaps do not count.
+    `confirmed_at`: the last confirmation, None after a gap."""
 
-    confirmed_at: float = 0.0
+    waited: float = 0.0
+    confirmed_at: float | None = None
     epoch: int | None = None
 
 
@@ -118,12 +120,15 @@ class PreStartServer:
         try:
             state = await self.current(READ_SECONDS)
         except TimeoutError:
-            attempt.epoch = None
+            attempt.confirmed_at = None
             return NO_QUORUM
         now = asyncio.get_running_loop().time()
         if attempt.epoch != state.epoch:
-            attempt.epoch, attempt.confirmed_at = state.epoch, now
-        verdict = rules_for(state.engine).decide_start(state, self.me, self.view(), waited=now - attempt.confirmed_at)
+            attempt.epoch, attempt.waited = state.epoch, 0.0
+        elif attempt.confirmed_at is not None:
+            attempt.waited += now - attempt.confirmed_at
+        attempt.confirmed_at = now
+        verdict = rules_for(state.engine).decide_start(state, self.me, self.view(), waited=attempt.waited)
         if isinstance(verdict, Wait):
             return Wait(verdict.why, is_confirmed=True)
         if not isinstance(verdict, Compare):

@@ -79,7 +79,11 @@ class BinlogRotationWatch(Watcher):
         """The members of a MySQL group do not ask a new primary for its binary log."""
         state, seen = self._context.log.state, self._mysqld.last_probe.observation
         is_candidate = state.engine.traits.uses_channel and self._context.me in state.data_members
-        return is_candidate and seen is not None and not seen.offline_mode and self._is_calm
+        if not is_candidate or seen is None or seen.offline_mode:
+            return False
+        # Acknowledgements that are lost in a rotation cost a failover, so a primary needs a replica to spare.
+        has_spare = state.is_failover_automatic and seen.semi_sync.clients > seen.semi_sync.waits_for
+        return (has_spare or not seen.semi_sync.waits_for) and self._is_calm
 
     def _rotate(self) -> None:
         conn = self._session.open()

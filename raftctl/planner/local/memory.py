@@ -247,7 +247,8 @@ class Memory:
         is_due = known.confirmed and self._since(do.RepairAccounts, now) >= REPAIR_SECONDS
         if not is_due or any(map(closes, plan.actions)):
             return plan
-        repair = rehearsal.repair(state, self._me, known.failed_paths, known.reports)
+        heard = {m: report for m, report in known.reports.items() if m not in known.silent}
+        repair = rehearsal.repair(state, self._me, known.failed_paths, heard)
         if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
             return plan
         # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
@@ -467,6 +468,10 @@ class Memory:
 
     def _since(self, kind: type[do.Action], now: float) -> float:
         return now - self._begun_at.get(kind, float("-inf"))
+
+    def skipped(self, action: do.Action, now: float) -> None:
+        """Record that `action` has proved needless. It is not planned again sooner than if it had run."""
+        self._begun_at[type(action)] = now
 
     def begins(self, action: do.Action, now: float) -> None:
         """Record that `action` starts now."""

@@ -63,8 +63,9 @@ class Relaxation:
             return CatchUp.RELAXED if seen and wanted and set(RELAXED) <= set(seen.changed_settings) else CatchUp.END
         if wanted and (own.member == state.primary or waited >= self._turn_seconds(state, own.member, others)):
             return CatchUp.BEGIN
-        is_needed = state.phase is Phase.PROMOTING and _backlog(others.get(state.primary)) >= self._limits.promotion
-        return CatchUp.GUARD if is_needed else CatchUp.DURABLE
+        primary = others.get(state.primary)
+        is_needed = state.phase is Phase.PROMOTING and _backlog(primary) >= self._limits.promotion
+        return CatchUp.GUARD if is_needed or (primary and primary.relaxed) else CatchUp.DURABLE
 
     def _is_wanted(
         self,

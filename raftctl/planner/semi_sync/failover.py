@@ -226,7 +226,7 @@ def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:
     return seen.hung_up_seconds is not None or seen.age >= 3 * state.settings.report_interval
 
 
-def _flaws(view: ClusterView, report: MemberReport) -> tuple[bool, bool, bool]:
+def flaws(view: ClusterView, report: MemberReport) -> tuple[bool, bool, bool]:
     return bool(report.damage), bool(report.fitness.missing_rows), view.keeps_crashing(report.member)
 
 
@@ -235,7 +235,7 @@ def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport])
     refusals = eligibility(state, view, pool)
     eligible = [m for m, refusal in refusals.items() if refusal is None]
     # Promote a damaged member only if no other one has everything: that is better than losing a write.
-    flawed = {m: _flaws(view, pool[m]) for m in eligible}
+    flawed = {m: flaws(view, pool[m]) for m in eligible}
     reports = {m: seen.report for m, seen in view.members.items()}
     failed = {m: 0 if m == state.target else len(failures(state, reports, m)) for m in eligible}  # rule R17
     chosen = min(eligible, key=lambda m: (*flawed[m], failed[m], *_preference(state, view, m)), default="")
@@ -326,7 +326,7 @@ def _pools(state: ClusterState, view: ClusterView, replicas: dict[str, MemberRep
 def _is_sound(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
     name = report.member
     is_avoided = state.is_to_go(name) or name in state.drains or failures_in(state, view, name)
-    return not (is_avoided or any(_flaws(view, report)) or why_not_ready(report))
+    return not (is_avoided or any(flaws(view, report)) or why_not_ready(report))
 
 
 def _testified(state: ClusterState, replicas: dict[str, MemberReport]) -> GTIDSet:

@@ -20,7 +20,7 @@ from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, hearing, infeasible, unattached
-from raftctl.planner.semi_sync.failover import choose, consider_failover
+from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import able_without, admit, joins, maintain
@@ -98,10 +98,13 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
         return None
     is_promoting, stuck = state.phase is Phase.PROMOTING, _why_stuck(state, view, report, seen)
     left = 0 if seen.writable else (seen.gtid_received - seen.gtid_executed).count()
-    is_slow = bool(left) and (work_seconds(report) or 0.0) >= SLOW_SECONDS and state.is_failover_automatic
+    is_slow = bool(left) and (work_seconds(report) or 0.0) >= SLOW_SECONDS
+    is_slow = is_slow and state.is_failover_automatic and not _rests(state, view)
     if not (stuck or is_slow) and not (left and is_promoting and view.waited_seconds >= APPLY_SECONDS):
         return None
     ready = [m for m in state.data_members if m != state.primary and _is_ready(state, view, m)]
+    if not stuck:  # waiting would do, so only a flawless member is worth a second failover
+        ready = [m for m in ready if _is_flawless(view, m, seen)]
     if target := min((m for m in ready if m in state.sync_set), key=lambda m: m in state.drains, default=""):
         refusal = infeasible(state, view)
         proves_its_end = (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)  # so it needs no fenced replicas
@@ -132,11 +135,21 @@ def _why_stuck(state: ClusterState, view: ClusterView, report: MemberReport, see
         is_stuck = has_failed or (closed >= APPLY_SECONDS and not works)
         return f"{name} cannot apply {left} received transactions" if is_stuck else ""
     assert report.mysql is not None
-    # The next one may fail for the same reason, so do not go round faster than `failover.cooldown`.
-    rests = state.failover_cause == Cause.PROMOTION_STUCK and view.failover_seconds < state.settings.failover_cooldown
     is_allowed = state.phase is Phase.PROMOTING or state.is_failover_automatic
-    is_stuck = report.mysql.keeps_failing and closed >= FAILING_SECONDS and is_allowed and not rests
+    is_stuck = report.mysql.keeps_failing and closed >= FAILING_SECONDS and is_allowed and not _rests(state, view)
     return f"{name} does not become writable: {report.mysql.error}" if is_stuck else ""
+
+
+def _rests(state: ClusterState, view: ClusterView) -> bool:
+    """The next primary may fail for the same reason, so do not go round faster than `failover.cooldown`."""
+    return state.failover_cause == Cause.PROMOTION_STUCK and view.failover_seconds < state.settings.failover_cooldown
+
+
+def _is_flawless(view: ClusterView, member: str, primary: MySQLObservation) -> bool:
+    """Whether a failover would choose this member, and then require no write that only this member has."""
+    report = view.members[member].report
+    has_more = not report.on_disk - report.harmless <= primary.holds
+    return not (has_more or report.errant or report.forgot or any(flaws(view, report)))
 
 
 def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState, Stall
+from raftctl.cluster.facts import Fitness, MySQLState, Stall
 from raftctl.cluster.state import Phase
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, decide, reconsider_target
@@ -99,6 +99,18 @@ def test_a_promotion_is_stuck_only_without_progress(facts, is_stuck):
 )
 def test_the_old_primary_does_not_return_if_that_could_lose_a_write(facts):
     assert not gives_way(**facts)
+
+
+def test_a_slow_primary_gives_way_only_to_a_flawless_member_and_not_twice_in_a_row():
+    slow = {"db2": AT_WORK, "closed": 0.0, "backlog_seconds": 120.0}
+    view = view_of(**slow)
+    assert reconsider_target(PROMOTING, view)
+    assert not gives_way(db1=replace(READY, gtid_executed=gtids("A:1-102")), **slow)
+    old = view.members["db1"]
+    flawed = replace(old, report=replace(old.report, fitness=Fitness(missing_rows="of a MyISAM table")))
+    assert reconsider_target(PROMOTING, replace(view, members=view.members | {"db1": flawed})) is None
+    second = replace(PROMOTING, failover_cause=c.Cause.PROMOTION_STUCK.value)
+    assert reconsider_target(second, replace(view, failover_seconds=1.0)) is None
 
 
 def test_members_that_all_fail_to_open_do_not_take_turns_faster_than_the_cooldown():
