@@ -116,5 +116,5 @@ def _kills(conn: Connection, statements: str, values: Sequence[int | str]) -> bo
 
 
 def last_session_id(conn: Connection) -> int:
-    query = "SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Connections'"
+    query = "SELECT VARIABLE_VALUE FROM performance_schema.session_status WHERE VARIABLE_NAME = 'Connections'"
     return int(conn.scalar(query))

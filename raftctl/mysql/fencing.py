@@ -25,7 +25,7 @@ WHERE USER NOT IN ('system user', 'event_scheduler', 'unauthenticated user', %s,
   AND COMMAND <> 'Daemon'
 """
 _WAITING_COMMITS = """
-SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_wait_sessions'
+SELECT VARIABLE_VALUE FROM performance_schema.session_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_wait_sessions'
 """
 _SHORT_WAIT_SECONDS = 1
 

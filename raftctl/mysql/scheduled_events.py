@@ -22,7 +22,7 @@ _STATUSES: Final = {"ENABLED": EventStatus.ENABLED, "DISABLED": EventStatus.DISA
 _SERVER: Final = """
 SELECT @@GLOBAL.gtid_executed AS executed, @@GLOBAL.event_scheduler AS scheduler, @@server_uuid AS server_uuid,
        UNIX_TIMESTAMP() - CAST(VARIABLE_VALUE AS SIGNED) AS started
-FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Uptime'
+FROM performance_schema.session_status WHERE VARIABLE_NAME = 'Uptime'
 """
 # EXECUTE_AT is in the event's time zone.
 _EVENTS: Final = """

@@ -12,7 +12,6 @@ import shutil
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +21,9 @@ from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
+from raftctl.hosts.activity import MysqldActivity
+from raftctl.hosts.local import LocalHost
 from raftctl.hosts.services import Unit
-from raftctl.hosts.work_done import while_it_works
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.inventory.relations import even_number, require_layout
@@ -37,7 +37,7 @@ from raftctl.sandbox.host import SandboxHost, stop_together
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
 from raftctl.sandbox.mysqld import greets, prepare
 from raftctl.sandbox.network import NamespaceNetwork, is_free, require_namespaces
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
 
 __all__ = ["AnySandbox", "Sandbox", "Target", "exclusive", "open_or_plan", "open_sandbox"]
 
@@ -128,11 +128,12 @@ class Sandbox(AnySandbox):
         place, services = self.layout.place(self.directory, member), self.host(member.name).services
         starts_max = _STARTS_OF_A_MEMBER if self._config(member.name).exists() else 1
         seen: set[int | None] = set()
-        find_pid = partial(services.main_pid, Unit.MYSQLD, timeout=_POWER_SECONDS)
-        for pid in while_it_works(find_pid, idle_seconds=_MYSQLD_START_SECONDS, every=_POLL_SECONDS):
+        activity = MysqldActivity(LocalHost(member.name), services)
+        for deadline in Deadline(Patience(_MYSQLD_START_SECONDS)).tries(_POLL_SECONDS):
             if greets(place.socket):
                 return True
-            seen.add(pid)
+            activity.look(deadline)
+            seen.add(pid := services.main_pid(Unit.MYSQLD, timeout=_POWER_SECONDS))
             if len(seen - {None, pid}) >= starts_max:
                 return False
         log = place.error_log if any(seen) else self.host(member.name).log_of(Unit.MYSQLD)  # of the pre-start check

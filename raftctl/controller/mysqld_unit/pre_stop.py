@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import signal
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -25,9 +24,10 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
 from raftctl.errors import HostError, MySQLError, RaftctlError
+from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.held_process import MysqldKiller
+from raftctl.hosts.local import LocalHost
 from raftctl.hosts.services import Unit, local_services
-from raftctl.hosts.work_done import while_it_works
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
@@ -35,10 +35,10 @@ from raftctl.mysql.connection.client import Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.group import plugin
 from raftctl.mysql.observe.probe import observe
-from raftctl.waiting import Deadline, retry, wait_until
+from raftctl.waiting import Deadline, Patience, retry, wait_until
 
 CALL_SECONDS: Final = 2.0
-CLEAN_STOP_SECONDS: Final = 60.0  # a shutdown that is idle for this long is killed, which is safe
+CLEAN_STOP_SECONDS: Final = Patience(60.0)  # a shutdown that is idle for this long is killed, which is safe
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
@@ -205,9 +205,11 @@ class _PlannedStop:
             return "mysqld was killed, because it accepted writes again"
         self._services.kill(Unit.MYSQLD, signal.SIGTERM, timeout=CALL_SECONDS)
         with contextlib.suppress(HostError):
-            find_pid = partial(self._services.main_pid, Unit.MYSQLD, timeout=CALL_SECONDS)
-            if any(now != pid for now in while_it_works(find_pid, idle_seconds=CLEAN_STOP_SECONDS)):
-                return "mysqld stopped"
+            activity = MysqldActivity(LocalHost(self._config.node), self._services)
+            for deadline in Deadline(CLEAN_STOP_SECONDS).tries():
+                if self._services.main_pid(Unit.MYSQLD, timeout=CALL_SECONDS) != pid:
+                    return "mysqld stopped"
+                activity.look(deadline)
         self._killer.kill()
         return "mysqld did not stop in time and was killed"
 

@@ -77,7 +77,7 @@ SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTI
         WHERE CHANNEL_NAME IN ('group_replication_applier', 'group_replication_recovery') AND LAST_ERROR_NUMBER <> 0)
         AS applier_errors,
        ({_SCHEMA_CHANGE}) AS schema_change
-FROM performance_schema.global_status AS one_row
+FROM performance_schema.session_status AS one_row
 LEFT JOIN performance_schema.replication_group_member_stats AS own ON own.MEMBER_ID = @@server_uuid
 LEFT JOIN performance_schema.replication_connection_status AS channel
        ON channel.CHANNEL_NAME = 'group_replication_applier'

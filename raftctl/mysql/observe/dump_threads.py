@@ -23,7 +23,7 @@ SELECT @@GLOBAL.port AS port, @@GLOBAL.rpl_semi_sync_source_wait_for_replica_cou
   AND @@GLOBAL.rpl_semi_sync_source_timeout > {_DAY_MS} AND @@GLOBAL.rpl_semi_sync_source_wait_point = 'AFTER_SYNC'
   AND @@GLOBAL.sync_binlog = 1 AND @@GLOBAL.innodb_flush_log_at_trx_commit = 1
   AND NOT @@GLOBAL.read_only AND NOT @@GLOBAL.offline_mode) AS acks
-FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status'
+FROM performance_schema.session_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status'
 """  # noqa: S608 (a constant)
 
 

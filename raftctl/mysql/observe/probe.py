@@ -32,7 +32,7 @@ _LONG_GTIDS: Final = 4000  # characters: about 100 UUIDs
 # MySQL refuses or delays all other queries.
 # The order of the queries matters: gtid_owned first, gtid_executed last. A transaction leaves gtid_owned only after it
 # has entered gtid_executed. So everything that was in the binary log at the first query is in one of the two sets.
-# MySQL sums global_status over all sessions each time that it is named, so only the last query names it.
+# Read session_status, which also has the server-wide variables: MySQL sums global_status over all sessions.
 _CHANNEL = """
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
@@ -88,7 +88,7 @@ DATABASE() <=> 'performance_schema' AND EXISTS (
 # Three JSON arrays, not a UNION: a UNION needs a temporary table, which may fail when the disk is full.
 _STATUS = f"""
   (SELECT JSON_ARRAYAGG(JSON_OBJECT('name', VARIABLE_NAME, 'value', VARIABLE_VALUE))
-   FROM performance_schema.global_status
+   FROM performance_schema.session_status
    WHERE VARIABLE_NAME IN ('Uptime', 'Threads_connected', 'Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients',
                            'Rpl_semi_sync_source_wait_sessions', 'Rpl_semi_sync_replica_status',
                            'Rpl_semi_sync_source_tx_waits', 'Rpl_semi_sync_source_tx_wait_time',

@@ -38,7 +38,7 @@ _REPLICATION_OPTIONS: Final = f"""SELECT JSON_OBJECT(
 _SETTINGS: Final = """SELECT JSON_OBJECT(
   'variables', (SELECT JSON_OBJECTAGG(LOWER(VARIABLE_NAME), IFNULL(VARIABLE_VALUE, ''))
                 FROM performance_schema.global_variables),
-  'redo', (SELECT VARIABLE_VALUE FROM performance_schema.global_status
+  'redo', (SELECT VARIABLE_VALUE FROM performance_schema.session_status
            WHERE VARIABLE_NAME = 'Innodb_redo_log_enabled'))"""
 _SYSTEM_DIRECTORIES: Final = frozenset({"mysql", "sys", "performance_schema"})
 _DEFINITION: Final = re.compile(r"(.+)_\d+\.sdi")

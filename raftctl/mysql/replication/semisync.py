@@ -36,7 +36,7 @@ SELECT @@GLOBAL.rpl_semi_sync_source_enabled AS enabled,
        @@GLOBAL.rpl_semi_sync_source_wait_point AS wait_point,
        @@GLOBAL.rpl_semi_sync_source_wait_no_replica AS wait_no_replica,
        VARIABLE_VALUE = 'ON' AS in_force
-FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status'
+FROM performance_schema.session_status WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_status'
 """
 
 
@@ -247,7 +247,7 @@ def waiting_sessions(conn: Connection) -> int:
 def _status(conn: Connection, name: str) -> str | None:
     """Return the status variable Rpl_semi_sync_`name`, None without the plugin."""
     value: str | None = conn.scalar(
-        "SELECT VARIABLE_VALUE FROM performance_schema.global_status WHERE VARIABLE_NAME = %s",
+        "SELECT VARIABLE_VALUE FROM performance_schema.session_status WHERE VARIABLE_NAME = %s",
         (f"Rpl_semi_sync_{name}",),
     )
     return value

@@ -149,7 +149,7 @@ def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Diagnosis)
     since = min((view.members[m].receiving_age for m in up), default=RESTART_SECONDS)
     if since >= RESTART_SECONDS or not all(is_far_behind(r) or _is_held_behind(state, r) for r in up.values()):
         return None
-    known = [seconds for report in up.values() if (seconds := work_seconds(report)) is not None]
+    known = [seconds for report in up.values() if (seconds := work_seconds(report))]
     if known and (min(known) < RESTART_SECONDS or len(up) > max(state.required_acks, 1)):
         return None
     why = f"{diagnosis.why}, but replication lags on {', '.join(up)}. So raftctl waits for the primary to restart"

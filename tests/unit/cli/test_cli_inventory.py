@@ -38,7 +38,10 @@ def test_json(path: Path) -> None:
     done = run_program("inventory", "-i", str(path), "-o", "json", timeout=120)
     assert done.returncode == 0, done.stderr
     (cluster,) = json.loads(done.stdout)["clusters"]
-    assert (cluster["name"], cluster["settings"]["failover"]) == ("orders", {"automatic": False, "cooldown": "1m"})
+    assert (cluster["name"], cluster["settings"]["failover"]) == (
+        "orders",
+        {"automatic": False, "cooldown": "1m", "fast_catch_up": True},
+    )
     assert [[host[key] for key in ("name", "address", "role", "zone", "priority")] for host in cluster["hosts"]] == [
         ["db1.example.com", "192.0.2.11", "data", "a", 5],
         ["db2", "192.0.2.12", "data", "", 0],

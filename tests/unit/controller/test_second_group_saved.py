@@ -29,7 +29,9 @@ class Executor(ActionExecutor):
     def __init__(self, directory: Path, origin: int, monkeypatch: pytest.MonkeyPatch) -> None:
         context: Any = SimpleNamespace(directory=directory, cluster_id="", log=SimpleNamespace(state=STATE))
         unused: Any = None
-        super().__init__(context, authorities=unused, unsynced=unused, spare=unused, cloning=unused, kill=unused)
+        super().__init__(
+            context, authorities=unused, unsynced=unused, relaxed=unused, spare=unused, cloning=unused, kill=unused
+        )
         self.group_record.change(lambda _: GroupRecord(origin=1, newest=1))
         self.history: list[str] = []
         log = made.binlog(GTIDSet(), map(made.transaction, LOGGED.intervals()))

@@ -12,9 +12,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.state import Member, MemberRole
+from raftctl.controller.mysqld_unit import recovery_note
 from raftctl.controller.mysqld_unit.recovery_note import RecoveryNote
 from raftctl.controller.mysqld_unit.surroundings import Surroundings
-from raftctl.hosts import work_done
 from raftctl.member_files.config import ServicesConfig
 from raftctl.operations import force_members
 from tests.support.builders.member_facts import healthy
@@ -59,11 +59,8 @@ def clock(monkeypatch):
     return made
 
 
-def test_a_process_gets_time_while_it_works(clock, monkeypatch):
-    assert work_done.cpu_seconds(os.getpid()) == pytest.approx(time.process_time(), abs=1.5)
-    monkeypatch.setattr(work_done, "cpu_seconds", lambda _: min(clock.now, 500))
-    assert set(work_done.while_it_works(lambda: 7, idle_seconds=60)) == {7}
-    assert clock.now == 560
+def test_the_cpu_time_of_a_process_is_read():
+    assert recovery_note.cpu_seconds(os.getpid()) == pytest.approx(time.process_time(), abs=1.5)
 
 
 def test_force_members_waits_for_progress_but_not_for_a_circle(clock):
