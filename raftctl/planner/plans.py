@@ -42,6 +42,9 @@ class CatchUp(enum.Enum):
 
     DURABLE = "durable"  # none
     GUARD = "guard"  # it syncs its relay log, so that it could replace a new primary that loses power meanwhile
+    # A guard that lacks nothing, and does not connect yet. For each transaction that the source skips, it would get a
+    # heartbeat and sync its relay log, and the first write would queue behind these.
+    STAND_BY = "stand-by"
     BEGIN = "begin"
     RELAXED = "relaxed"
     END = "end"

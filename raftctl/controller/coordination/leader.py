@@ -41,6 +41,7 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
+from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.switch_back import planned_stop, renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
 from raftctl.planner.view import ClusterView
@@ -134,8 +135,12 @@ class Leader:
         return tuple(sorted(name for name in members if self.book.age(name, now) >= deadline))
 
     def concerns_all(self, report: MemberReport) -> bool:
-        """Whether `report` comes from the primary. If there is no primary, the previous and the next count."""
+        """Whether `report` comes from the primary. If there is no primary, the previous and the next count.
+
+        All reports count while a member catches up, because it judges by them whether it may skip fsyncs (R21)."""
         state = self._log.state
+        if needs_reports(state, self.book.all_latest()):
+            return True
         return report.member in ((state.primary,) if state.primary else (state.previous_primary, state.target))
 
     def attend(self) -> float:

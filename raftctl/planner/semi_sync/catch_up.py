@@ -64,8 +64,11 @@ class Relaxation:
         if wanted and (own.member == state.primary or waited >= self._turn_seconds(state, own.member, others)):
             return CatchUp.BEGIN
         primary = others.get(state.primary)
-        is_needed = state.phase is Phase.PROMOTING and _backlog(primary) >= self._limits.promotion
-        return CatchUp.GUARD if is_needed or (primary and primary.relaxed) else CatchUp.DURABLE
+        left = _backlog(primary) if state.phase is Phase.PROMOTING else 0
+        lacks_nothing = own.member in state.sync_set and state.required_gtids <= own.on_disk and not own.forgot
+        if left >= self._limits.replica and lacks_nothing:
+            return CatchUp.STAND_BY
+        return CatchUp.GUARD if left >= self._limits.promotion or (primary and primary.relaxed) else CatchUp.DURABLE
 
     def _is_wanted(
         self,
@@ -91,6 +94,11 @@ class Relaxation:
         """Replicas often fall behind together, so they queue by name. If two still begin at once, both end again."""
         behind = [m for m in state.data_members if m < me and _backlog(others.get(m)) >= self._limits.caught_up]
         return TURN_SECONDS * len(behind)
+
+
+def needs_reports(state: ClusterState, reports: Mapping[str, MemberReport]) -> bool:
+    """Whether a member is so far behind that it may skip fsyncs."""
+    return any(_backlog(reports.get(name)) >= Limits().caught_up for name in state.data_members)
 
 
 def _backlog(report: MemberReport | None) -> int:
@@ -160,7 +168,12 @@ def without_own_settings(seen: MySQLObservation, part: CatchUp) -> MySQLObservat
 def with_catch_up(plan: LocalPlan, part: CatchUp) -> LocalPlan:
     """Add the change of the mode to a role's plan. No server opens before its fsyncs are back."""
     actions = plan.actions
-    if part in (CatchUp.DURABLE, CatchUp.GUARD) or any(isinstance(action, do.Fence) for action in actions):
+    if part is CatchUp.STAND_BY and do.StartReceiver() in actions:
+        actions = tuple(action for action in actions if action != do.StartReceiver())
+        return replace(plan, actions=actions, note="connects when the primary has nearly applied its backlog")
+    if part in (CatchUp.STAND_BY, CatchUp.DURABLE, CatchUp.GUARD) or any(
+        isinstance(action, do.Fence) for action in actions
+    ):
         return plan
     early = tuple(takewhile(lambda action: action != do.WaitApplied(), actions))
     if part is CatchUp.END or any(isinstance(action, do.EnableWrites | do.Rebuild) for action in early):

@@ -44,7 +44,8 @@ def keep_syncing(state: ClusterState, me: str, seen: MySQLObservation, context: 
 
     A passive one gets the mark too, so that it is not promoted with a relay log that a power cut has torn. During a
     promotion no other one gets it, because the new primary may rely on a report without the mark (rule R21)."""
-    is_guard = context.catch_up is CatchUp.GUARD or (state.phase is Phase.PROMOTING and not context.unsynced)
+    is_guard = context.catch_up in (CatchUp.GUARD, CatchUp.STAND_BY)
+    is_guard = is_guard or (state.phase is Phase.PROMOTING and not context.unsynced)
     if (state.settings.acknowledge_from == "memory" and not is_guard) or me in state.passive:
         return (do.SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
     return sync_for_good(context) if seen.relay_log_synced else (do.SyncRelayLog(each_event=True),)

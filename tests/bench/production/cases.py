@@ -213,7 +213,7 @@ def all_behind(bench: Bench) -> Iterator[Samples]:
 
 
 def by_hand(bench: Bench) -> Iterator[Samples]:
-    """One replica applies without fsyncs, and the other beside it with them, as in a failover."""
+    """One replica applies without fsyncs, and the other beside it with them. Clients try both, as in a failover."""
     primary = bench.settled_primary()
     quick, durable = bench.others(primary)
     settings = "SET GLOBAL sync_binlog = %s, GLOBAL innodb_flush_log_at_trx_commit = %s"
@@ -222,7 +222,7 @@ def by_hand(bench: Bench) -> Iterator[Samples]:
     with contextlib.ExitStack() as held:
         _held_backlog(bench, primary, held)
         wanted = str(load.executed(admin[primary]))
-        with bench.slow_fsyncs():
+        with bench.slow_fsyncs(), _writing(bench, (quick, durable)):
             held.close()
             began = time.monotonic()
             admin[quick].scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s)", (wanted,))

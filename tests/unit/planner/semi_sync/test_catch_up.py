@@ -17,7 +17,7 @@ from raftctl.planner.plans import CatchUp
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.semi_sync.catch_up import TURN_SECONDS, Limits, Relaxation
 from raftctl.planner.semi_sync.failover import choose, consider_failover
-from raftctl.planner.semi_sync.local import promised_epoch
+from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
@@ -90,6 +90,16 @@ def test_it_begins_late_and_goes_on_nearly_to_the_end():
     assert part(seen=behind(999)) is part(seen=behind(lag=4.0)) is CatchUp.DURABLE
     parts = [part(seen=behind(left, 0.1, changed_settings=RELAXED), own={"relaxed": True}) for left in (100, 99)]
     assert parts == [CatchUp.RELAXED, CatchUp.END]
+
+
+def test_a_replica_syncs_for_a_new_primary_and_connects_when_that_is_nearly_ready():
+    state, complete = replace(PROMOTING, primary="db2"), {"seen": CURRENT}
+    parts = [part(state, own=complete, db2={"seen": behind(left)}) for left in (1000, 999, 99)]
+    assert parts == [CatchUp.STAND_BY, CatchUp.GUARD, CatchUp.DURABLE]
+    assert part(state, db2={"seen": behind()}) is CatchUp.GUARD, "it has more to receive"
+    waiting = replace(CURRENT, channel=a_channel(source="db2", receiver="OFF"))
+    plans = [decide_local(state, "db3", waiting, a_context(catch_up=one)).actions for one in parts[:2]]
+    assert plans == [(), (do.StartReceiver(),)]
 
 
 def test_replicas_that_fall_behind_together_take_turns():
