@@ -113,8 +113,10 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
         why = stuck or f"{state.primary} still has {left} received transactions to apply"
         why = f"{why}, but {target} has applied all"
         return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
-    is_worth_it = stuck or (is_slow and infeasible(state, view) is None)
-    outside = [m for m in ready if _may_join(state, view, m, seen)] if is_worth_it else []
+    outside = [m for m in ready if _may_join(state, view, m, seen)]
+    joined = msgspec.structs.replace(state, sync_set=(*state.sync_set, *outside))
+    if not stuck and (not is_slow or infeasible(joined, view)):
+        return None
     if outside and is_promoting:
         return CompletePromotion(based_on=state.version)  # only then may the sync set change
     admitted = next((m for m in outside if m not in state.locked), "")

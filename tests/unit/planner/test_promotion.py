@@ -57,7 +57,7 @@ def gives_way(state=PROMOTING, **facts):
     [
         ({"db3": READY}, "db3", "A:1-100"),
         ({"db1": replace(READY, gtid_executed=gtids("A:1-102"))}, "db1", "A:1-102"),
-        ({"db2": AT_WORK, "closed": 0.0, "backlog_seconds": 120.0}, "db1", "A:1-100"),
+        ({"db2": AT_WORK, "db3": a_replica(executed="A:1-99"), "backlog_seconds": 120.0}, "db1", "A:1-100"),
     ],
     ids=["to a replica", "to the old primary", "one that is only slow"],
 )
