@@ -91,6 +91,7 @@ class Scene:
     def relaxed_replica(self):
         with self.backlog_on(self.first):
             wait_until(lambda: self.seen(self.first).apply_lag_seconds > 5, what="it lags", timeout=WAIT_SECONDS)
+            wait_until(lambda: not self.seen(self.second).backlog, what="the other one has had its turn", timeout=180)
             assert self.fsyncs(self.first) == DURABLE, "an applier that stands still gains nothing"
         return self._applying_relaxed(self.first)
 
