@@ -114,7 +114,14 @@ class Scene:
     def members_with(self, kind):
         return {entry.member for entry in self.stage.history() if entry.index > self._since and entry.kind == kind}
 
+    def wait_applied(self):
+        def is_done(status):
+            return status.health == "ok" and not any(row.mysql.backlog for row in status.members)
+
+        self.stage.wait(is_done, "all backlogs are applied", 300)
+
     def verify(self, *, rebuilt=()):
+        self.wait_applied()
         self.stage.wait_equal(self.stage.healthy_primary())
         for name in NAMES:
             assert self.sql(name, "SELECT SUM(n) FROM scanned; SELECT SUM(n) FROM added").split() == [str(UPDATES)] * 2
@@ -183,7 +190,7 @@ def test_a_replica_that_loses_power_in_a_catch_up_is_rebuilt(stage, scene):
 def test_a_crash_of_mysqld_in_a_catch_up_and_a_power_cut_just_after_it_cost_nothing(stage, scene):
     replica = scene.relaxed_replica()
     stage.sandbox.kill(replica, Target.MYSQLD)
-    stage.wait_equal(scene.primary)
+    scene.wait_applied()
     wait_until(lambda: not scene.is_marked(replica), what="the mark goes")
     cut_power(stage, [replica])
     power_on(stage, [replica])
