@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
+import threading
 import time
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
+from raftctl import waiting
 from raftctl.cluster.state import Member, MemberRole
 from raftctl.controller.mysqld_unit import recovery_note
 from raftctl.controller.mysqld_unit.recovery_note import RecoveryNote
@@ -54,8 +56,15 @@ def test_who_is_cut_off(tmp_path, listens, is_cut_off):
 def clock(monkeypatch):
     """Each pause takes a second."""
     made = SimpleNamespace(now=0)
-    monkeypatch.setattr(time, "monotonic", lambda: made.now)
-    monkeypatch.setattr(time, "sleep", lambda _: setattr(made, "now", made.now + 1))
+    own = threading.current_thread()
+
+    def sleep(seconds):
+        if threading.current_thread() is own:
+            made.now += 1
+        else:  # an earlier test may have left a thread that polls
+            time.sleep(seconds)
+
+    monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: made.now, sleep=sleep))
     return made
 
 
