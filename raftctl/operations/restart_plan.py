@@ -189,14 +189,12 @@ def warning(status: ClusterStatus, plan: Plan) -> str | None:
     for name in plan.names:
         left, needed = _copies(status, name)
         if left < needed and name not in plan.down:
-            waits = "wait some seconds, and then " if _counts_acks(status) else ""
             copies = f"have {left} copies instead of {needed}"
             if left == 1:
                 copies = "are only on the primary: if that is lost meanwhile, no failover follows"
-            return f"while a data member restarts, writes {waits}{copies} (durability_policy: available)"
+            return f"while a data member restarts, writes {copies} (durability_policy: available)"
         if _leaves_one_zone(status, name) and name not in plan.down:
-            what = "writes wait some seconds, and then are only in one zone"
-            return f"while {name} restarts, {what} (durability_policy: available)"
+            return f"while {name} restarts, writes are only in one zone (durability_policy: available)"
     return None
 
 

@@ -251,6 +251,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.failed_paths,
         mysql.unreplicated,
         mysql.stall is None,
+        mysql.commits_wait_seconds > 0,
         mysql.state,
         mysql.errant,
         mysql.harmless,
@@ -259,5 +260,6 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         mysql.incomplete,
         seen and (seen.writable, seen.semi_sync.replica_enabled, seen.semi_sync.replica_status),
         seen and seen.channel and (seen.channel.receiver, seen.channel.hears(deaf_seconds)),
+        seen and seen.semi_sync.clients,
         seen and seen.group and seen.group.members,
     )

@@ -71,7 +71,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     `failover_seconds`: time since this controller learned of the last failover. The failover may have begun earlier.
     `voters` and `learners`: Raft's configuration.
     `lease_timeout`: the longest election timeout under which a lease that may still run was granted.
-    `resting`: locked-out replicas that have failed too often in a row to be admitted again now."""
+    `resting`: locked-out replicas that have failed too often in a row to be admitted again now.
+    `stopping`: replicas that have just announced a planned stop of their mysqld."""
 
     members: dict[str, Seen]
     listening_seconds: float
@@ -81,6 +82,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     learners: tuple[str, ...] = ()
     lease_timeout: float = 0.0
     resting: tuple[str, ...] = ()
+    stopping: tuple[str, ...] = ()
 
     @property
     def waited_seconds(self) -> float:

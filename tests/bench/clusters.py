@@ -106,10 +106,10 @@ class System:
 
 @contextlib.contextmanager
 def managed(
-    *settings: str, nodes: int = 3, options: Mapping[str, str] | None = None, vip: bool = False
+    *settings: str, nodes: int = 3, witnesses: int = 0, options: Mapping[str, str] | None = None, vip: bool = False
 ) -> Iterator[System]:
     """`settings`: raftctl's. `options`: mysqld's."""
-    with planned(Shape(nodes, 0, True, parse_settings((REPEATED, *settings)), vip=vip), options) as sandbox:
+    with planned(Shape(nodes, witnesses, True, parse_settings((REPEATED, *settings)), vip=vip), options) as sandbox:
         yield System(stage_of(sandbox))
 
 
@@ -170,6 +170,7 @@ START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]]
     names.RAFTCTL: managed,
     names.FROM_DISK: partial(managed, "acknowledge_from=disk"),
     names.ENGINE_GROUP: partial(managed, "engine=group"),
+    names.TWO: partial(managed, nodes=2, witnesses=1),
     names.FIVE: partial(managed, nodes=5),
     names.NINE: partial(managed, nodes=9),
     names.HASTY: partial(managed, "raft.election_timeout=200ms"),

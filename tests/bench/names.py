@@ -4,6 +4,7 @@ from typing import Final
 
 RAFTCTL: Final = "raftctl"
 FROM_DISK: Final = "raftctl, disk"
+TWO: Final = "raftctl, 2 members and a witness"
 FIVE: Final = "raftctl, 5 members"
 NINE: Final = "raftctl, 9 members"
 HASTY: Final = "raftctl, 200 ms"
@@ -25,7 +26,7 @@ WITH_REGION: Final = "raftctl, zones and region"
 PLAIN_ZONED: Final = "plain semi-sync, zones"
 
 ALL: Final = (
-    *(RAFTCTL, FROM_DISK, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
+    *(RAFTCTL, FROM_DISK, TWO, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
     *(GROUP, GROUP_TUNED, PLAIN, SCRIPT, SCRIPT_FROM_DISK, SCRIPT_OF_NINE),
     *(ZONED, WITH_REGION, PLAIN_ZONED),
     *(GROUP_WITH_VIP, EARLIER, EARLIER_GROUP),

@@ -139,6 +139,7 @@ BLOCKS: Final = {
         clusters_mb="the memory that this adds (MB)",
     ),
     "package": Block(("package",), tables.package),
+    "replica-loss": Block(("replica-loss",), tables.replica_loss),
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
 }

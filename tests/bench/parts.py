@@ -10,7 +10,18 @@ import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.bench import address, drivers, footprint, group_commits, names, outages, package, throughput, zones
+from tests.bench import (
+    address,
+    drivers,
+    footprint,
+    group_commits,
+    names,
+    outages,
+    package,
+    replica_loss,
+    throughput,
+    zones,
+)
 from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
@@ -66,6 +77,7 @@ PARTS: Final = {
     NEW_LOGIN: Part((names.WITH_VIP,), (address.killed_while_searching,)),
     DRIVERS: Part(names.WITH_DRIVERS, drivers.STEPS),
     "bare-switchover": Part((names.RAFTCTL, names.SCRIPT), (outages.switchover,)),
+    "replica-loss": Part((names.TWO,), (replica_loss.pauses,)),
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),

@@ -258,6 +258,17 @@ def package(runs: Sequence[Run]) -> str:
     )
 
 
+def replica_loss(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    faults = {"killed": "mysqld killed", "frozen": "mysqld frozen", "host_frozen": "host frozen", "isolated": "cut off"}
+    against = ("primary's host frozen", run.of("host_lost", names.TWO), "≤ 1.3")
+    rows = [
+        _row(f"{title}: longest pause (s)", run.of(f"replica_{key}", names.TWO), *(against if key in faults else ()))
+        for key, title in (faults | {"stopped": "planned stop", "back": "return"}).items()
+    ]
+    return _with_targets(rows)
+
+
 def zones(runs: Sequence[Run]) -> str:
     """Like `backups`. Commits are compared within a round, because the speed of the disk drifts."""
     (run,) = runs
@@ -275,7 +286,9 @@ def zones(runs: Sequence[Run]) -> str:
         commit("commit with `durability: zone` (ms)", zoned, "plain semi-sync", names.PLAIN_ZONED),
         _row("primary's zone lost: no writes for (s)", run.of("zone_lost", zoned), "its host", host, "≤ 1.3"),
         _row("the same, with the Raft leader in it (s)", run.of("leader_lost", zoned), "its host", host, "≤ 1.3"),
-        _row("other data zone lost: no writes for (s)", run.of("other_zone_lost", zoned)),
+        _row(
+            "other data zone lost: no writes for (s)", run.of("other_zone_lost", zoned), "primary's host", host, "≤ 1.3"
+        ),
         commit("with a region: commit (ms)", distant, "without", zoned),
         _row("with a region: primary's host lost (s)", run.of("host_lost", distant), "without", host, "≤ 1.1"),
         _row("the leader's CPU time with 30 non-voters (ms/s)", many, "with 3", few, "≤ 10"),

@@ -317,7 +317,7 @@ class Api:
         return await self._on_leader(request, command, self._node.commit)
 
     async def pre_stop(self, request: web.Request) -> web.Response:
-        """Ask the leader to make another member primary, because this host's mysqld is about to stop."""
+        """Ask the leader to do without this member, because this host's mysqld is about to stop."""
         _refuse_parameters(request)
         return _outcome(await self._node.requests.ask(PreStop()))
 

@@ -41,6 +41,7 @@ from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
+from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.switch_back import planned_stop, renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
@@ -56,6 +57,7 @@ TOLERANCE_SECONDS: Final = 0.25  # anybody may ask for metrics, so an answer is 
 TOLERANCE_RETRY_SECONDS: Final = 10.0  # after an error, so that it does not fill the log
 READ_SECONDS: Final = 2.0
 RESHAPE_SECONDS: Final = 5.0
+STOPPING_SECONDS: Final = 3.0  # after its last PreStop, a mysqld has begun to shut down within this time
 RECORD_BYTES_MAX: Final = 4000
 KIND_LENGTH_MAX: Final = 50
 WHY_LENGTH_MAX: Final = 900  # in characters; at four bytes each, they still fit in RECORD_BYTES_MAX
@@ -94,6 +96,7 @@ class Leader:
         self._recorded: set[tuple[Reason, int]] = set()
         self._why_away = ""
         self._readmissions = ReadmissionBackoff()
+        self._stopping_until: dict[str, float] = {}
         log.listen(self._state_changed)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
@@ -187,7 +190,8 @@ class Leader:
             voters=status.voters,
             learners=status.learners,
         )
-        return msgspec.structs.replace(view, lease_timeout=self._log.timers.lease_timeout)
+        stopping = tuple(member for member, until in self._stopping_until.items() if now < until)
+        return msgspec.structs.replace(view, lease_timeout=self._log.timers.lease_timeout, stopping=stopping)
 
     def fault_tolerance(self) -> FaultTolerance | None:
         """Return what the planner expects of the next faults, None if this node does not lead or cannot tell."""
@@ -215,10 +219,12 @@ class Leader:
         """Return the seconds until the leader decides again, if no event wakes it earlier.
 
         The pause is long in a healthy cluster, and short otherwise. The long pause delays no failover: the leader
-        switches to the short pause as soon as it notices that the primary's reports are late."""
+        switches to the short pause as soon as it notices that the primary's reports are late, or its commits wait."""
         state, timeout = self._log.state, self.settings.election_timeout
         is_whole = state.phase is Phase.STEADY and len(state.sync_set) == len(state.data_members)
-        if is_whole and not self.refusals and not self.misses_primary():
+        primary = self.book.latest(state.primary)
+        waits = primary is not None and primary.mysql is not None and primary.mysql.commits_wait_seconds > 0
+        if is_whole and not (self.refusals or waits or self.misses_primary()):
             return min(CALM_SECONDS_MAX, timeout / 2)
         return min(ROUND_SECONDS_MAX, timeout / 10)
 
@@ -299,8 +305,16 @@ class Leader:
             case PreStop():
                 await self._catch_up()
                 if self._log.state.primary not in ("", member):
-                    return refused([Refusal(Reason.NOT_PRIMARY, f"{member} is not the primary", member)])
+                    return refused([self._replica_stops(member)])
                 return await self._follow(plan_stop(self._log.state, self.view(), planned_stop(member)))
+
+    def _replica_stops(self, member: str) -> Refusal:
+        """Let the next rounds do without this replica. It asks again while the answer is CHANGE_UNDER_WAY."""
+        self._stopping_until[member] = self._clock() + STOPPING_SECONDS
+        self.poke()
+        if should_delay_stop(self._log.state, self.view(), member):
+            return Refusal(Reason.CHANGE_UNDER_WAY, f"commits still wait for {member}", member)
+        return Refusal(Reason.NOT_PRIMARY, f"{member} is not the primary", member)
 
     async def carry_out(self, request: PlannedRequest, *, dry_run: bool = False) -> OperationResult:
         """Carry out an operator's request. Raises NotLeader, ProposalLost, TimeoutError."""

@@ -94,7 +94,7 @@ class WriteHistory(msgspec.Struct, frozen=True, tag="write-history"):
 
 
 class PreStop(msgspec.Struct, frozen=True, tag="pre-stop"):
-    """Make another member primary, because this host or its mysqld stops (rule R8)."""
+    """This member's mysqld stops: replace it as the primary (rule R8), or let commits do without it (rule R6)."""
 
 
 class ShowCertificate(msgspec.Struct, frozen=True, tag="show-certificate"):

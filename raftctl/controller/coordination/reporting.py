@@ -104,7 +104,8 @@ class Reporter:
 
         Two reports in a row are never skipped. The primary skips none, because its reports renew its lease."""
         told, self._told = self._told, (report.version, report.mysql)
-        repeats = report.lease_seconds is None and self._told == told
+        is_waiting = report.unanswered_seconds >= self.leader.pace.report_interval
+        repeats = report.lease_seconds is None and self._told == told and not is_waiting
         if repeats:
             self._told = None
         return repeats

@@ -4,7 +4,9 @@ On SIGTERM, MySQL answers waiting commits with OK, although no replica has them.
 read-only and no commit is running.
 
 A primary first tries a switchover. If that fails, mysqld is fenced. Exception: with Group Replication, the primary
-leaves the group if possible, and the other members elect a new primary."""
+leaves the group if possible, and the other members elect a new primary.
+
+With `durability_policy: available`, a replica first waits until commits no longer need its acknowledgement."""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
-from raftctl.errors import HostError, MySQLError, RaftctlError
+from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local import LocalHost
@@ -35,12 +37,14 @@ from raftctl.mysql.connection.client import Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.group import plugin
 from raftctl.mysql.observe.probe import observe
+from raftctl.planner.refusal import Reason
 from raftctl.waiting import Deadline, Patience, retry, wait_until
 
 CALL_SECONDS: Final = 2.0
 CLEAN_STOP_SECONDS: Final = Patience(60.0)  # a shutdown that is idle for this long is killed, which is safe
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
+RELEASE_SECONDS: Final = 3.0
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
 
 
@@ -63,6 +67,8 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
         yield planned.switch_over(deadline)
     except RaftctlError as error:
         yield f"no switchover: {error}"
+    if not planned.release_commits(deadline):
+        yield "commits still need this replica, so they will wait for a moment"
     if stopped := planned.stop_group_writes():
         yield stopped
     fenced = planned.close()
@@ -117,6 +123,22 @@ class _PlannedStop:
             raise HostError("mysqld did not become a replica in time")
         wait_until(self._replicates, timeout=min(deadline.left, REPLICATE_SECONDS))
         return f"{self._facts().state.primary} is the primary now"
+
+    def release_commits(self, deadline: Deadline) -> bool:
+        """Tell the leader that this replica stops. Return False if it was still working on that when time ran out."""
+        state = self._state
+        if state is None or self._is_primary or not state.engine.traits.counts_acks:
+            return True
+
+        def is_released() -> bool:
+            try:
+                self._api.post({self._config.node: self._config.member}, "/v1/pre-stop", {}, CALL_SECONDS)
+            except RaftctlError as error:
+                return not (isinstance(error, RefusedError) and error.reason == Reason.CHANGE_UNDER_WAY)
+            return False  # it has become the primary meanwhile, and hands over
+
+        is_strict = state.settings.durability_policy == "strict"
+        return is_strict or bool(wait_until(is_released, timeout=min(deadline.left, RELEASE_SECONDS)))
 
     def _facts(self) -> MemberFacts:
         try:

@@ -290,11 +290,14 @@ class Memory:
         before = self.report.observation
         group = seen.group if seen else None
         primary = known.reports[state.primary].observation if state.primary in known.reports else None
+        # FlushPendingAcks would hold up this controller just when the leader lets commits go on without a replica.
+        may_go_on = state.settings.durability_policy == "available" and state.phase is Phase.STEADY
+        awaits_leader = may_go_on and self._commits.seconds < state.settings.silence_deadline
         return LocalContext(
             confirmed=known.confirmed,
             lease_valid=known.lease_valid,
             proofs=self.proofs.in_epoch(state.epoch),
-            commits_stalled=self._commits.is_due(now),
+            commits_stalled=self._commits.is_due(now) and not awaits_leader,
             stall=known.stall,
             tests_commit=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,
             replica_connected=self._commits.replica_connected,

@@ -20,6 +20,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, zones_of
+from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent
 from raftctl.planner.view import ClusterView, receives
 
 Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
@@ -33,7 +34,7 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
     """Return the next change to the semi-sync setup, or None if none is needed now.
 
     The setup says which replicas may acknowledge writes, and how many acknowledgements a write needs."""
-    change: Change | None = _activate(state, view)
+    change: Change | None = _activate(state, view) or _go_on_without(state, view)
     if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)):
         return change
     for member in state.data_members:
@@ -49,6 +50,16 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
         if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)):
             return change
     return _change_acks(state, view) if state.phase is Phase.STEADY else None
+
+
+def _go_on_without(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
+    """Lower k before any lockout. That takes one entry, and a replica that is soon back need not join again."""
+    away = excused(state, view)
+    left = len(state.unlocked_acknowledgers) - len(away)
+    if not away or left >= state.source_acks or state.phase is not Phase.STEADY:
+        return None
+    why = ", ".join(f"{m} {'is about to stop' if m in view.stopping else 'does not acknowledge'}" for m in away)
+    return ChangeAcks(based_on=state.version, required_acks=min(state.required_acks, left), source_acks=left, why=why)
 
 
 def _is_due_early(state: ClusterState, change: Change) -> bool:
@@ -114,7 +125,8 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     # Each decision restarts the grace, but the members of a lost zone do not get it one after the other.
     zone = state.members[member].zone
     is_next = zone and zone in zones_of(state, state.locked) and view.up(state, member) is None
-    if min(receiving_age, view.listening_seconds if is_next else view.waited_seconds) < GRACE_SECONDS:
+    waited = min(receiving_age, view.listening_seconds if is_next else view.waited_seconds)
+    if waited < GRACE_SECONDS and not _is_replaced(state, view, member):
         return None
     if len(able_without(state, view, member)) < state.required_acks and not _may_lower(state, view):
         # Writes wait for this member already, so removing it helps only if a rebuild can then begin.
@@ -123,6 +135,15 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     if _may_acknowledge(state, view, member):
         return None
     return Lockout(based_on=state.version, member=member, why=f"{member} does not receive from {state.primary}")
+
+
+def _is_replaced(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether durability was lowered, and others acknowledge instead. No failover is possible until `member` leaves."""
+    if state.settings.durability_policy != "available" or member in view.stopping or not is_absent(state, view, member):
+        return False
+    others = acknowledging(state, view)
+    is_lowered = state.source_acks < _wanted(state, state.acknowledgers) or not _far(state, view)
+    return is_lowered and 0 < state.source_acks <= len(others)
 
 
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -300,7 +321,7 @@ def _has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -
     report, primary = view.up(state, member), view.members.get(state.primary)
     observation = _observation(report)
     source = _observation(primary.earlier or primary.report) if primary else None
-    if observation is None or source is None or not receives(state, report):
+    if observation is None or source is None or not receives(state, report) or is_absent(state, view, member):
         return False
     return source.gtid_executed <= observation.holds
 
@@ -310,6 +331,8 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
     report = view.up(state, member)
     observation = _observation(report)
     if report is None or observation is None or report.version != state.version:
+        return None
+    if member in state.sync_set and _is_replaced(state, view, member):
         return None
     stays_out = state.is_to_go(member) and (member in state.sync_set or member == state.leaving)
     if stays_out and not _is_needed_after_all(state, view, member):
@@ -380,7 +403,7 @@ def joins(state: ClusterState, member: str) -> GrowSyncSet:
 
 def _far(state: ClusterState, view: ClusterView) -> list[str]:
     """Return the replicas in other zones on which commits can rely."""
-    able = able_without(state, view, state.primary)
+    able = [m for m in able_without(state, view, state.primary) if not is_absent(state, view, m)]
     return [m for m in able if not is_too_near(state, m, state.primary) and not state.is_to_go(m)]
 
 
@@ -419,5 +442,5 @@ def _why_active(state: ClusterState, view: ClusterView, member: str) -> str:
         return "it is outside the primary's zone"
     far = [m for m in state.unlocked_acknowledgers if not is_too_near(state, m, state.primary)]
     is_allowed = _may_lower(state, view) or not state.source_acks
-    is_alone = is_allowed and all(_leaves(state, view, m) for m in far)
+    is_alone = is_allowed and all(m in excused(state, view) or _leaves(state, view, m) for m in far)
     return "no other zone can, so they are only in one zone" if is_alone else ""

@@ -1,0 +1,85 @@
+"""With `durability_policy: available`: for which replicas should commits stop waiting now? (rule R6)
+
+That takes two witnesses: the replica seems to be absent, and the primary shows that its commits get no answer. So a
+replica that is only slow or still attaching keeps its place, and a primary that fails can still be replaced."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, judge
+from raftctl.planner.view import ClusterView
+
+WAITING_TIMEOUTS: Final = 0.4  # of the election timeout: two probes in a row have found the same commits waiting
+FRESH_REPORTS: Final = 1.5  # in report intervals: the primary has missed no report
+
+
+def excused(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the acknowledging replicas that are about to stop, or for which commits wait in vain."""
+    report, settings = view.up(state, state.primary), state.settings
+    if settings.durability_policy != "available" or report is None or not _is_sound(state, view):
+        return []
+    assert report.mysql is not None
+    semi_sync = report.observation.semi_sync if report.observation else None
+    has_too_few = semi_sync is not None and semi_sync.wait_sessions > 0 and semi_sync.clients < state.source_acks
+    waits = report.mysql.commits_wait_seconds >= WAITING_TIMEOUTS * settings.election_timeout
+
+    def is_missed(member: str) -> bool:
+        # A host that closes connections is neither frozen nor cut off. If mysqld had ended too, the primary would know.
+        return is_absent(state, view, member) and (has_too_few or (waits and not _has_hung_up(view, member)))
+
+    return [m for m in state.unlocked_acknowledgers if m in view.stopping or is_missed(m)]
+
+
+def _is_sound(state: ClusterState, view: ClusterView) -> bool:
+    """Whether the primary works at this very moment. Once it commits alone, no failover can follow."""
+    seen, interval = view.members[state.primary], state.settings.report_interval
+    is_fresh = max(seen.age, seen.report.unanswered_seconds) < FRESH_REPORTS * interval
+    is_open = view.mysql_state(state, state.primary) is MySQLState.PRIMARY and seen.report.epoch == state.epoch
+    return is_fresh and is_open and not _has_hung_up(view, state.primary)
+
+
+def _has_hung_up(view: ClusterView, member: str) -> bool:
+    return member in view.members and view.members[member].hung_up_seconds is not None
+
+
+def is_absent(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the replica seems to be dead, frozen or cut off, or is about to stop. A slow one gets more time."""
+    if member in view.stopping or _has_hung_up(view, member):
+        return True
+    verdict = judge(state, view, member)
+    if isinstance(verdict, Lost | Slow):
+        return view.up(state, member) is None
+    return fell_silent(state, view, member) is not None or _is_cut_off(state, view, member)
+
+
+def _is_cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the replica hears neither mysqld nor the controller of a primary that still hears the leader."""
+    channel, primary = channels_from_primary(state, view).get(member), view.report(state, state.primary)
+    if channel is None or channel.heard_seconds is None or primary is None:
+        return False
+    seen, settings = view.members[member], state.settings
+    is_deaf = channel.heard_seconds >= max(settings.deaf_seconds, settings.election_timeout - seen.age)
+    is_renewed = (primary.lease_seconds or 0.0) > settings.lease_ttl - 2 * settings.report_interval
+    return is_deaf and not seen.report.hears_primary and is_renewed
+
+
+def acknowledging(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the replicas that are present, and connected with semi-sync."""
+    present = (m for m in state.unlocked_acknowledgers if not is_absent(state, view, m))
+    return [m for m in present if (seen := view.observation(state, m)) and seen.semi_sync.replica_status]
+
+
+def should_delay_stop(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether commits still need this replica, and soon will not."""
+    source = view.observation(state, state.primary)
+    if state.settings.durability_policy != "available" or source is None or member not in state.unlocked_acknowledgers:
+        return False
+    able = len(set(acknowledging(state, view)) - {member})
+    is_writing = source.writable or state.phase is Phase.PROMOTING
+    # Its controller restarts the receiver when k falls to 0, and MySQL can hang if that happens during the shutdown.
+    own = view.observation(state, member)
+    is_changing = own is not None and own.semi_sync.replica_enabled and not state.source_acks
+    return is_writing and (is_changing or able < max(state.source_acks, source.semi_sync.waits_for))

@@ -1,0 +1,127 @@
+"""With `available`, commits soon do without a replica that is gone, and never without one that is only slow (R6)."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster import commands as c
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.state import Phase, Settings
+from raftctl.planner.semi_sync.absence import should_delay_stop
+from raftctl.planner.semi_sync.sync_set import maintain
+from tests.support.builders.planner_builders import (
+    a_channel,
+    a_member,
+    a_replica,
+    a_report,
+    a_semi_sync,
+    a_source,
+    a_state,
+    a_view,
+    applied,
+)
+
+AVAILABLE = Settings(durability_policy="available")
+TWO = a_state(data=2, settings=AVAILABLE)
+ALONE = replace(TWO, required_acks=0, source_acks=0)
+ZONED = a_state(
+    members=[replace(a_member(f"db{number}"), zone=zone) for number, zone in enumerate("aabb", 1)],
+    settings=replace(AVAILABLE, durability="zone"),
+    required_acks=1,
+    passive=("db2",),
+)
+DEAF = a_replica(channel=a_channel(heard_seconds=1.0))
+QUIET = a_replica(semi_sync=a_semi_sync(replica_enabled=False, replica_status=False))
+GONE = {
+    "mysqld died": {"db2": {"mysql": MySQLState.DOWN}},
+    "mysqld froze": {"db2": {"unanswered_seconds": 0.75}},
+    "host froze": {"ages": {"db2": 1.0}},
+    "host died": {"hung_up": {"db2": 0.1}, "clients": 0},
+    "link cut": {"db2": {"seen": DEAF, "hears_primary": False}},
+    "planned stop": {"stopping": ("db2",), "waits": 0.0},
+}
+STAYS = {
+    "slow": {"waits": 4.0},
+    "large transaction": {"db2": {"seen": DEAF}},
+    "attaching": {"db2": {"seen": a_replica(channel=None), "mysql": MySQLState.JOINING}, "clients": 0},
+    "its controller restarts": {"ages": {"db2": 3.0}, "hung_up": {"db2": 3.0}},
+    "only the leader misses it": {"ages": {"db2": 3.0}, "waits": 0.0},
+    "the leader was paused": GONE["host froze"] | {"listening": 0.2},
+    "the primary is silent": GONE["link cut"] | {"ages": {"db1": 0.5}},
+    "the primary hears nobody": GONE["link cut"] | {"db1": {"lease_seconds": 3.2}},
+    "the primary froze too": GONE["mysqld died"] | {"db1": {"unanswered_seconds": 0.5}},
+    "the primary died too": GONE["mysqld died"] | {"hung_up": {"db1": 0.1}},
+    "the primary is closed": GONE["mysqld died"] | {"db1": {"mysql": MySQLState.JOINING}},
+}
+
+
+def view_of(state, *, waits=0.5, clients=2, db1=(), db2=(), stopping=(), **more):
+    source = a_source(acks=state.source_acks, waiting=int(waits > 0), clients=clients)
+    primary = a_report("db1", state=state, **{"seen": source, "lease_seconds": 3.75, **dict(db1)})
+    primary = replace(primary, mysql=replace(primary.mysql, commits_wait_seconds=waits))
+    replica = a_report("db2", state=state, **{"hears_primary": True, **dict(db2)})
+    return replace(a_view(state, reports=[primary, replica], **more), stopping=stopping)
+
+
+def settled(state, **facts):
+    for _ in range(10):
+        if (command := maintain(state, view_of(state, **facts))) is None:
+            return state
+        state = applied(state, command)
+    raise AssertionError(state.history)
+
+
+@pytest.mark.parametrize("case", GONE)
+def test_durability_is_lowered_for_just_as_long_as_the_replica_is_gone(case):
+    lowered = settled(TWO, **GONE[case])
+    assert (lowered.source_acks, lowered.locked, lowered.version) == (0, (), TWO.version + 1)
+    assert settled(lowered, waits=0.0).required_acks == 1
+
+
+@pytest.mark.parametrize("case", STAYS)
+def test_the_replica_keeps_its_place(case):
+    assert settled(TWO, **STAYS[case]) == TWO
+
+
+@pytest.mark.parametrize("case", GONE)
+@pytest.mark.parametrize(
+    "state",
+    [a_state(data=2), a_state(settings=AVAILABLE), replace(TWO, phase=Phase.PROMOTING)],
+    ids=["strict", "another replica suffices", "in a promotion"],
+)
+def test_nothing_is_lowered(state, case):
+    assert settled(state, **GONE[case]) == state
+
+
+def test_the_remaining_replica_can_take_over_at_once():
+    state = settled(a_state(settings=replace(AVAILABLE, durability="all"), required_acks=2), **GONE["host froze"])
+    assert (state.required_acks, state.sync_set) == (1, ("db1", "db3"))
+
+
+def test_a_passive_replica_stands_in_only_for_the_whole_zone():
+    assert settled(ZONED, ages={"db3": 1.0}) == ZONED
+    state = settled(ZONED, ages={"db3": 1.0, "db4": 1.0})
+    assert (state.required_acks, state.sync_set, state.passive) == (1, ("db1", "db2"), ())
+
+
+def test_a_stop_waits_until_both_servers_have_followed_the_log():
+    def waits(state, **facts):
+        return should_delay_stop(state, view_of(state, stopping=("db2",), **facts), "db2")
+
+    assert waits(TWO)
+    assert waits(ALONE, db1={"seen": a_source(acks=1)}, db2={"seen": QUIET})
+    assert waits(ALONE)
+    assert not waits(ALONE, db2={"seen": QUIET})
+    assert not waits(TWO, missing=["db1"])
+    assert not waits(a_state(data=2))
+    assert not waits(a_state(settings=AVAILABLE))
+
+
+def test_the_last_replica_of_a_zone_stops_once_its_stand_in_acknowledges():
+    state = replace(ZONED, sync_set=("db1", "db2", "db3"), locked=("db4",))
+    facts = {"stopping": ("db3",), "missing": ["db4"], "waits": 0.0}
+    assert isinstance(maintain(state, view_of(state, **facts)), c.GrowSyncSet)
+    state = settled(state, **facts)
+    assert should_delay_stop(state, view_of(state, db2={"seen": QUIET}, **facts), "db3")
+    assert not should_delay_stop(state, view_of(state, **facts), "db3")
