@@ -10,6 +10,7 @@ from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
+from raftctl.cluster.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0
 NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
@@ -197,6 +198,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     `killed` (Group Replication): in this failover, the controller killed mysqld to remove it from the group.
         False does not prove anything: mysqld may have left earlier, and the group may have continued without it.
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
+    `pulse`: what mysqld has done meanwhile. None if that is unknown. `gauges`: its disk, and its bad links.
     `hears_primary`: this controller receives reports from the primary's controller.
     `unheard`: the members that are silent for this controller. None if its release does not tell.
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
@@ -234,6 +236,17 @@ class MemberReport(msgspec.Struct, frozen=True):
     backup: BackupReport | None = None  # None if backups are off
     drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
     relaxed: bool | None = None
+    pulse: Pulse | None = None
+    gauges: tuple[Gauge, ...] = ()
+
+    @property
+    def frozen_seconds(self) -> float:
+        """How long mysqld has neither answered nor shown another sign of life."""
+        return self.pulse.frozen_seconds if self.pulse else self.unanswered_seconds
+
+    @property
+    def disk(self) -> Gauge | None:
+        return next((gauge for gauge in self.gauges if gauge.part is Part.DISK), None)
 
     @property
     def observation(self) -> MySQLObservation | None:

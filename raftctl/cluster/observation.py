@@ -21,7 +21,7 @@ APPLIER_FATAL = 13117  # ER_SERVER_REPLICA_FATAL_ERROR has many causes
 class Reader(msgspec.Struct, frozen=True):
     """A replica, a CDC tool or `mysqlbinlog`, as its source sees it.
 
-    `session`: the id of its dump thread. `address`: where it connects from, without the port.
+    `session`: the id of its dump thread. `address`, `port`: where it connects from.
     `server_uuid` and `server_id` are known only if it tells them. `acknowledges`: it has asked for semi-sync."""
 
     session: int
@@ -30,6 +30,7 @@ class Reader(msgspec.Struct, frozen=True):
     server_uuid: str = ""
     server_id: int | None = None
     acknowledges: bool = False
+    port: int = 0
 
     def __str__(self) -> str:
         return reader_text(self.user, self.address, self.server_id)
@@ -73,7 +74,8 @@ class Channel(msgspec.Struct, frozen=True):
     """The default replication channel.
 
     `apply_lag_seconds`: 0 if everything received is applied, None if unknown.
-    `heard_seconds`: age of the last heartbeat or transaction from the source, by the replica's own clock."""
+    `heard_seconds`: age of the last heartbeat or transaction from the source, by the replica's own clock.
+    `is_in_transaction`: the receiver has only a part of the last transaction."""
 
     source_host: str
     source_port: int
@@ -87,6 +89,7 @@ class Channel(msgspec.Struct, frozen=True):
     apply_lag_seconds: float | None = None
     heard_seconds: float | None = None
     source_user: str = ""
+    is_in_transaction: bool = False
 
     @property
     def source(self) -> str:

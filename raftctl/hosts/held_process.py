@@ -10,6 +10,7 @@ import os
 import select
 import signal
 import socket
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -190,6 +191,14 @@ class MysqldKiller:
             return None, None
         except OSError:
             return None
+
+
+def cpu_ns(pid: int) -> int | None:
+    """Return the CPU time of all threads of a process, None if it has ended or is dying. It needs no privilege."""
+    try:
+        return None if is_dying(pid) else time.clock_gettime_ns(~pid << 3 | 2)  # as clock_getcpuclockid(3) computes it
+    except OSError:
+        return None
 
 
 def is_dying(pid: int) -> bool:

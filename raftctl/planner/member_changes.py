@@ -14,11 +14,13 @@ from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.zones import rank
+from raftctl.planner.handover import hand_over
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.switch_back import switch_back
+from raftctl.planner.verdict import is_slow
 from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
@@ -37,7 +39,9 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     repairs = _repair(state, view, rules)
     if repairs is not None and not isinstance(repairs, list):
         return Verdict(repairs, reshape=reshape)
-    refusals = (*waits, *(repairs or ()))
+    if isinstance(handover := hand_over(state, view, rules), BeginSwitchover):
+        return Verdict(handover, reshape=reshape)
+    refusals = (*waits, *(repairs or ()), *filter(None, [handover]))
     if state.phase is Phase.STEADY and state.primary in state.drains and _was_aborted(state):
         text = f"{state.primary} is drained, but the switchover from it was aborted: run `raftctl switchover`"
         return Verdict(refusals=(*refusals, Refusal(Reason.DRAINED, text, state.primary)), reshape=reshape)
@@ -124,4 +128,5 @@ def switchover_target(
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    return min(fit, key=lambda m: (len(failures_in(state, view, m)), view.series(m), rank(state, m), m))
+    doubts = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
+    return min(fit, key=lambda m: (doubts[m], rank(state, m), m))

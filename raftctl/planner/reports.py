@@ -119,7 +119,7 @@ class ReportBook:
             return False
         if report.member in (*state.locked, *primary.locked):
             return False
-        return report.hears_primary and primary.unanswered_seconds < state.settings.election_timeout
+        return report.hears_primary and primary.frozen_seconds < state.settings.election_timeout
 
     def attend(self, now: float, *, gap_max: float) -> None:
         """Record that this process is running. Call it regularly, and before each `view`.

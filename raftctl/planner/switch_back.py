@@ -23,6 +23,7 @@ WELL_SECONDS_MIN: Final = 10.0
 WELL_SECONDS_MAX: Final = 6 * 3600.0  # the wait doubles up to this
 FORGIVEN_SECONDS: Final = 86_400.0  # a primary that has stayed in the zone for this long makes up for earlier attempts
 BROKEN_WAITS: Final = 10  # a member that is unwell for this many of the shortest waits is not merely restarting
+WHEN_SLOW: Final = "failover.when_slow"  # who asks for a handover. Histories store it: never change it
 
 _NEW_PRIMARY: Final = (Event.PROMOTE, Event.GROUP_ELECTED, Event.FORCE_MEMBERS)
 
@@ -69,13 +70,15 @@ def _is_inside(state: ClusterState, name: str) -> bool:
 
 
 def is_well(state: ClusterState, report: MemberReport) -> bool:
-    """Whether the member works. Lag counts only in the preferred zone."""
+    """Whether the member works. Lag and slowness count only in the preferred zone."""
     mysql, seen = report.mysql, report.observation
     if mysql is None:
         return True
     if seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA) or mysql.disk_stalled:
         return False
     lags = _is_inside(state, report.member) and (seen.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX
+    if _is_inside(state, report.member) and any(gauge.raised_seconds is not None for gauge in report.gauges):
+        return False
     return not (lags or report.errant or report.damage or report.unfit or report.forgot)
 
 
@@ -127,7 +130,7 @@ def wait_seconds(state: ClusterState) -> float:
         has_lasted = _is_inside(state, entry.before) and entry.at_ms - began_ms >= 1000 * FORGIVEN_SECONDS
         if _sets_zone(entry) or has_lasted:
             attempts = 0
-        elif entry.kind == Event.BEGIN_SWITCHOVER and not _is_by_a_person(entry):
+        elif entry.kind == Event.BEGIN_SWITCHOVER and not is_by_a_person(entry):
             is_attempt = _is_inside(state, entry.member) and not _is_inside(state, entry.before)
             attempts, began_ms = (attempts + 1, entry.at_ms) if is_attempt else (attempts, began_ms)
     first = shortest_wait(state.settings)
@@ -147,7 +150,7 @@ def is_overruled(state: ClusterState) -> bool:
             overruled = before = False
         elif entry.kind in (Event.BEGIN_SWITCHOVER, Event.FORCE_MEMBERS):
             before = overruled
-            overruled = not _is_inside(state, entry.member) if _is_by_a_person(entry) else overruled
+            overruled = not _is_inside(state, entry.member) if is_by_a_person(entry) else overruled
         elif entry.kind == Event.ABORT_SWITCHOVER:
             overruled = before
     return overruled
@@ -158,8 +161,8 @@ def _sets_zone(entry: HistoryEntry) -> bool:
     return is_changed or entry.kind == Event.ZONE_PREFERRED
 
 
-def _is_by_a_person(entry: HistoryEntry) -> bool:
-    return entry.by not in ("raftctl", planned_stop(entry.before))
+def is_by_a_person(entry: HistoryEntry) -> bool:
+    return entry.by not in ("raftctl", WHEN_SLOW, planned_stop(entry.before))
 
 
 def planned_stop(member: str) -> str:

@@ -37,6 +37,7 @@ from raftctl.status.model import (
     RaftRow,
     VipRow,
 )
+from raftctl.status.verdicts import Verdicts, judge_members
 
 Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], FaultTolerance]
 
@@ -65,9 +66,10 @@ def build_status(
     """
     evidence = gather_evidence(members, answers)
     state = evidence.state
-    rows = tuple(_member_row(evidence, name, now_via or {}) for name in sorted(evidence.members))
+    verdicts = judge_members(evidence)
+    rows = tuple(_member_row(evidence, name, now_via or {}, verdicts) for name in sorted(evidence.members))
     readers = _outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
-    issues = find_issues(evidence, rows, readers)
+    issues = find_issues(evidence, rows, readers, verdicts)
     tolerance = _tolerance(evidence, foresee, is_calm=not issues)
     backup, of_backups = judge_backups(evidence)
     issues += (
@@ -119,7 +121,7 @@ def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
 # --- one member -------------------------------------------------------------------------------------
 
 
-def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> MemberRow:
+def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdicts: Verdicts) -> MemberRow:
     member, answer, state = evidence.members[name], evidence.answers.get(name, ""), evidence.state
     usual_way = "api" if isinstance(answer, MemberFacts) else "direct"
     row = MemberRow(
@@ -139,6 +141,7 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str]) -> Me
         should_vote=member.vote,
         passive=state is not None and name in state.passive,
         awaits_restore=isinstance(answer, DirectAnswer) and answer.awaits_restore,
+        verdict=verdicts[name].word if name in verdicts else None,
     )
     if drain := state.drains.get(name) if state else None:
         until = utc(drain.until_ms) if drain.until_ms else NO_END

@@ -22,7 +22,7 @@ class Topic(enum.StrEnum):
     LAG = "lag"
     CONTROLLERS = "controllers"
     BACKUP = "backup"
-    AVAILABILITY = "availability"  # all but `backup` and the forecast
+    AVAILABILITY = "availability"  # all but `backup`, the forecast and slow members
 
 
 class Urgency(enum.Enum):
@@ -67,7 +67,7 @@ class Entry:
     topics: tuple[Topic, ...] = ()  # besides `all` and `availability`
     stops_writes: bool = False
     hinders_writes: bool = False  # if its member is writable
-    is_forecast: bool = False  # it may last on a cluster whose members are all well
+    is_about_speed: bool = False  # it may last on a cluster whose members all work
 
     advice: str = ""  # "" if the issue's own text says what to do
     manual: str = ""  # further advice, only for the reference page
@@ -94,7 +94,7 @@ class Entry:
     @property
     def concerns_availability(self) -> bool:
         """If not, no operation waits for the issue's end, or is refused because of it."""
-        return Topic.BACKUP not in self.topics and not self.is_forecast
+        return Topic.BACKUP not in self.topics and not self.is_about_speed
 
     def belongs_to(self, topic: Topic) -> bool:
         return self.concerns_availability if topic is Topic.AVAILABILITY else topic in (Topic.ALL, *self.topics)
@@ -199,6 +199,17 @@ class IssueCode(enum.StrEnum):
         begun="no write finishes on the primary {member}",
         ended="writes finish again",
     )
+    PRIMARY_SLOW = Entry(
+        "primary-slow",
+        meaning="the primary has been slow for about a minute, and has not handed over although `failover.when_slow` "
+        "is `switchover`. No member is clearly better, or the last such switchover has failed or has not helped",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        is_about_speed=True,
+        advice="repair that part of {member}. To move the primary anyway, run `raftctl switchover`",
+        begun="the primary {member} is slow, and cannot hand over",
+        ended="the primary is no longer slow",
+    )
     DATA_NOT_REPLICATED = Entry(
         "data-not-replicated",
         meaning="the primary has transactions that no replica has and no binary log can deliver, as after loading a "
@@ -286,7 +297,7 @@ class IssueCode(enum.StrEnum):
     )
     MYSQLD_UNRESPONSIVE = Entry(
         "mysqld-unresponsive",
-        meaning="mysqld runs, but does not answer. raftctl replaces such a primary",
+        meaning="mysqld runs, but neither answers nor advances. raftctl replaces such a primary",
         topics=(Topic.REPLICATION,),
         advice="check the load, the memory and the disk of its host",
         revive="check the load, the memory and the disk",
@@ -462,7 +473,7 @@ class IssueCode(enum.StrEnum):
         meaning="a failover would stop writes for longer than `failover.max_outage`. Also if the time is unknown, and "
         "the backlog that it would wait for is older than that",
         topics=(Topic.REPLICATION, Topic.LAG),
-        is_forecast=True,
+        is_about_speed=True,
         advice="if a replica is behind, throttle bulk writes, and look for long transactions, tables without a primary "
         "key, or a slow disk. If none is, failover.max_outage is shorter than the detection: raise it",
         begun="a failover would take too long",
@@ -574,6 +585,28 @@ class IssueCode(enum.StrEnum):
         advice="check the disk, the RAID controller or the storage network of its host",
         blocks_return=True,
         urgency=Urgency.URGENT,
+    )
+    MEMBER_SLOW = Entry(
+        "member-slow",
+        meaning="its disk, or its link to another member, is many times slower than usual, and load does not explain "
+        "that. It is promoted last. A primary hands over if `failover.when_slow` is `switchover`",
+        topics=(Topic.REPLICATION,),
+        is_about_speed=True,
+        advice="check that disk or link, and what else uses it. To take the work off {member}, run `raftctl "
+        "switchover` if it is the primary, else `raftctl member drain {member}`",
+        urgency=Urgency.URGENT,
+        begun="{member} is slow",
+        ended="{member} is no longer slow",
+        alert_after="10s",
+    )
+    MEMBER_BUSY = Entry(
+        "member-busy",
+        meaning="mysqld has not answered raftctl for 5 s, but it works. raftctl waits while the work advances, and "
+        "shows what it saw last",
+        topics=(Topic.REPLICATION,),
+        advice="look for a large commit, an account change behind one, or too many running queries on {member}",
+        begun="{member} is too busy to answer",
+        ended="{member} answers again",
     )
     CONNECTIONS_USED_UP = Entry(
         "connections-used-up",

@@ -24,6 +24,7 @@ from raftctl.planner.estimates import about
 from raftctl.planner.rehearsal import describe_path
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
+from raftctl.status.verdicts import Verdicts, verdict_issues
 
 LAG_WARNING_SECONDS = 10.0
 CERTIFICATE_WARNING_DAYS = 90.0
@@ -39,7 +40,9 @@ _BY_STATE: dict[str | None, tuple[IssueCode, str]] = {
 }
 
 
-def find_issues(evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tuple[Outsider, ...]) -> tuple[Issue, ...]:
+def find_issues(
+    evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tuple[Outsider, ...], verdicts: Verdicts
+) -> tuple[Issue, ...]:
     """Return all issues but those about the next faults and about backups, with the critical issues first."""
     state, facts = evidence.state, evidence.facts
     # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
@@ -50,6 +53,7 @@ def find_issues(evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tupl
         *_writable_issues(rows),
         *_authority_issue(rows),
         *(_cluster_issues(state, rows, evidence.heard) if state and is_known else ()),
+        *verdict_issues(state, verdicts),
         *(issue for row in rows for issue in _member_issues(evidence, row)),
         *_vip_issues(state, facts),
         *_data_issues(state, facts),

@@ -164,6 +164,7 @@ class MemberRow(msgspec.Struct, frozen=True):
     should_vote: bool = True  # False with `raftctl_vote: false`
     passive: bool = False  # it is in the sync set and may take over, but does not acknowledge (`durability: zone`)
     awaits_restore: bool = False  # its controller gives no answer until `raftctl restore` has ended
+    verdict: str | None = None  # well, busy, slow or lost; None if its controller gave no answer
 
     @property
     def is_voter(self) -> bool:

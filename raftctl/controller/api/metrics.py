@@ -19,8 +19,10 @@ from raftctl.cluster.facts import CertificateFacts, FaultTolerance, MySQLState, 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import MySQLObservation, SemiSync
 from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.vitals import Gauge, Part
 from raftctl.controller.credentials import DAY_SECONDS
 from raftctl.controller.node import Node
+from raftctl.controller.watchers.gauges import GaugeWatch
 from raftctl.status.history import Failover, failovers_in
 from raftctl.status.model import ClusterStatus, Health
 
@@ -29,6 +31,11 @@ logger = logging.getLogger(__name__)
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 REUSE_SECONDS: Final = 1.0
 _HEALTH: Final = {Health.OK: 0, Health.DEGRADED: 1, Health.CRITICAL: 2}
+_PARTS: Final = {
+    Part.DISK: ("raftctl_disk_sync_seconds", "Time of an fsync on this mysqld's disk"),
+    Part.LOSS: ("raftctl_link_loss_ratio", "Share of the TCP segments to `peer` that this host sends again"),
+    Part.ROUND_TRIP: ("raftctl_link_round_trip_seconds", "TCP's round trip from this host to `peer`"),
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -93,6 +100,7 @@ class Sample:
     expiries: Mapping[str, float] = dataclasses.field(default_factory=dict)  # of certificates, in Unix seconds
     failovers: Failovers = dataclasses.field(default_factory=Failovers)
     status: ClusterStatus | None = None
+    gauges: tuple[Gauge, ...] = ()
 
 
 class Exporter:
@@ -150,6 +158,7 @@ def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> 
         expiries=_expiries(node.certificates.facts, seen),
         failovers=failovers,
         status=of_cluster,
+        gauges=node.reconciler.watcher(GaugeWatch).gauges if node.reconciler else (),
     )
 
 
@@ -174,6 +183,7 @@ class _Families(Collector):
     def collect(self) -> Iterator[Metric]:
         for part in (_of_status, _of_tolerance, _of_failovers, _of_backups, _of_controller, _of_mysqld, _of_group):
             yield from part(self._sample)
+        yield from _of_gauges(self._sample.gauges)
 
 
 def _gauge(name: str, text: str, value: float, **labels: str) -> Metric:
@@ -209,6 +219,12 @@ def _of_status(sample: Sample) -> Iterator[Metric]:
     for row in status.members:
         drained.add_metric((row.name,), row.drained_until is not None)
     yield drained
+    text = "Always 1; `verdict` is well, busy, slow or lost. Absent if that member's controller does not answer"
+    verdicts = GaugeMetricFamily("raftctl_member_verdict", text, labels=("member", "verdict"))
+    for row in status.members:
+        if row.verdict:
+            verdicts.add_metric((row.name, row.verdict), 1)
+    yield verdicts
     yield _gauge("raftctl_failover_automatic", "The setting `failover.automatic`", bool(status.failover_automatic))
     acks = status.durability.required_acks or 0
     yield _gauge("raftctl_required_acknowledgements", "Replicas that must have each acknowledged write", acks)
@@ -313,6 +329,18 @@ def _of_mysqld(sample: Sample) -> Iterator[Metric]:
             count_value=source.waits,
             sum_value=source.waited_microseconds / 1e6,
         )
+
+
+def _of_gauges(gauges: Sequence[Gauge]) -> Iterator[Metric]:
+    for part, (name, text) in _PARTS.items():
+        labels = ("when",) if part is Part.DISK else ("when", "peer")
+        family = GaugeMetricFamily(name, f"{text}; `when` is now or usual", labels=labels)
+        for gauge in gauges:
+            for when, value in (("now", gauge.figure), ("usual", gauge.usual)):
+                if gauge.part is part and value is not None:
+                    family.add_metric((when, gauge.peer)[: len(labels)], value)
+        if family.samples:
+            yield family
 
 
 def _of_group(sample: Sample) -> Iterator[Metric]:

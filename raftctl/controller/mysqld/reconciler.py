@@ -28,7 +28,7 @@ from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
-from raftctl.controller.watchers import high_water
+from raftctl.controller.watchers import high_water, pulse
 from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
@@ -38,6 +38,7 @@ from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
 from raftctl.controller.watchers.failsafe import FailsafeWatch
 from raftctl.controller.watchers.fitness import FitnessWatch
+from raftctl.controller.watchers.gauges import GaugeWatch
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
@@ -79,6 +80,8 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     RelayLogWatch,
     RelaxedWatch,
     DiskWatch,
+    pulse.PulseWatch,
+    GaugeWatch,
     ErrantWatch,
     ErrantRepairWatch,
     CorruptionWatch,
@@ -113,10 +116,12 @@ class MysqldReconciler:
 
         self._clone_watch = CloneWatch(context.directory)
         self._probing = ThreadPoolExecutor(1, thread_name_prefix="observer")
-        self._observer = Observer(
+        self.observer = Observer(
             endpoint=context.endpoint,
             patience=lambda: log.state.settings.silence_deadline,
             with_group=lambda: log.state.engine is Engine.GROUP,
+            is_busy=lambda: self.watcher(pulse.PulseWatch).is_busy(),
+            is_in_a_hurry=lambda: log.state.epoch != self.memory.report.epoch,  # only a report on it gets a lease
             prepare=self._clone_watch.clean_copy,
             clock=context.clock,
         )
@@ -172,10 +177,17 @@ class MysqldReconciler:
         epoch = self._log.state.epoch
         is_primary = self._log.state.primary == self._context.me
         lease = self.lease.remaining(epoch, self._context.clock()) if is_primary else None
-        unanswered, drained = self._observer.unanswered_seconds, self.drain.drained_version
-        vip, backup = self.watcher(VipWatch).report, self.watcher(BackupWatch).report
-        report = msgspec.structs.replace(self.memory.report, vip=vip, backup=backup, drained_version=drained)
-        return msgspec.structs.replace(report, seq=seq, lease_seconds=lease, unanswered_seconds=unanswered)
+        return msgspec.structs.replace(
+            self.memory.report,
+            seq=seq,
+            lease_seconds=lease,
+            pulse=self.watcher(pulse.PulseWatch).pulse(),
+            unanswered_seconds=self.observer.unanswered_seconds,
+            gauges=self.watcher(GaugeWatch).for_report,
+            vip=self.watcher(VipWatch).report,
+            backup=self.watcher(BackupWatch).report,
+            drained_version=self.drain.drained_version,
+        )
 
     @property
     def observation(self) -> MySQLObservation | None:
@@ -184,7 +196,7 @@ class MysqldReconciler:
 
     @property
     def files(self) -> ServerFiles | None:
-        return self._observer.files
+        return self.observer.files
 
     @property
     def still_seconds(self) -> float:
@@ -327,10 +339,15 @@ class MysqldReconciler:
         may_hold = self._log.state.engine is Engine.GROUP and record.may_hold_writes()
 
         def probe() -> tuple[ProbeResult, CloneProgress | None]:
-            found = self._observer.probe(with_clone=self._clone_watch.is_marked)
-            return record.judged(found, confirmed=self.confirmed, may_hold_writes=may_hold), self._observer.clone
+            found = self.observer.probe(with_clone=self._clone_watch.is_marked)
+            return record.judged(found, confirmed=self.confirmed, may_hold_writes=may_hold), self.observer.clone
 
-        return await asyncio.get_running_loop().run_in_executor(self._probing, probe)
+        loop = asyncio.get_running_loop()
+        late = loop.call_later(pulse.LOOK_SECONDS, self.watcher(pulse.PulseWatch).poke)
+        try:
+            return await loop.run_in_executor(self._probing, probe)
+        finally:
+            late.cancel()
 
     def _add_facts(
         self, known: Circumstances, probe: ProbeResult, copy: Copy, clone: CloneProgress | None
@@ -345,7 +362,7 @@ class MysqldReconciler:
             reports=self._context.reports(),
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
-            unanswered_seconds=self._observer.unanswered_seconds,
+            unanswered_seconds=self.observer.unanswered_seconds,
             started_read_only=self.started_read_only,
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
@@ -359,8 +376,8 @@ class MysqldReconciler:
 
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:
         """Decide what to do after a probe of mysqld. The caller must get `state` before the probe."""
-        if probe.session != self.last_probe.session and self._observer.files is not None:
-            self._remember_files(self._observer.files)
+        if probe.session != self.last_probe.session and self.observer.files is not None:
+            self._remember_files(self.observer.files)
         has_ended = probe.state is MySQLState.DOWN and self.last_probe.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
             self.started_read_only = False
@@ -472,7 +489,7 @@ class MysqldReconciler:
 
     def _own_sessions(self) -> list[int]:
         """Return the ids of the controller's MySQL sessions that actions must not kill."""
-        sessions = (self._observer.session, self._escalation.session, self._death.session)
+        sessions = (self.observer.session, self._escalation.session, self._death.session)
         return [session for session in sessions if session is not None]
 
     def passwords_changed(self) -> None:

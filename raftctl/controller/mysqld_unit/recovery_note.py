@@ -3,26 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 from raftctl.controller.process.tasks import Periodic
 from raftctl.errors import HostError
+from raftctl.hosts.held_process import cpu_ns
 from raftctl.hosts.services import ServiceManager, Unit
 
 LOOK_SECONDS: Final = 5.0
-_TIMES: Final = slice(11, 13)  # utime and stime, counted from the field after the name: see proc_pid_stat(5)
 
 
 def cpu_seconds(pid: int) -> int | None:
     """Return the CPU time of all its threads, None if it has ended. An idle mysqld takes minutes for one second."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-    except OSError:
-        return None
-    return sum(map(int, fields[_TIMES])) // os.sysconf("SC_CLK_TCK")
+    return None if (used := cpu_ns(pid)) is None else used // 10**9
 
 
 class RecoveryNote(Periodic):

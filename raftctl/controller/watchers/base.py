@@ -14,6 +14,7 @@ from typing import Protocol, TypeVar
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.mysqld.observer import Observer
 from raftctl.controller.process.tasks import Periodic
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
@@ -35,6 +36,7 @@ class Mysqld(Protocol):
     lease: Lease
     memory: Memory
     last_probe: ProbeResult
+    observer: Observer
 
     @property
     def files(self) -> ServerFiles | None: ...

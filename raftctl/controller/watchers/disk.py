@@ -28,6 +28,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.facts import STALLED_SECONDS
 from raftctl.controller.watchers.base import Watcher
 from raftctl.mysql.observe.files import directories_of
 from raftctl.planner.local.memory import Circumstances, ProbeResult
@@ -138,6 +139,11 @@ class DiskWatch(Watcher):
 
     def set_up(self) -> None:
         self._test = DiskTest(clock=self._context.clock)
+
+    def is_stalled(self) -> bool:
+        """Check the disks while no probe ends."""
+        files = self._mysqld.files
+        return files is not None and self._test.check(directories_of(files)) >= STALLED_SECONDS
 
     def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
         if (files := self._mysqld.files) is None:

@@ -31,6 +31,7 @@ from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Sessions, StallJudge, WriteTest
+from raftctl.planner.verdict import BUSY_SECONDS
 
 LOOK_SECONDS: Final = 1.0
 IDLE_LOOK_SECONDS: Final = 2.0
@@ -87,6 +88,8 @@ class ProgressWatch(Watcher):
 
     async def check(self) -> None:
         before, seen, sessions = self._findings(), self._mysqld.last_probe.observation, None
+        if self._mysqld.observer.unanswered_seconds >= BUSY_SECONDS:
+            seen = None  # it is out of date. The pulse decides now
         is_watched = seen is not None and self._should_move(seen)
         if seen is None or not is_watched or seen.gtid_executed != self._executed:
             self.judge, self._executed = StallJudge(), seen.gtid_executed if seen else None

@@ -54,6 +54,7 @@ Password = Secret | Callable[[], Secret]
 Argument = str | int | float | Secret | None
 
 _POLL_SECONDS = 0.002
+_OVERTIME_SECONDS: Final = 0.1
 _SERVER_LOST = 2013  # CR_SERVER_LOST
 _PACKET_BYTES_MAX: Final = 0xFFFFFF  # the next packet continues such a one
 _ERROR: Final = 0xFF
@@ -95,6 +96,7 @@ class _Session(pymysql.connections.Connection):
 
     deadline = Deadline(float("inf"))
     check_listener: Callable[[socket.socket], None] | None = None
+    keeps_waiting: Callable[[], bool] | None = None
 
     def _get_server_information(self) -> None:
         """PyMySQL calls this after it has connected, and before it logs in."""
@@ -135,6 +137,15 @@ class _Session(pymysql.connections.Connection):
         except OSError as error:
             raise pymysql.err.OperationalError(_SERVER_LOST, str(error)) from error
         raise pymysql.err.OperationalError(_SERVER_LOST, "the connection is closed")
+
+    def _read_query_result(self, unbuffered: bool = False) -> Any:
+        if self.keeps_waiting is not None:
+            answer = select.poll()
+            answer.register(self._sock, select.POLLIN)  # type: ignore[attr-defined]
+            while not (has_begun := answer.poll(1000 * self.deadline.left)) and self.keeps_waiting():
+                self.deadline.restart(_OVERTIME_SECONDS)
+            self.deadline.restart(self._read_timeout if has_begun else 0)
+        return super()._read_query_result(unbuffered)  # type: ignore[misc]
 
     def _read_packet(self, *args: Any) -> Any:
         if self.deadline.has_passed:
@@ -187,6 +198,10 @@ class Connection:
         with self._call((), None):
             self._session._execute_command(_SET_OPTION, bytes(2))
             self._session._read_packet()
+
+    def wait_while(self, is_worthwhile: Callable[[], bool]) -> None:
+        """From now on, wait for an answer beyond the deadline, for as long as `is_worthwhile()`."""
+        self._session.keeps_waiting = is_worthwhile
 
     def wait_until(self, what: str, condition: Callable[[], bool], timeout: float) -> None:
         """Poll until `condition` holds. Raises NotVerified after `timeout` seconds."""

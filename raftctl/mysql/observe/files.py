@@ -15,7 +15,7 @@ _FILES = """
 SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS binlog_index,
        COALESCE(@@GLOBAL.innodb_data_home_dir, '') AS innodb_home, @@GLOBAL.innodb_data_file_path AS innodb_files,
        @@GLOBAL.admin_address AS admin_address, @@GLOBAL.admin_port AS admin_port,
-       COALESCE(@@GLOBAL.innodb_doublewrite_dir, '') AS doublewrite
+       COALESCE(@@GLOBAL.innodb_doublewrite_dir, '') AS doublewrite, @@GLOBAL.innodb_log_group_home_dir AS redo
 """
 _LISTENERS = """
 SELECT IP AS ip, PORT AS port FROM performance_schema.socket_instances
@@ -36,6 +36,7 @@ class ServerFiles(msgspec.Struct, frozen=True):
     admin_port: int = 0
     listeners: tuple[tuple[str, int], ...] = ()
     doublewrite_dir: str = ""  # "": the data directory
+    redo_dir: str = ""
 
 
 def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
@@ -59,12 +60,17 @@ def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
         admin_port=row["admin_port"] if row["admin_address"] == "127.0.0.1" else 0,
         listeners=tuple(sorted((one["ip"], one["port"]) for one in conn.query(_LISTENERS, timeout=timeout))),
         doublewrite_dir=doublewrite and str(datadir / doublewrite),
+        redo_dir=str(datadir / (row["redo"] or "")),
     )
 
 
 def directories_of(files: ServerFiles) -> tuple[Path, ...]:
     """Return the data directory and, if different, the binary log's directory."""
     return tuple(dict.fromkeys((Path(files.datadir), Path(files.binlog_index).parent)))
+
+
+def redo_files(directory: Path) -> list[Path]:
+    return [*directory.glob("#innodb_redo/*[0-9]"), *directory.glob("ib_logfile*")]
 
 
 def innodb_paths(conn: Connection) -> list[Path]:

@@ -3,9 +3,9 @@
 This runs twice a second, so it must be cheap. It reads only system variables and performance_schema,
 without locks. The queries pack all values into one JSON column, because PyMySQL is slow with many columns.
 
-A statement like CREATE USER locks the privilege tables while it waits for an acknowledgement. If the replicas are
-disconnected, they cannot log in to acknowledge it, so mysqld hangs for ever. In that case, these queries hang too.
-That is useful: raftctl notices the hang and fences mysqld."""
+A statement like CREATE USER locks the privilege tables while it waits for an acknowledgement. These queries then
+wait too, as all logins do. `controller/watchers/pulse.py` finds out whether that commit advances. It never does if
+the replicas are disconnected, because they cannot log in to acknowledge it."""
 
 from __future__ import annotations
 
@@ -50,6 +50,7 @@ SELECT JSON_OBJECT(
              'queued_s', UNIX_TIMESTAMP(receiver.LAST_QUEUED_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP),
              'heard_s', UNIX_TIMESTAMP(GREATEST(receiver.LAST_HEARTBEAT_TIMESTAMP,
                                                 receiver.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP)),
+             'is_in_transaction', receiver.QUEUEING_TRANSACTION <> '',
              'applier_state', applier.SERVICE_STATE,
              'coordinator_error_code', coordinator.LAST_ERROR_NUMBER,
              'coordinator_error', coordinator.LAST_ERROR_MESSAGE,
@@ -279,6 +280,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
         applier_error=without_passwords(text),
         apply_lag_seconds=_lag(rows, running=running, all_applied=all_applied),
         heard_seconds=max(0.0, float(first["now_s"] - first["heard_s"])) if first["heard_s"] else None,
+        is_in_transaction=bool(first.get("is_in_transaction")),
     )
 
 

@@ -24,7 +24,9 @@ WHERE THREAD_ID = (SELECT THREAD_ID FROM performance_schema.threads WHERE PROCES
 def dump_thread(session: int, user: str | None, host: str | None) -> Reader:
     """Return what a row of the process list says about a reader."""
     address, _, port = (host or "").rpartition(":")
-    return Reader(session, user or "", address if port.isdigit() else host or "")
+    if not port.isdigit():
+        return Reader(session, user or "", host or "")
+    return Reader(session, user or "", address, port=int(port))
 
 
 def read_all(conn: Connection) -> tuple[Reader, ...]:

@@ -51,6 +51,7 @@ from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.reports import awaits_drain
+from raftctl.planner.verdict import Lost, judge
 from raftctl.planner.view import ClusterView, disk_stall
 
 # The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.
@@ -172,9 +173,7 @@ def _is_lost(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the member is lost: its controller is silent, or its mysqld does not work.
 
     A member that runs CLONE is not lost. raftctl locks a lost member's account, and CLONE needs that account."""
-    if view.report(state, name) is None:
-        return view.silent(state, name)
-    return view.up(state, name) is None and view.mysql_state(state, name) is not MySQLState.REBUILDING
+    return isinstance(judge(state, view, name), Lost) or view.mysql_state(state, name) is MySQLState.UNKNOWN
 
 
 # --- the group is lost ------------------------------------------------------------------------------

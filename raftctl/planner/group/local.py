@@ -18,7 +18,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
+from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import (
@@ -155,10 +155,7 @@ def _has_stalled(context: LocalContext) -> bool:
 
     One cause is a fault of MySQL: a joining member counts for the majority before it is visible as a member. If it
     dies in that moment, and the primary was alone, commits wait for ever."""
-    stall = context.stall
-    if stall is None or stall.is_on_purpose:
-        return False
-    return stall.seconds >= (STALLED_GROUP_SECONDS if stall.where == "commit" else STALL_SECONDS)
+    return context.stall is not None and has_stalled(context.stall, in_group=True)
 
 
 def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:

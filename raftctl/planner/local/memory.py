@@ -359,7 +359,7 @@ class Memory:
             epoch=state.epoch,
             fenced_epoch=fenced,
             holds=seen.holds if seen and fenced and not known.incomplete else GTIDSet(),
-            locked=(context.proofs.locked or ()) if state.primary == self._me else (),
+            locked=(context.proofs.locked or ()) if seen and state.primary == self._me else (),  # R6 needs later GTIDs
             source_acks=rules.proven_acks(state, self._me, seen, context) if seen else None,
             killed=known.killed,
             has_outside_acks=self.outside_acks.are_about(now),

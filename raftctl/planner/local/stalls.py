@@ -23,6 +23,8 @@ STALLED_GROUP_SECONDS: Final = 60.0  # the same for commits in a group, which al
 HANGING_SECONDS: Final = 30.0  # wait this long for a mysqld that does not answer: it may still serve clients
 CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything becomes writable within this time
 JOINED_SECONDS: Final = 10.0  # a member that has been online for this time has joined successfully
+SYNC_BYTES_PER_SECOND: Final = 20e6  # a disk that works is at least so fast
+SYNC_SECONDS_MAX: Final = 300.0
 
 PAUSE_SECONDS: Final = 3.0  # a client that gives up waiting for a lock may pause this long before its next attempt
 
@@ -167,6 +169,16 @@ class JoinBackoff(Backoff):
 # --- do the writes that have begun finish? (rule R18) -------------------------------------------------
 
 
+def has_stalled(stall: Stall, *, in_group: bool) -> bool:
+    limit = STALLED_GROUP_SECONDS if in_group and stall.where == "commit" else STALL_SECONDS
+    return stall.seconds >= limit and not stall.is_on_purpose
+
+
+def synced_by(earlier: float, grown_bytes: int, now: float) -> float:
+    """Return when a binary log that has grown should be on disk. Its fsync shows no progress until then."""
+    return min(max(earlier, now) + max(grown_bytes, 0) / SYNC_BYTES_PER_SECOND, now + SYNC_SECONDS_MAX)
+
+
 class Sessions(NamedTuple):
     """`slow`: clients' statements that have run for a second, with the `state` of one. `committing`: those in a commit.
 
@@ -202,10 +214,13 @@ class StallJudge:
         self._since: dict[str, float] = {}
         self._locked_at = 0.0
         self._logged_bytes = 0
+        self._synced_by = float("-inf")
 
     def note(self, sessions: Sessions, test: WriteTest, now: float, *, logged_bytes: int, awaits_acks: bool) -> None:
         # Commits that wait for replicas have their own rules. A large one moves while the binary log grows.
-        is_own_wait = not awaits_acks and self._logged_bytes in (0, logged_bytes)
+        if self._logged_bytes not in (0, logged_bytes):
+            self._synced_by = synced_by(self._synced_by, logged_bytes - self._logged_bytes, now)
+        is_own_wait = not awaits_acks and now > self._synced_by
         self._logged_bytes = logged_bytes
         self.commit_is_slow = bool(sessions.committing and not sessions.tests) and is_own_wait
         causes = _causes(sessions, test, is_own_wait=is_own_wait)

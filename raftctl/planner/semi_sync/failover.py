@@ -21,16 +21,9 @@ from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures, failures_in
-from raftctl.planner.semi_sync.diagnosis import (
-    RESTART_SECONDS,
-    Diagnosis,
-    cannot_apply,
-    diagnose,
-    hearing,
-    infeasible,
-    is_far_behind,
-)
+from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, diagnose, infeasible, is_far_behind
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
+from raftctl.planner.verdict import Lost, hearing, is_slow
 from raftctl.planner.view import CAUGHT_UP_SECONDS, ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
@@ -53,7 +46,7 @@ def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover |
     return held or BeginFailover(based_on=state.version, cause=diagnosis.cause, why=diagnosis.why)
 
 
-def _with_way_out(state: ClusterState, view: ClusterView, diagnosis: Diagnosis, held: Refusal) -> Refusal:
+def _with_way_out(state: ClusterState, view: ClusterView, diagnosis: Lost, held: Refusal) -> Refusal:
     """A primary that has lost writes never opens by itself. So say what a person can do if no failover follows."""
     report = view.up(state, state.primary)
     has_required = state.required_gtids <= _executed(report) and not (report and report.incomplete)
@@ -63,7 +56,7 @@ def _with_way_out(state: ClusterState, view: ClusterView, diagnosis: Diagnosis, 
     return msgspec.structs.replace(held, text=f"{held.text}; {diagnosis.why}{way_out}")
 
 
-def _crash_loop(state: ClusterState, view: ClusterView) -> Diagnosis | None:
+def _crash_loop(state: ClusterState, view: ClusterView) -> Lost | None:
     """The primary's controller keeps crashing, and has just ended again.
 
     Writes go on by the failsafe. So a failover is worth its pause only if they can go on afterwards."""
@@ -71,10 +64,10 @@ def _crash_loop(state: ClusterState, view: ClusterView) -> Diagnosis | None:
         return None
     others = [m for m in _could_go_on(state, view) if not view.keeps_crashing(m)]
     why = f"{state.primary}'s controller ends again and again right after its start"
-    return Diagnosis(Cause.HOST_SILENT, why) if others and can_commit(state, others) else None
+    return Lost(Cause.HOST_SILENT, why) if others and can_commit(state, others) else None
 
 
-def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
+def _held_back(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:
     """Return the reason to delay a failover, or None if the failover may start now.
 
     The possible reasons:
@@ -107,7 +100,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> 
     return None
 
 
-def await_controller(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
+def await_controller(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:
     """Give the primary's silent controller time to restart, while replicas still hear its mysqld."""
     if diagnosis.cause is not Cause.HOST_SILENT or not (witnesses := hearing(state, view)):
         return None
@@ -118,7 +111,7 @@ def await_controller(state: ClusterState, view: ClusterView, diagnosis: Diagnosi
     return Refusal(Reason.STILL_HEARD, why, state.primary)
 
 
-def _heard(diagnosis: Diagnosis, witnesses: list[str]) -> str:
+def _heard(diagnosis: Lost, witnesses: list[str]) -> str:
     return f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
 
 
@@ -139,7 +132,7 @@ def _may_join(state: ClusterState, report: MemberReport) -> bool:
     return is_sound and state.required_gtids <= report.on_disk
 
 
-def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Diagnosis) -> Refusal | None:
+def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:
     """Give the primary's dead mysqld time to restart if all candidates lag far behind.
 
     A new primary must catch up before it accepts writes. One large ALTER TABLE can delay that by 20 minutes.
@@ -216,7 +209,7 @@ def _is_worth_a_wait(state: ClusterState, view: ClusterView, member: str, target
     """Whether `durability: zone` may need this replica, or its zone, series of MySQL or backlog is better."""
     is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
     is_older = () < view.series(member) < view.series(target)
-    is_quicker = _behind(view, member) < _behind(view, target)
+    is_quicker = _behind(view, member) < _behind(view, target) or is_slow(state, view, target)
     return (is_better or is_older or is_quicker or is_zoned(state)) and not _has_just_left(state, view, member)
 
 
@@ -326,6 +319,7 @@ def _pools(state: ClusterState, view: ClusterView, replicas: dict[str, MemberRep
 def _is_sound(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
     name = report.member
     is_avoided = state.is_to_go(name) or name in state.drains or failures_in(state, view, name)
+    is_avoided = is_avoided or is_slow(state, view, name)
     return not (is_avoided or any(flaws(view, report)) or why_not_ready(report))
 
 
@@ -408,12 +402,13 @@ def _preference(state: ClusterState, view: ClusterView, member: str) -> tuple[ob
 
     The requested target wins. Next, avoid a member that is drained, or will be removed, rebuilt or made async. Next,
     avoid the failed primary. During an upgrade, the oldest series of MySQL is next: all others can follow it.
-    Then the one that is ready first wins. Among those that are ready, zone and priority decide, and then the name."""
+    Then avoid a slow member, and take the one that is ready first. Last, zone and priority decide, and the name."""
     return (
         member != state.target,
         state.is_to_go(member) or member in state.drains,
         member == state.previous_primary,
         view.series(member),
+        is_slow(state, view, member),
         _behind(view, member),
         rank(state, member),
         member,

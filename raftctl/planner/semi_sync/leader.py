@@ -19,11 +19,12 @@ from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import can_serve
-from raftctl.planner.semi_sync.diagnosis import cannot_apply, hearing, infeasible, unattached
+from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unattached
 from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import able_without, admit, joins, maintain
+from raftctl.planner.verdict import hearing
 from raftctl.planner.view import ClusterView
 
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
