@@ -44,6 +44,9 @@ all:
             prefer_zone: none                  # a zone: the primary returns there once it has been well for one cooldown
             max_outage: none                   # a duration: `raftctl check` warns if a failover would now take longer
             fast_catch_up: true                # one member may apply a backlog without fsyncs; a power cut then costs its rebuild
+            # A primary whose disk or network is slow: switchover (to a member that is clearly better) | warn (it stays).
+            # The default is for new clusters; a running one keeps its value
+            when_slow: switchover
 
           switchover:
             grace: 3s                          # for open transactions to finish; at most 10m. 0s: switch at once, without a drain

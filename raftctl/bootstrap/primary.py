@@ -326,7 +326,7 @@ def kept_settings(cluster: ClusterInventory, group: ExistingGroup) -> Settings:
         if live := group.settings[group.primary].get(name):
             default = getattr(Settings(), f"group_{name}")
             own[f"group_{name}"] = live == "ON" if isinstance(default, bool) else type(default)(live)
-    return with_kept(cluster, msgspec.structs.replace(Settings(), **own))
+    return with_kept(cluster, msgspec.structs.replace(Settings(when_slow=cluster.settings.when_slow), **own))
 
 
 def kept_priorities(listed: Iterable[Member], group: ExistingGroup) -> tuple[Member, ...]:

@@ -74,7 +74,7 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     """Whether the settings are valid for a cluster with these data members.
 
     Invalid settings must never enter the cluster state: every leader would fail on them, permanently."""
-    if settings.durability_policy not in ("strict", "available"):
+    if settings.durability_policy not in ("strict", "available") or settings.when_slow not in ("warn", "switchover"):
         return False
     if settings.acknowledge_from not in (("disk", "memory") if engine.traits.counts_acks else ("disk",)):
         return False

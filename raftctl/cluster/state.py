@@ -126,6 +126,7 @@ SETTING_VERSIONS = {
     "max_outage": 5,
     "fast_catch_up": 5,
     "rebuild_max_bandwidth": 5,
+    "when_slow": 5,
 }
 CATCH_UP_VERSION: Final = 5  # a program that knows it follows a new primary with its backlog, and knows rule R21
 BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_network_bandwidth takes
@@ -159,6 +160,7 @@ class Settings(msgspec.Struct, frozen=True):
     max_outage: float = 0.0  # `check` warns if a failover would take longer; 0: not set
     fast_catch_up: bool = True  # a member may apply a backlog without fsyncs (rule R21)
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
+    when_slow: str = "warn"  # warn | switchover, for a slow primary. A stored state without this key has `warn`
 
     @property
     def needs_version(self) -> int:

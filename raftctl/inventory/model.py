@@ -151,6 +151,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     group_settings: dict[str, Any] = {}  # only the values set in the section `group`, keyed by field of `Settings`
     acknowledge_from: str = ""  # as the inventory names it; "" if it does not, and with the engine `group`
     names_policy: bool = False  # whether the inventory sets `durability_policy`
+    names_when_slow: bool = False  # the same for `failover.when_slow`
     log_batch_size: int
     monitoring: bool
     admin: AdminLogin

@@ -54,7 +54,7 @@ def inventory(tmp_path):
     ],
 )
 def test_a_new_cluster_begins_at_the_version_that_it_needs(inventory, written, shown, version):
-    cluster = inventory(written)
+    cluster = inventory(f"failover: {{when_slow: warn}}, {written}")
     assert written_settings(cluster).get("acknowledge_from") == shown
     state, outcome = apply(ClusterState(), replace(an_init(), settings=cluster.settings), 1)
     assert (outcome.applied, state.cluster_version) == (True, version)

@@ -99,8 +99,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     """Change settings of the running cluster.
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
-    failover.prefer_zone, failover.max_outage, failover.fast_catch_up, switchover.grace, rebuild.max_bandwidth,
-    raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
+    failover.prefer_zone, failover.max_outage, failover.fast_catch_up, failover.when_slow, switchover.grace,
+    rebuild.max_bandwidth, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
     write the new values into it yourself.

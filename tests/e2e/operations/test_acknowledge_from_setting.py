@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.mysql]
 def test_the_version_rises_on_request_and_keeps_the_old_release_out(
     distribution: MySQLDistribution, tmp_path: Path
 ) -> None:
-    with start_stage(namespaces=False, settings=(*CALM, "acknowledge_from=disk")) as stage:
+    with start_stage(namespaces=False, settings=(*CALM, "acknowledge_from=disk", "failover.when_slow=warn")) as stage:
 
         def answer(*arguments: str) -> dict:
             done = stage.raftctl(*arguments, "-o", "json")
@@ -32,7 +32,8 @@ def test_the_version_rises_on_request_and_keeps_the_old_release_out(
             return status.durability.acknowledge_from, status.cluster_version
 
         document = yaml.safe_load(stage.sandbox.inventory.read_text())
-        del document["all"]["children"][CLUSTER]["vars"]["raftctl"]["acknowledge_from"]  # as in an inventory for 1.0.0
+        for key in ("acknowledge_from", "failover"):  # as in an inventory for 1.0.0
+            del document["all"]["children"][CLUSTER]["vars"]["raftctl"][key]
         stage.sandbox.inventory.write_text(yaml.safe_dump(document, sort_keys=False))
         assert (now(), answer("config", "show")["differs"]) == (("disk", 2), [])
         answer("config", "set", "acknowledge_from=memory", "--yes")

@@ -40,7 +40,7 @@ def test_json(path: Path) -> None:
     (cluster,) = json.loads(done.stdout)["clusters"]
     assert (cluster["name"], cluster["settings"]["failover"]) == (
         "orders",
-        {"automatic": False, "cooldown": "1m", "fast_catch_up": True},
+        {"automatic": False, "cooldown": "1m", "fast_catch_up": True, "when_slow": "switchover"},
     )
     assert [[host[key] for key in ("name", "address", "role", "zone", "priority")] for host in cluster["hosts"]] == [
         ["db1.example.com", "192.0.2.11", "data", "a", 5],

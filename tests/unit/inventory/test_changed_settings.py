@@ -89,6 +89,7 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "failover.prefer_zone": None,
         "failover.max_outage": None,
         "failover.fast_catch_up": True,
+        "failover.when_slow": "warn",
         "switchover.grace": "3s",
         "rebuild.max_bandwidth": None,
         "raft.election_timeout": "500ms",

@@ -47,7 +47,7 @@ def test_the_documented_form() -> None:
     cluster = only_cluster(PUBLIC_FORM)
     assert (cluster.name, cluster.engine) == ("orders", Engine.SEMI_SYNC)
     assert cluster.hooks == {"after_promote": "/etc/raftctl/hooks/after_promote"}
-    assert cluster.settings == Settings(heartbeat_interval=0.1, acknowledge_from="memory")
+    assert cluster.settings == Settings(heartbeat_interval=0.1, acknowledge_from="memory", when_slow="switchover")
     db1 = cluster.host("db1")
     assert (db1.ssh.user, db1.ssh.port, db1.connection) == ("dba", 22, ConnectionType.SSH)
     assert db1.member == Member(
@@ -65,9 +65,11 @@ def test_the_documented_form() -> None:
 def test_the_example_file_loads_and_shows_the_defaults() -> None:
     inventory = load_inventory(EXAMPLE)
     assert list(inventory.clusters) == ["orders", "billing"]
-    assert inventory.cluster("orders").settings == Settings(acknowledge_from="memory")
+    assert inventory.cluster("orders").settings == Settings(acknowledge_from="memory", when_slow="switchover")
     billing = inventory.cluster("billing")
-    assert billing.settings == Settings(durability_policy="available", acknowledge_from="memory")
+    assert billing.settings == Settings(
+        durability_policy="available", acknowledge_from="memory", when_slow="switchover"
+    )
     assert [host.name for host in billing.hosts] == ["bill1", "bill2", "bill-witness"]
     assert billing.host("bill-witness").member.mysql is None
 
@@ -83,7 +85,7 @@ def test_the_example_file_also_has_the_settings_of_a_mysql_group() -> None:
 
 def test_an_empty_raftctl_mapping_is_a_cluster_with_defaults() -> None:
     cluster = only_cluster("orders: {vars: {raftctl: }, hosts: {db1: }}")
-    assert cluster.settings == Settings(acknowledge_from="memory")
+    assert cluster.settings == Settings(acknowledge_from="memory", when_slow="switchover")
     host = cluster.host("db1")
     assert (host.address, host.mysql_port, host.raft_port, host.api_port) == ("db1", 3306, 8007, 8008)
     assert (host.directory, host.services, host.role) == ("/var/lib/raftctl", "", MemberRole.DATA)
@@ -145,6 +147,7 @@ orders:
         election_timeout=2.0,
         heartbeat_interval=0.05,
         acknowledge_from="memory",
+        when_slow="switchover",
     )
     assert (cluster.engine, cluster.log_batch_size, cluster.monitoring) == (Engine.SEMI_SYNC, 7, False)
     assert (cluster.admin.user, cluster.admin.password_file) == ("dba", "/root/pw")
