@@ -106,7 +106,15 @@ class AnySandbox(abc.ABC):
 
     @abc.abstractmethod
     def heal(self) -> None:
-        """Undo every partition."""
+        """Undo every partition, packet loss and slow disk."""
+
+    @abc.abstractmethod
+    def slow_disk(self, name: str, seconds: float) -> None:
+        """Add `seconds` to each fsync of the host's processes, also after a restart of the host. 0 ends that."""
+
+    @abc.abstractmethod
+    def lose_packets(self, name: str, share: float, peer: str | None = None) -> None:
+        """Drop a random `share` (0 to 1) of what a member sends to `peer`, or to all other members. 0 ends that."""
 
     def has_cluster(self) -> bool:
         """False after `--no-bootstrap`, until somebody runs `bootstrap`."""

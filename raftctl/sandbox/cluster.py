@@ -36,7 +36,8 @@ from raftctl.sandbox.distribution import MySQLDistribution, complaints, find_or_
 from raftctl.sandbox.host import SandboxHost, stop_together
 from raftctl.sandbox.layout import Layout, SandboxMember, Shape
 from raftctl.sandbox.mysqld import greets, prepare
-from raftctl.sandbox.network import NamespaceNetwork, is_free, require_namespaces
+from raftctl.sandbox.network import NamespaceNetwork, cuts, is_free, require_namespaces
+from raftctl.sandbox.slow_disk import SlowDisk, library
 from raftctl.waiting import Deadline, Patience
 
 __all__ = ["AnySandbox", "Sandbox", "Target", "exclusive", "open_or_plan", "open_sandbox"]
@@ -75,7 +76,7 @@ class Sandbox(AnySandbox):
             if not host.is_on():
                 self._clear_the_way(host)
                 host.configure(self._units(member, () if member.witness else self._prepare(member, distribution)))
-                host.power_on(timeout=_POWER_SECONDS)
+                self._power_on(host)
             elif not member.witness:
                 self.start(member.name, Target.MYSQLD)
             if not member.witness and not self._wait_for_mysqld(member):
@@ -139,12 +140,37 @@ class Sandbox(AnySandbox):
         log = place.error_log if any(seen) else self.host(member.name).log_of(Unit.MYSQLD)  # of the pre-start check
         raise HostError(f"mysqld of {member.name} does not start", hint=f"see {log}")
 
+    def shut_down(self) -> None:
+        self._heal_disks()  # a controller that stops too slowly would count as having lost its power
+        super().shut_down()
+
     def down(self, *, purge: bool) -> None:
         on_all(lambda name: self.host(name).power_off(timeout=KILL_SECONDS), self.layout.names)
         if self._network:
             self._network.remove()
+        self._heal_disks()
         if purge:
             shutil.rmtree(self.directory)
+
+    # --- faults -----------------------------------------------------------------------------------
+
+    def slow_disk(self, name: str, seconds: float) -> None:
+        host, disk = self.host(name), self._disk(name)
+        if seconds:
+            library()
+            if host.is_on() and not disk.controls(host.pids()[0]):
+                hint = f"{self._advice('stop', name)}, then {self._advice('start', name)}"
+                raise HostError(f"{name} was started without the library for a slow disk", hint=hint)
+        disk.add(seconds)
+
+    def lose_packets(self, name: str, share: float, peer: str | None = None) -> None:
+        directions = cuts(self.layout.names, [[name]] if peer is None else [[name], [peer]], one_way=True)
+        self._require_network().lose(directions, share)
+
+    def heal(self) -> None:
+        self._heal_disks()
+        if self._network:
+            self._network.heal()
 
     def freeze_hosts(self, names: Sequence[str]) -> None:
         stop_together(map(self.host, names))
@@ -158,7 +184,22 @@ class Sandbox(AnySandbox):
         if self._network:
             with _BUILDING_NETWORK:
                 self._network.ensure()
-        own.power_on(timeout=_POWER_SECONDS)
+        self._power_on(own)
+
+    def _power_on(self, host: SandboxHost) -> None:
+        try:
+            environment = self._disk(host.name).environment()
+        except HostError:  # only `slow_disk` needs the library, and it says what is missing
+            environment = {}
+        host.power_on(timeout=_POWER_SECONDS, environment=environment)
+
+    def _disk(self, name: str) -> SlowDisk:
+        """Its file is outside the member's directory, which may be a disk that stalls or loses power."""
+        return SlowDisk(self.directory / f".{name}.slow-disk")
+
+    def _heal_disks(self) -> None:
+        for name in self.layout.names:
+            self._disk(name).add(0)
 
     def _clear_the_way(self, host: SandboxHost) -> None:
         """Kill processes that survived the supervisor, and check the host's ports."""
@@ -175,12 +216,10 @@ class Sandbox(AnySandbox):
     def _drop(self, directions: Iterable[tuple[str, str]]) -> None:
         self._require_network().drop(directions)
 
-    def heal(self) -> None:
-        self._require_network().heal()
-
     def _require_network(self) -> NamespaceNetwork:
         if self._network is None:
-            raise UsageError("partitions need network namespaces", hint="create a new sandbox with --network netns")
+            hint = "create a new sandbox with --network netns"
+            raise UsageError("packet loss and partitions need network namespaces", hint=hint)
         return self._network
 
 

@@ -142,6 +142,12 @@ class ContainerSandbox(AnySandbox):
 
         on_all(cut, list(commands))
 
+    def slow_disk(self, name: str, seconds: float) -> None:
+        raise UsageError("a slow disk works only with --driver local", hint="create a new sandbox without --driver")
+
+    def lose_packets(self, name: str, share: float, peer: str | None = None) -> None:
+        raise UsageError("packet loss works only with --driver local", hint="create a new sandbox with --network netns")
+
     def heal(self) -> None:
         for host in map(self.host, self.layout.names):
             if host.is_on():

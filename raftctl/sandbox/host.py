@@ -86,21 +86,22 @@ class SandboxHost:
         pids = self.pids()
         return bool(pids) and _state(pids[0])[0] in _STOPPED
 
-    def power_on(self, *, timeout: float) -> None:
+    def power_on(self, *, timeout: float, environment: Mapping[str, str] | None = None) -> None:
         """Start the host's supervisor process, which starts the host's services.
 
-        This is a new boot: all processes of the host get a `boot_id` that it never had.
+        This is a new boot: all processes of the host get a `boot_id` that it never had, and `environment`.
         The caller must first make sure that no process of this host is running.
         Raises HostError if the supervisor does not start within `timeout` seconds."""
         deadline = Deadline(timeout)
         enter = ["nsenter", f"--net=/run/netns/{self._namespace}"] if self._namespace else []
         # -S skips site-packages, which saves memory: the supervisor needs only the standard library
         python = [sys.executable, "-I", "-S", raftctl.sandbox.supervisor.__file__, str(self._config)]
+        own = {**(environment or {}), _MARK: str(self.directory), SANDBOX_BOOT: secrets.token_hex(8)}
         with self._log.open("ab") as log:
             # setsid forks, so the supervisor is not a child of this process and survives it
             subprocess.run(
                 ["setsid", "--fork", *enter, *python],
-                env=os.environ | {_MARK: str(self.directory), SANDBOX_BOOT: secrets.token_hex(8)},
+                env=os.environ | own,
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -27,6 +27,8 @@ NOBODY = "02:00:00:00:00:00"  # a locally administered hardware address that no 
 HEAL_ARGUMENTS = ("neigh", "flush", "dev", "eth0", "nud", "permanent")  # of `ip`; they undo `drop_arguments`
 _OUTSIDE_HOST_NUMBER = 254  # this machine's address in the members' network
 _FIRST_HOST_NUMBER = 11
+_LOSS_TABLE = "ip raftctl_loss"  # of nftables
+_LOSS_STEPS = 1_000_000
 _DEADLINE_SECONDS = 20.0
 # Below the range of ephemeral ports (32768 and up by default). Otherwise a client's outgoing connection could take a
 # member's port while that member is down.
@@ -161,10 +163,28 @@ class NamespaceNetwork:
 
         on_all(cut, sorted(directions))
 
+    def lose(self, directions: Iterable[tuple[str, str]], share: float) -> None:
+        """Drop a random `share` of the packets for each (sender, receiver) pair, instead of its earlier share.
+
+        The receiver drops them. The sender's own firewall would tell TCP, which then counts no retransmission."""
+        if shutil.which("nft") is None:
+            raise HostError("packet loss needs the program `nft`", hint="apt-get install nftables")
+        for sender, receiver in sorted(directions):
+            chain = f"{_LOSS_TABLE} from_{sender}"
+            script = [f"add table {_LOSS_TABLE}", f"add chain {chain} {{ type filter hook input priority 0; }}"]
+            script.append(f"flush chain {chain}")
+            if steps := round(share * _LOSS_STEPS):
+                chance = f"numgen random mod {_LOSS_STEPS} <= {steps - 1}"
+                script.append(f"add rule {chain} ip saddr {self.address(sender)} {chance} drop")
+            _ip("netns", "exec", self.namespace(receiver), "nft", "; ".join(script))
+
     def heal(self) -> None:
         """Stop dropping packets. TCP connections continue with their next retransmission."""
         for member in self._members:
             _ip("-n", self.namespace(member), *HEAL_ARGUMENTS)
+        for member in self._members:
+            with contextlib.suppress(HostError):  # there is no such table, or no nftables
+                _ip("netns", "exec", self.namespace(member), "nft", f"delete table {_LOSS_TABLE}")
 
 
 def free_subnet(seed: int) -> str:

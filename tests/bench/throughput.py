@@ -17,12 +17,13 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.sandbox.base import Target
+from raftctl.sandbox.slow_disk import SlowDisk
 from tests.bench import sysbench
 from tests.bench.choices import DISKS, Choices, in_turn
 from tests.bench.clusters import GIVE_UP_SECONDS, START, System, managed
 from tests.bench.results import Cell, Run, Samples
 from tests.bench.sandboxes import as_root, place
-from tests.bench.slow_disk import SlowDisk, slow_disk
+from tests.bench.slow_disk import slow_disk
 from tests.bench.unmanaged import DATABASE
 from tests.support.waiting import wait_until
 

@@ -111,6 +111,12 @@ class Stage:
             done = self.raftctl("config", "set", f"acknowledge_from={mode}", "--yes")
             assert done.returncode == 0, done
 
+    def slow_disk(self, name: str, seconds: float) -> None:
+        self.sandbox.slow_disk(name, seconds)
+
+    def lose_packets(self, name: str, share: float, peer: str | None = None) -> None:
+        self.sandbox.lose_packets(name, share, peer)
+
     def raftctl(self, *arguments: str, timeout: float = 150.0) -> subprocess.CompletedProcess[str]:
         return run_raftctl(self.sandbox, *arguments, timeout=timeout)
 

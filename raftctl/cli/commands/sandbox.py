@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import os
+import re
 import shlex
 import shutil
 from collections.abc import Callable
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from raftctl.sandbox.cluster import AnySandbox
 
 app = App(help="Run a test cluster on this machine and cause faults in it.\n\nExample: raftctl sandbox up /tmp/s")
+
+_DELAY_SECONDS_MAX = 60.0  # `heal` does not wake an fsync that already waits
 
 
 class Network(enum.StrEnum):
@@ -62,6 +65,7 @@ class Part(enum.StrEnum):
 
 Directory = Annotated[Path, typer.Argument(metavar="DIR", help="The directory of the test cluster.")]
 Member = Annotated[str | None, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
+OneMember = Annotated[str, typer.Argument(metavar="NAME", help="The member, for example db1 or w1.")]
 Zone = Annotated[
     str | None, typer.Option("--zone", metavar="ZONE", help="Instead of NAME: all members of this zone at once.")
 ]
@@ -413,10 +417,54 @@ def partition(
     sandbox.partition(members, one_way=one_way)
 
 
+@app.command("slow-disk")
+@with_options
+def slow_disk(
+    _: Options,
+    directory: Directory,
+    name: OneMember,
+    delay: Annotated[str, typer.Argument(metavar="DELAY", help="The time to add, at most 1m. 0s ends the fault.")],
+) -> None:
+    """Make each fsync on a host take longer.
+
+    This affects its mysqld and its controller until `sandbox heal`. It needs --driver local, and a C compiler on this
+    machine when the host starts.
+
+    Example: raftctl sandbox slow-disk /tmp/s db1 300ms"""
+    from raftctl.inventory.fields import parse_duration
+
+    try:
+        seconds = parse_duration(delay)
+    except ValueError as error:
+        raise UsageError(str(error), hint="write for example 300ms, or 0s") from None
+    if seconds > _DELAY_SECONDS_MAX:
+        raise UsageError("the delay must be at most 1m", hint="for a host that hangs, use `raftctl sandbox freeze`")
+    _open(directory).slow_disk(name, seconds)
+
+
+@app.command("lose-packets")
+@with_options
+def lose_packets(
+    _: Options,
+    directory: Directory,
+    name: OneMember,
+    share: Annotated[str, typer.Argument(metavar="SHARE", help="How many are lost, up to 100%. 0% ends the fault.")],
+    to: Annotated[str | None, typer.Option(metavar="NAME", help="Lose only packets to this member.")] = None,
+) -> None:
+    """Lose some packets that a member sends to the others.
+
+    This lasts until `sandbox heal`. Clients on this machine lose none. It needs --network netns, and nftables.
+
+    Example: raftctl sandbox lose-packets /tmp/s db1 20% --to db2"""
+    if not re.fullmatch(r"[0-9]+(\.[0-9]+)?%", share) or float(share[:-1]) > 100:
+        raise UsageError(f"{share!r} is not a share from 0% to 100%", hint="write for example 20%")
+    _open(directory).lose_packets(name, float(share[:-1]) / 100, to)
+
+
 @app.command("heal")
 @with_options
 def heal(_: Options, directory: Directory) -> None:
-    """End all network partitions.
+    """End all partitions, packet loss and slow disks.
 
     Example: raftctl sandbox heal /tmp/s
     """

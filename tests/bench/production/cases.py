@@ -15,13 +15,13 @@ from typing import Final, NamedTuple
 
 from raftctl.mysql.connection.client import Connection
 from raftctl.sandbox.cluster import Target
+from raftctl.sandbox.slow_disk import SlowDisk
 from tests.bench import sysbench
 from tests.bench.choices import Choices
 from tests.bench.clusters import GIVE_UP_SECONDS, System
 from tests.bench.production import load
 from tests.bench.results import Samples
 from tests.bench.sandboxes import as_root, place
-from tests.bench.slow_disk import SlowDisk
 from tests.bench.unmanaged import DATABASE
 from tests.support.sandboxes import mysqld_pid
 from tests.support.stage import SideClient

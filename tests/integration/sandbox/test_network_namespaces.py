@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import select
+import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.sandbox.network import NamespaceNetwork, free_subnet
+from tests.support.namespaces import inside
 from tests.support.waiting import wait_until
 
 pytestmark = [
@@ -128,6 +131,30 @@ def test_a_one_way_partition_also_blocks_new_connections(network: NamespaceNetwo
         assert client.has("connected", within=30 if meets else 0.5) == meets
         client.close()
         server.close()
+
+
+def arrived(network: NamespaceNetwork, sender: str, receiver: str) -> int:
+    """Send 200 datagrams, and count those that arrive."""
+    with inside(network.namespace(sender)):
+        out = socket.socket(type=socket.SOCK_DGRAM)
+    with out, inside(network.namespace(receiver)), socket.socket(type=socket.SOCK_DGRAM) as listener:
+        listener.bind((network.address(receiver), 0))
+        for _ in range(200):
+            out.sendto(b"x", listener.getsockname())
+        count = 0
+        while count < 200 and select.select([listener], [], [], 0.2)[0]:
+            count += len(listener.recv(1))
+        return count
+
+
+@pytest.mark.skipif(not shutil.which("nft"), reason="no nftables")
+def test_a_share_of_the_packets_is_lost_in_one_direction(network: NamespaceNetwork) -> None:
+    for share, least, most in ((0.25, 110, 185), (0, 200, 200), (1, 0, 0)):
+        network.lose({("db1", "db2")}, share)
+        assert least <= arrived(network, "db1", "db2") <= most
+    assert [arrived(network, *ends) for ends in (("db2", "db1"), ("db1", "db3"), ("db3", "db2"))] == [200] * 3
+    network.heal()
+    assert arrived(network, "db1", "db2") == 200
 
 
 def test_the_network_is_built_once_and_removed_completely(network: NamespaceNetwork) -> None:
