@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from raftctl.client.waiting import on_all
-from raftctl.errors import HostError
+from raftctl.errors import HostError, UsageError
 from raftctl.hosts.base import CommandResult
 from raftctl.hosts.services import ServiceManager, SystemdServices, Unit
 from raftctl.inventory.model import DIRECTORY
@@ -142,10 +142,10 @@ class ContainerSandbox(AnySandbox):
 
         on_all(cut, list(commands))
 
-    def slow_disk(self, name: str, seconds: float) -> None:
+    def slow_disk(self, name: str, seconds: float) -> None:  # noqa: ARG002
         raise UsageError("a slow disk works only with --driver local", hint="create a new sandbox without --driver")
 
-    def lose_packets(self, name: str, share: float, peer: str | None = None) -> None:
+    def lose_packets(self, name: str, share: float, peer: str | None = None) -> None:  # noqa: ARG002
         raise UsageError("packet loss works only with --driver local", hint="create a new sandbox with --network netns")
 
     def heal(self) -> None:
