@@ -62,7 +62,7 @@ _PATHS: Final = {
     "/v1/access/revoke": "revoke a credential",
     "/v1/access/recovered": "for `raftctl access recover`: note it in the history",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
-    "/v1/pre-stop": "for the host itself: make another member the primary before this mysqld stops",
+    "/v1/pre-stop": "for the host itself: before mysqld stops, switch over, or let commits do without this replica",
     "/v1/introduce": "for a host that was added while this one was off: accept its Raft messages if there is no leader",
 }
 

@@ -126,6 +126,15 @@ def may_lower_acks(state: ClusterState) -> bool:
     return state.settings.durability_policy == "available" or has_far
 
 
+def acknowledges_ahead(state: ClusterState) -> bool:
+    """Whether replicas of the sync set use semi-sync even while k is lowered to 0.
+
+    MySQL overlooks a replica for up to a second after it connects, so it should connect before commits wait for it.
+    Not from disk: with an fsync for each event, it might never catch up with a primary that does not wait."""
+    settings = state.settings
+    return settings.durability_policy == "available" and settings.acknowledge_from == "memory" and not state.is_async
+
+
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:
     """Whether `members` are enough for a primary and the replicas that must acknowledge its commits."""
     if is_zoned(state) and state.settings.durability_policy == "strict":

@@ -52,9 +52,9 @@ def test_a_replica_is_lost(stage: Stage) -> None:
     primary = stage.healthy_primary()
     with stage.writing() as writer:
         stage.sandbox.kill(other(stage, primary), Target.HOST)
-        alone = stage.wait(lambda s: s.durability.required_acks == 0, "k is lowered")
+        alone = stage.wait(lambda s: s.durability.sync_set == (primary,), "the replica has left")
         assert writer.wait_for(100, 60), stage.story()
-        assert alone.durability.sync_set == (primary,)
+        assert alone.durability.required_acks == 0
         assert IssueCode.DURABILITY_LOWERED in codes(alone)
         stage.sandbox.start(other(stage, primary), Target.HOST)
         again = stage.wait_healthy()
@@ -62,6 +62,45 @@ def test_a_replica_is_lost(stage: Stage) -> None:
         assert again.primary == primary
         assert writer.wait_for(20, 60)
     stage.verify(writer)
+
+
+def changes_since(stage: Stage, count: int) -> list[str]:
+    return [e.kind for e in stage.history()[count:] if e.kind in ("change-acks", "lockout", "shrink-sync-set")]
+
+
+@pytest.mark.parametrize("target", [Target.MYSQLD, Target.HOST])
+def test_writes_do_not_wait_for_the_lockout_of_a_frozen_replica(stage: Stage, target: Target) -> None:
+    primary, count = stage.healthy_primary(), len(stage.history())
+    with stage.writing() as writer:
+        stage.sandbox.freeze(other(stage, primary), target)
+        assert writer.wait_for(20, 60), stage.story()
+        stage.sandbox.thaw(other(stage, primary), target)
+        after = stage.wait_healthy()
+    assert (after.primary, after.durability.required_acks) == (primary, 1)
+    assert changes_since(stage, count)[0] == "change-acks"
+    stage.verify(writer)
+
+
+@pytest.mark.parametrize("is_primary", [False, True])
+def test_durability_is_lowered_before_a_planned_stop(stage: Stage, is_primary: bool) -> None:
+    """Nobody writes, so only the announcement can have lowered k before the lockout."""
+    primary, count = stage.healthy_primary(), len(stage.history())
+    stopped = primary if is_primary else other(stage, primary)
+    stage.sandbox.stop(stopped, Target.MYSQLD)
+    assert changes_since(stage, count)[:1] == ["change-acks"], stage.story()
+    assert stage.takes_a_write(other(stage, stopped))
+    stage.sandbox.start(stopped, Target.MYSQLD)
+    assert stage.wait_healthy().durability.required_acks == 1
+
+
+def test_a_replica_without_its_controller_keeps_its_place(stage: Stage) -> None:
+    replica, count = other(stage, stage.healthy_primary()), len(stage.history())
+    with stage.writing() as writer:
+        stage.sandbox.kill(replica, Target.CONTROLLER, restart=False)
+        assert writer.wait_for(500, 60), stage.story()
+        stage.sandbox.start(replica, Target.CONTROLLER)
+        stage.wait_healthy()
+    assert changes_since(stage, count) == []
 
 
 def test_an_account_statement_that_waits_for_the_lost_replica_does_not_stop_writes_for_minutes(stage: Stage) -> None:

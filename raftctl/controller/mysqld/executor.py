@@ -51,6 +51,7 @@ STATEMENT_SECONDS: Final = 5.0
 READ_ONLY_SECONDS: Final = 2.0
 APPLY_SLICE_SECONDS: Final = 0.2  # wait this long for the applier, then probe mysqld again
 FLUSH_SECONDS: Final = 1.0
+BRIEF_FLUSH_SECONDS: Final = 0.05  # the next action may be the one that lets commits go on without a lost replica
 SKIPPED_SECONDS: Final = 0.2  # an empty transaction that waits longer was probably not sent to any replica
 COMMIT_SLICE_SECONDS: Final = 0.1  # a primary commits empty transactions this long, then probes mysqld again
 ACCOUNTS_SECONDS: Final = 1.0
@@ -173,7 +174,8 @@ class ActionExecutor:
                     conn, timeout=seconds, needless=primary and accounts.replication_user(primary)
                 )
             case do.BecomeSource(0):
-                semisync.stop_waiting(conn, timeout=seconds)
+                users = [accounts.replication_user(name) for name in self._context.log.state.acknowledgers]
+                semisync.stop_waiting(conn, timeout=seconds, needless=users)
             case do.BecomeSource(acks):
                 semisync.become_source(conn, acks, spare=self._spare(), timeout=seconds)
             case do.RaiseAcks(acks):
@@ -244,8 +246,9 @@ class ActionExecutor:
         return self._killed.is_known(state.branch, str(state.epoch))
 
     def _flush_pending_acks(self) -> None:
+        may_lower = self._context.log.state.settings.durability_policy == "available"
         try:
-            semisync.flush_pending_acks(self._open(), timeout=FLUSH_SECONDS)
+            semisync.flush_pending_acks(self._open(), timeout=BRIEF_FLUSH_SECONDS if may_lower else FLUSH_SECONDS)
         except MySQLError:
             # The empty transaction waits like the other commits, or a server in offline mode refuses it. The remaining
             # actions must still run. The next attempt uses a new session.

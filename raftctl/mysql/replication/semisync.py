@@ -132,12 +132,17 @@ def _waits_for(state: Row) -> int:
     return int(state["required_acks"]) if state["enabled"] and state["in_force"] else 0
 
 
-def stop_waiting(conn: Connection, *, timeout: float) -> None:
+def stop_waiting(conn: Connection, *, timeout: float, needless: Collection[str] = ()) -> None:
     """Commit without acknowledgements from now on, and release all waiting commits.
 
     The waiting clients get OK even if no replica has their transactions. So call this only after the Raft log says that
-    commits need no acknowledgement: from then on, no other member may be promoted (rule R6). Raises NotVerified."""
-    conn.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF", timeout=timeout)
+    commits need no acknowledgement: from then on, no other member may be promoted (rule R6). Raises NotVerified.
+
+    Replicas with the accounts `needless` must reconnect. Otherwise MySQL would hold up all logins for a second."""
+    dump_threads = sessions_of(conn, *needless) if needless and waits_for(conn, timeout=timeout) else ()
+    with _waking_ack_receiver(conn.endpoint, dump_threads) as wake_soon:
+        wake_soon()
+        conn.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF", timeout=timeout)
     conn.wait_until("semi-sync to be off", lambda: waits_for(conn, timeout=timeout) == 0, timeout)
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.durability import can_commit
+from raftctl.cluster.durability import can_commit, may_lower_acks
 from raftctl.cluster.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
@@ -290,14 +290,11 @@ class Memory:
         before = self.report.observation
         group = seen.group if seen else None
         primary = known.reports[state.primary].observation if state.primary in known.reports else None
-        # FlushPendingAcks would hold up this controller just when the leader lets commits go on without a replica.
-        may_go_on = state.settings.durability_policy == "available" and state.phase is Phase.STEADY
-        awaits_leader = may_go_on and self._commits.seconds < state.settings.silence_deadline
         return LocalContext(
             confirmed=known.confirmed,
             lease_valid=known.lease_valid,
             proofs=self.proofs.in_epoch(state.epoch),
-            commits_stalled=self._commits.is_due(now) and not awaits_leader,
+            commits_stalled=self._commits.is_due(now),
             stall=known.stall,
             tests_commit=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,
             replica_connected=self._commits.replica_connected,
@@ -439,7 +436,10 @@ class Memory:
         settled |= self._is_draining
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
-        return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
+        # Commits that have just begun to hang may go on without a replica, and the leader needs fresh facts for that.
+        is_urgent = 0 < self._commits.seconds < state.settings.silence_deadline and may_lower_acks(state)
+        longest = state.settings.election_timeout / (10 if is_urgent else 2)
+        return RETRY_SECONDS if self.failure else min(rest, longest)
 
     def _delays_change(self, state: ClusterState) -> bool:
         """Whether a change of primary waits for this mysqld."""

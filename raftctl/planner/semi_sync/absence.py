@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, judge
@@ -79,7 +80,9 @@ def should_delay_stop(state: ClusterState, view: ClusterView, member: str) -> bo
         return False
     able = len(set(acknowledging(state, view)) - {member})
     is_writing = source.writable or state.phase is Phase.PROMOTING
-    # Its controller restarts the receiver when k falls to 0, and MySQL can hang if that happens during the shutdown.
+    # Turning semi-sync off restarts the receiver, and MySQL can hang if that happens during the shutdown.
     own = view.observation(state, member)
-    is_changing = own is not None and own.semi_sync.replica_enabled and not state.source_acks
+    is_changing = (
+        own is not None and own.semi_sync.replica_enabled and not (state.source_acks or acknowledges_ahead(state))
+    )
     return is_writing and (is_changing or able < max(state.source_acks, source.semi_sync.waits_for))

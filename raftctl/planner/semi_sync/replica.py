@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import Cause
+from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
@@ -92,7 +93,8 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(kept)
     if not context.confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
-    acknowledging = me in state.acknowledgers and state.source_acks > 0 and not context.unfit
+    uses_semi_sync = state.source_acks > 0 or acknowledges_ahead(state)
+    acknowledging = me in state.acknowledgers and uses_semi_sync and not context.unfit
     if context.has_twin:  # its source would end the other member's connection, or it would skip transactions
         return LocalPlan((do.StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
     is_sound = not (context.incomplete or (context.lost and has_lost_its_data(state, me, seen)))

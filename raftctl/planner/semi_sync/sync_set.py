@@ -15,7 +15,7 @@ safe as adding it. To make one passive, it is removed and added again."""
 from __future__ import annotations
 
 from raftctl.cluster.commands import Admit, ChangeAcks, GrowSyncSet, Lockout, ShrinkSyncSet
-from raftctl.cluster.durability import may_lower_acks, wanted_acks
+from raftctl.cluster.durability import acknowledges_ahead, may_lower_acks, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
@@ -299,7 +299,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         ready = [m for m in replicas if _has_nearly_caught_up(state, view, m)]
         if not waits:  # its controller must turn semi-sync on next, so it must not be in the middle of a long action
             ready = [m for m in ready if view.members[m].report.version == state.version]
-        if len(ready) < wanted:
+        if len(ready) < wanted or (not waits and _are_connecting(state, view, wanted)):
             return None
         why = f"{', '.join(ready)} can acknowledge"
         return ChangeAcks(based_on=state.version, required_acks=k, source_acks=wanted, why=why)
@@ -311,6 +311,13 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         return None
     why = f"all transactions are also on {', '.join(holders)}"
     return ChangeAcks(based_on=state.version, required_acks=waits, source_acks=waits, why=why)
+
+
+def _are_connecting(state: ClusterState, view: ClusterView, wanted: int) -> bool:
+    """Whether to wait for replicas to connect with semi-sync. Before release 1.3.0, they do so only after k rises."""
+    source = view.observation(state, state.primary)
+    connected = min(len(acknowledging(state, view)), source.semi_sync.clients if source else 0)
+    return acknowledges_ahead(state) and connected < wanted and view.waited_seconds < GRACE_SECONDS
 
 
 def _has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -8,10 +8,13 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase, Settings
+from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
+from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.builders.planner_builders import (
     a_channel,
+    a_context,
     a_member,
     a_replica,
     a_report,
@@ -22,7 +25,8 @@ from tests.support.builders.planner_builders import (
     applied,
 )
 
-AVAILABLE = Settings(durability_policy="available")
+AVAILABLE = Settings(durability_policy="available", acknowledge_from="memory")
+FROM_DISK = replace(AVAILABLE, acknowledge_from="disk")
 TWO = a_state(data=2, settings=AVAILABLE)
 ALONE = replace(TWO, required_acks=0, source_acks=0)
 ZONED = a_state(
@@ -94,6 +98,17 @@ def test_nothing_is_lowered(state, case):
     assert settled(state, **GONE[case]) == state
 
 
+def test_a_replica_connects_with_semi_sync_before_commits_wait_for_it():
+    def begins(state):
+        return do.SetAcknowledging(on=True) in decide_local(state, "db2", QUIET, a_context()).actions
+
+    assert begins(ALONE)
+    assert not begins(replace(ALONE, settings=FROM_DISK))
+    assert not begins(replace(ALONE, sync_set=("db1",)))
+    assert settled(ALONE, db2={"seen": QUIET}, version_seconds=1.0) == ALONE
+    assert settled(ALONE, db2={"seen": QUIET}).source_acks == 1, "release 1.2.0 waits for this"
+
+
 def test_the_remaining_replica_can_take_over_at_once():
     state = settled(a_state(settings=replace(AVAILABLE, durability="all"), required_acks=2), **GONE["host froze"])
     assert (state.required_acks, state.sync_set) == (1, ("db1", "db3"))
@@ -111,7 +126,8 @@ def test_a_stop_waits_until_both_servers_have_followed_the_log():
 
     assert waits(TWO)
     assert waits(ALONE, db1={"seen": a_source(acks=1)}, db2={"seen": QUIET})
-    assert waits(ALONE)
+    assert waits(replace(ALONE, settings=FROM_DISK))
+    assert not waits(ALONE)
     assert not waits(ALONE, db2={"seen": QUIET})
     assert not waits(TWO, missing=["db1"])
     assert not waits(a_state(data=2))
