@@ -126,7 +126,7 @@ class LocalContext(msgspec.Struct, frozen=True):
     plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
     newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
-    is_hard_to_reach: bool = False  # too few members could get this one's binary log (rule R17)
+    is_poor_successor: bool = False  # it is slow, or too few members could get its binary log (rule R17)
 
 
 class LocalPlan(msgspec.Struct, frozen=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -81,6 +81,12 @@ class ClusterView(msgspec.Struct, frozen=True):
     learners: tuple[str, ...] = ()
     lease_timeout: float = 0.0
     resting: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, reports: Mapping[str, MemberReport]) -> ClusterView:
+        """Return the view of somebody who has just heard these reports, and has long waited for any others."""
+        members = {name: Seen(report=report, age=0.0) for name, report in reports.items()}
+        return cls(members, listening_seconds=float("inf"), version_seconds=float("inf"))
 
     @property
     def waited_seconds(self) -> float:

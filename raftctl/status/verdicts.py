@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping
 from typing import Final
 
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.verdict import OVERDUE_SECONDS, Busy, Lost, Slow, Well, hands_over, judge
-from raftctl.planner.view import ClusterView, Seen
+from raftctl.planner.view import ClusterView
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode
 
@@ -20,9 +19,8 @@ Verdicts = Mapping[str, Well | Busy | Slow | Lost]
 def judge_members(evidence: Evidence) -> Verdicts:
     if (state := evidence.state) is None:
         return {}
-    members = {name: Seen(report=facts.report, age=0.0) for name, facts in sorted(evidence.peers.items())}
-    view = ClusterView(members, listening_seconds=math.inf, version_seconds=math.inf)
-    return {name: judge(state, view, name) for name in members if name in state.members}
+    view = ClusterView.of({name: facts.report for name, facts in sorted(evidence.peers.items())})
+    return {name: judge(state, view, name) for name in view.members if name in state.members}
 
 
 def verdict_issues(state: ClusterState | None, verdicts: Verdicts) -> Iterator[Issue]:

@@ -38,6 +38,7 @@ from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
 from raftctl.controller.watchers.failsafe import FailsafeWatch
 from raftctl.controller.watchers.fitness import FitnessWatch
+from raftctl.controller.watchers.flow_control import FlowControlWatch
 from raftctl.controller.watchers.gauges import GaugeWatch
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
@@ -82,6 +83,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     DiskWatch,
     pulse.PulseWatch,
     GaugeWatch,
+    FlowControlWatch,
     ErrantWatch,
     ErrantRepairWatch,
     CorruptionWatch,

@@ -195,6 +195,14 @@ def avoid_privilege_lock(conn: Connection) -> None:
     conn.execute("USE performance_schema")
 
 
+def has_flow_control(conn: Connection) -> bool:
+    return bool(conn.scalar("SELECT @@GLOBAL.group_replication_flow_control_mode = 'QUOTA'"))
+
+
+def set_flow_control(conn: Connection, *, on: bool) -> None:
+    conn.execute("SET GLOBAL group_replication_flow_control_mode = %s", ("QUOTA" if on else "DISABLED",))
+
+
 def configure(conn: Connection, settings: GroupSettings, online: Mapping[str, str] = _NONE, *, timeout: float) -> None:
     """Set the variables of the Group Replication plugin before the plugin starts.
 

@@ -188,7 +188,7 @@ def _keep_online_member(
     # A member can join only if the others log in there. No rehearsal sees the password that MySQL has stored for that.
     if not context.password_in_use or (checks and len(group.members) < len(state.sync_set)):
         actions += (do.UseGroupAccount(),)
-    is_avoided = (context.disk_stalled or context.is_hard_to_reach) and not group.is_primary
+    is_avoided = (context.disk_stalled or context.is_poor_successor) and not group.is_primary
     if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
         actions += (do.ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)

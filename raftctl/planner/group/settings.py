@@ -14,6 +14,8 @@ from raftctl.cluster.zones import rank
 AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default
 WEIGHT_MAX: Final = 100
+QUEUE_MAX: Final = 500_000  # all members keep the write sets of a queue's transactions in memory
+CAUGHT_UP_QUEUE: Final = 1000
 
 
 def member_weight(state: ClusterState, name: str) -> int:
@@ -69,12 +71,19 @@ def single_primary_mode(state: ClusterState) -> str:
 def wrong_settings(state: ClusterState, me: str, group: GroupView, *, is_avoided: bool) -> tuple[tuple[str, str], ...]:
     """Return the group settings that are wrong on this server, with their right values.
 
-    With `is_avoided`, the right `member_weight` is 0: MySQL should not elect a member that cannot write or be reached.
+    With `is_avoided`, the right `member_weight` is 0: MySQL should not elect a stalled, slow or unreachable member.
     Pass False for a primary. A primary with a stalled disk must be killed, and a SET statement could delay that."""
     wanted = online_settings(state, me)
     if is_avoided:
         wanted["member_weight"] = "0"
     return tuple((name, value) for name, value in wanted.items() if group.settings.get(name, value) != value)
+
+
+def may_fall_behind(state: ClusterState, group: GroupView, *, is_slow: bool, already: bool) -> bool:
+    """Whether flow control should not wait for this member: while it is slow, and then until it has caught up."""
+    queue = group.certifier_queue + group.applier_queue
+    is_allowed = state.settings.when_slow == "switchover" and not group.is_primary and queue < QUEUE_MAX
+    return is_allowed and (is_slow or (already and queue > CAUGHT_UP_QUEUE))
 
 
 def group_addresses(state: ClusterState) -> dict[str, str]:

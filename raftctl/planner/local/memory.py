@@ -45,7 +45,8 @@ from raftctl.planner.local.stalls import (
 )
 from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
-from raftctl.planner.view import receives, version_of
+from raftctl.planner.verdict import is_slow
+from raftctl.planner.view import ClusterView, receives, version_of
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
 ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist
@@ -101,6 +102,10 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     is_draining: bool = False
     failed_paths: dict[str, PathFailure] = {}
 
+    @property
+    def heard(self) -> dict[str, MemberReport]:
+        return {name: report for name, report in self.reports.items() if name not in self.silent}
+
 
 class Memory:
     """What a controller remembers about its mysqld. From this, it plans the next actions.
@@ -132,6 +137,7 @@ class Memory:
         self._begun_at: dict[type[do.Action], float] = {do.CheckAccounts: now}
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
+        self.is_slow = False  # known only in a MySQL group, where the member itself must act on it
         self.moved_at = now  # when something last moved on this mysqld
         self._executed = GTIDSet()
         self._visited: set[object] = set()  # where it has been since its last transaction
@@ -238,6 +244,8 @@ class Memory:
             self.went_backwards = own.text
         if self.high_water.held.forgot and not known.forgot:
             known = msgspec.structs.replace(known, forgot=True)
+        if seen is not None and seen.group is not None:
+            self.is_slow = is_slow(state, ClusterView.of(known.heard), self._me)
         self._twin = rehearsal.twin(state, self._me, seen or self.report.observation, known.reports)
         if self._twin:
             known = msgspec.structs.replace(known, fitness=msgspec.structs.replace(known.fitness, unfit=self._twin))
@@ -247,8 +255,7 @@ class Memory:
         is_due = known.confirmed and self._since(do.RepairAccounts, now) >= REPAIR_SECONDS
         if not is_due or any(map(closes, plan.actions)):
             return plan
-        heard = {m: report for m, report in known.reports.items() if m not in known.silent}
-        repair = rehearsal.repair(state, self._me, known.failed_paths, heard)
+        repair = rehearsal.repair(state, self._me, known.failed_paths, known.heard)
         if repair is None or not self._backoff.is_due(repair, now, is_urgent=False):
             return plan
         # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
@@ -328,8 +335,11 @@ class Memory:
             needs_purged=bool(
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),
-            is_hard_to_reach=group is not None
-            and any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me)),
+            is_poor_successor=group is not None
+            and (
+                self.is_slow
+                or any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me))
+            ),
         )
 
     def _catch_up(

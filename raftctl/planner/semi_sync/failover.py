@@ -319,8 +319,7 @@ def _pools(state: ClusterState, view: ClusterView, replicas: dict[str, MemberRep
 def _is_sound(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
     name = report.member
     is_avoided = state.is_to_go(name) or name in state.drains or failures_in(state, view, name)
-    is_avoided = is_avoided or is_slow(state, view, name)
-    return not (is_avoided or any(flaws(view, report)) or why_not_ready(report))
+    return not (is_avoided or is_slow(state, view, name) or any(flaws(view, report)) or why_not_ready(report))
 
 
 def _testified(state: ClusterState, replicas: dict[str, MemberReport]) -> GTIDSet:

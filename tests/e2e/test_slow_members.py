@@ -1,0 +1,83 @@
+"""A slow disk or link is named, and a slow primary hands over once. The clusters have the default timeouts."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from raftctl.cluster.events import Event
+from raftctl.sandbox.cluster import Target
+from tests.support.as_root import codes, roles, sql
+from tests.support.stage import WAIT_SECONDS, start_stage
+from tests.support.waiting import wait_until
+
+HARM = {Event.BEGIN_FAILOVER, Event.MYSQLD_KILLED, Event.FENCED}
+FLOW_CONTROL = "SELECT @@group_replication_flow_control_mode, @@group_replication_member_weight"
+
+pytestmark = pytest.mark.usefixtures("distribution")
+
+
+def verdicts(status):
+    return {row.name: row.verdict for row in status.members if row.verdict != "well"}
+
+
+def switchovers(stage):
+    history = stage.history()
+    assert not HARM & {entry.kind for entry in history}, stage.story()
+    return [entry.by for entry in history if entry.kind == Event.BEGIN_SWITCHOVER]
+
+
+def wait_named(stage, name):
+    return stage.wait(lambda s: verdicts(s) == {name: "slow"} and "member-slow" in codes(s, name), f"{name} is named")
+
+
+@pytest.mark.parametrize(
+    ("engine", "data", "seconds"),
+    [("semi-sync", 3, 0.3), ("semi-sync", 2, 0.3), ("semi-sync", 3, 1), ("group", 3, 0.3)],
+)
+def test_a_primary_with_a_slow_disk_hands_over(engine, data, seconds, record_property):
+    with start_stage(nodes=data, witnesses=3 - data, settings=(f"engine={engine}",)) as stage:
+        old = stage.healthy_primary()
+        with stage.writing(patience=30) as writer:
+            stage.slow_disk(old, seconds)
+            began = time.monotonic()
+            wait_named(stage, old)
+            record_property("named_seconds", time.monotonic() - began)
+            assert stage.raftctl("check").returncode == 1
+            stage.wait_new_primary(old)
+            assert writer.wait_for(100, WAIT_SECONDS)
+            record_property("handed_over_and_pause_seconds", (time.monotonic() - began, writer.longest_pause))
+            stage.wait(lambda s: any(r.name == old and r.mysql.state == "replica" for r in s.members), "it follows")
+            if engine == "group":
+                wait_until(lambda: sql(stage, old, FLOW_CONTROL) == (("DISABLED", 0),), what="avoided", timeout=60)
+        stage.slow_disk(old, 0)
+        stage.verify(writer)
+        if engine == "group":
+            wait_until(lambda: sql(stage, old, FLOW_CONTROL) == (("QUOTA", 50),), what="as before", timeout=60)
+        assert switchovers(stage) == ["failover.when_slow"]
+
+
+def test_a_primary_that_loses_packets_hands_over_and_a_slow_successor_stays():
+    with start_stage() as stage:
+        old = stage.healthy_primary()
+        with stage.writing(patience=30) as writer:
+            stage.lose_packets(old, 0.08)
+            wait_named(stage, old)
+            new = stage.wait_new_primary(old).primary
+            stage.sandbox.heal()
+            stage.slow_disk(new, 0.1)
+            stage.wait(lambda s: "primary-slow" in codes(s, new), "the handover is overdue", timeout=120)
+            assert stage.raftctl("check").returncode == 2
+        stage.sandbox.heal()
+        stage.verify(writer)
+        assert switchovers(stage) == ["failover.when_slow"]
+
+
+def test_an_idle_replica_with_a_slow_disk_is_named_and_promoted_last():
+    with start_stage() as stage:
+        primary, (first, second) = roles(stage)
+        stage.slow_disk(first, 0.3)
+        wait_named(stage, first)
+        stage.sandbox.kill(primary, Target.MYSQLD)
+        assert stage.wait_new_primary(primary).primary == second
