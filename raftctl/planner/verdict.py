@@ -17,7 +17,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner.local.stalls import STALL_SECONDS, has_stalled
 from raftctl.planner.local.vitals import is_far_above
-from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
+from raftctl.planner.view import ClusterView, disk_stall
 
 BUSY_SECONDS: Final = 1.0  # a probe is usually answered in milliseconds
 FROZEN_SECONDS_MIN: Final = 2.0  # without a second witness, however short the election timeout is
@@ -190,14 +190,12 @@ def hearing(state: ClusterState, view: ClusterView) -> list[str]:
 
 
 def _slow_disk(state: ClusterState, view: ClusterView, report: MemberReport) -> Slow | None:
-    """Members that keep up write what the primary writes. If their disks are slow too, the cause is the load."""
+    """Replicas write what the primary writes. If their disks are slow too, the cause is the load."""
     if (own := report.disk) is None or own.raised_seconds is None:
         return None
+    disks = {m: other.disk for m in state.data_members if (other := view.up(state, m)) and other.disk}
     peers = [
-        (other.disk.figure, name)
-        for name in state.data_members
-        if (other := view.up(state, name)) and other.disk and other.observation
-        if (other.observation.apply_lag_seconds or 0.0) <= LAG_SECONDS_MAX
+        (disk.figure, m) for m, disk in disks.items() if disk.has_commits or not own.has_commits or m == state.primary
     ]
     figure, name = min(peers, default=(math.inf, ""))
     if not is_far_above(Part.DISK, own.figure, figure):

@@ -313,7 +313,7 @@ MUTANTS = [
 RULES = "tests/unit/planner/test_four_rules.py"
 MARKS, STUCK = "tests/unit/planner/test_high_water.py", "tests/unit/planner/test_promotion.py"
 HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py", "planner/reports.py"
-DIAGNOSIS, PROMOTION = "planner/semi_sync/diagnosis.py", "planner/semi_sync/leader.py"
+STALLS, PROMOTION = "planner/local/stalls.py", "planner/semi_sync/leader.py"
 MUTANTS += [
     Mutant(
         "R15: erase the only copy",
@@ -343,16 +343,18 @@ MUTANTS += [
     ),
     Mutant("R17: promote a member that nobody can follow", REHEARSAL, " if m not in failed]", "]", RULES),
     Mutant("R17: repair an account that is locked on purpose", REHEARSAL, " and m not in state.locked", "", RULES),
-    Mutant("R18: overlook a stall", DIAGNOSIS, "stall.seconds >= STALL_SECONDS", "False", RULES),
-    Mutant("R18: fail over for a short stall", DIAGNOSIS, "stall.seconds >= STALL_SECONDS", "True", RULES),
-    Mutant("R18: fail over for a person's lock", DIAGNOSIS, " and not stall.is_on_purpose", "", RULES),
+    Mutant("R18: overlook a stall", STALLS, "stall.seconds >= limit", "False", RULES),
+    Mutant("R18: fail over for a short stall", STALLS, "stall.seconds >= limit", "True", RULES),
+    Mutant("R18: fail over for a person's lock", STALLS, " and not stall.is_on_purpose", "", RULES),
     Mutant("R18: wait for an idle applier", PROMOTION, "closed >= APPLY_SECONDS", "False", STUCK),
     Mutant("R18: give an applier no time", PROMOTION, "closed >= APPLY_SECONDS", "True", STUCK),
     Mutant("R18: take a long transaction for no progress", PROMOTION, " and not works", "", STUCK),
     Mutant("R18: take a stalled transaction for work", PROMOTION, " and not hangs", "", STUCK),
     Mutant("R18: overlook applied transactions", REPORTS, " and not has_moved", "", STUCK),
     Mutant("R18: wait for a primary that fails to open", PROMOTION, "report.mysql.keeps_failing", "False", STUCK),
-    Mutant("R18: take turns without a cooldown", PROMOTION, " and not rests", "", STUCK),
+    Mutant(
+        "R18: take turns without a cooldown", PROMOTION, "is_allowed and not _rests(state, view)", "is_allowed", STUCK
+    ),
     Mutant("R18: never give way to the old primary", PROMOTION, "member == state.previous_primary", "False", STUCK),
     Mutant(
         "R18: give way to a member that lacks writes",
@@ -377,7 +379,7 @@ MUTANTS += [
     Mutant(
         "R18: take a large commit for a stall",
         "planner/local/stalls.py",
-        " and self._logged_bytes in (0, logged_bytes)",
+        " and now > self._synced_by",
         "",
         PROGRESS,
     ),
@@ -388,6 +390,24 @@ MUTANTS += [
         "= min(self._since",
         PROGRESS,
     ),
+]
+VERDICT, VITALS, HANDOVER = "planner/verdict.py", "planner/local/vitals.py", "planner/handover.py"
+VERDICTS = "tests/unit/planner/test_verdict.py"
+MUTANTS += [
+    Mutant(
+        "R6: report a lock with old GTIDs", "planner/local/memory.py", "if seen and state.pr", "if state.pr", VERDICTS
+    ),
+    Mutant("R8: spare a busy former primary", VERDICT, "(is_given_up or ", "(", VERDICTS),
+    Mutant("R18: take a late answer for a freeze", VERDICT, "report.frozen_sec", "report.unanswered_sec", VERDICTS),
+    Mutant("R18: wait for a frozen server", VERDICT, " or is_frozen", "", VERDICTS),
+    Mutant("R18: wait for a server that spins", VERDICT, " or pulse.still_seconds >= STALL_SECONDS", "", VERDICTS),
+    Mutant("R18: take checkpoints for commits", VITALS, " and now - self._committed_at < REDO_SECONDS", "", VERDICTS),
+    Mutant("R18: take load for a slow disk", VITALS, "not is_load and ", "", VERDICTS),
+    Mutant(
+        "R18: ignore the other disks", VERDICT, "not is_far_above(Part.DISK, own.figure, figure)", "False", VERDICTS
+    ),
+    Mutant("R18: hand over during a pause", VERDICT, " and state.is_failover_automatic", "", VERDICTS),
+    Mutant("R18: hand over again and again", HANDOVER, "< _proof_seconds(state)", "< -1e9", VERDICTS),
 ]
 CATALOG, RESTORES = "backup/catalog.py", "tests/unit/backup/test_catalog.py"
 DUTIES, KEPT = "planner/backup_duties.py", "tests/unit/backup/test_backup_duties.py"
