@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -83,6 +83,12 @@ class ClusterView(msgspec.Struct, frozen=True):
     lease_timeout: float = 0.0
     resting: tuple[str, ...] = ()
     stopping: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, reports: Mapping[str, MemberReport]) -> ClusterView:
+        """Return the view of somebody who has just heard these reports, and has long waited for any others."""
+        members = {name: Seen(report=report, age=0.0) for name, report in reports.items()}
+        return cls(members, listening_seconds=float("inf"), version_seconds=float("inf"))
 
     @property
     def waited_seconds(self) -> float:
