@@ -9,6 +9,7 @@ from typing import Final
 
 from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.names import replication_user
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, judge
 from raftctl.planner.view import ClusterView
@@ -68,9 +69,10 @@ def _is_cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 
 def acknowledging(state: ClusterState, view: ClusterView) -> list[str]:
-    """Return the replicas that are present, and connected with semi-sync."""
-    present = (m for m in state.unlocked_acknowledgers if not is_absent(state, view, m))
-    return [m for m in present if (seen := view.observation(state, m)) and seen.semi_sync.replica_status]
+    """Return the replicas that are present, and that the primary sees connected with semi-sync."""
+    source = view.observation(state, state.primary)
+    users = {reader.user for reader in source.readers if reader.acknowledges} if source else set()
+    return [m for m in state.unlocked_acknowledgers if replication_user(m) in users and not is_absent(state, view, m)]
 
 
 def should_delay_stop(state: ClusterState, view: ClusterView, member: str) -> bool:

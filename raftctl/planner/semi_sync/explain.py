@@ -379,7 +379,7 @@ def _too_few(
     if state.settings.durability_policy == "available" and not any(_trails(state, view, m) for m in hindered):
         rest = f"acknowledgements from {len(able) or 'none'} of the replicas"
         how = "in one zone" if is_zoned(state) else f"with {rest}"
-        return True, f"writes wait some seconds, then continue {how}"
+        return True, f"writes wait for a moment, then continue {how}"
     have = f"only {', '.join(able)}" if able else "none"
     where = " in other zones" if is_zoned(state) else ""
     waits = f"writes wait: each needs {needed} of the replicas{where}, and {have} can acknowledge"

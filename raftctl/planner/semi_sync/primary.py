@@ -53,10 +53,11 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
         return LocalPlan((do.FlushPendingAcks(),), note="releases a waiting commit")
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
     kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
-    opening, flush = _opening(state, seen, context), _flush_acks(state, seen, context)
-    # A lock can take a second, and the replica that stands in for the locked ones must not wait for that.
-    stands_in = context.replica_connected and opening == (do.LockAccounts(state.locked),) and may_lower_acks(state)
-    opening = flush + opening if stands_in else opening + flush
+    opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
+    is_swap = may_lower_acks(state) and set(state.locked) & set(state.acknowledgers) and state.unlocked_acknowledgers
+    if is_swap and seen.writable and seen.semi_sync.wait_sessions and opening[:1] == (do.LockAccounts(state.locked),):
+        # While no acknowledgement arrives, MySQL needs a second to end each dump thread.
+        opening = (do.FlushPendingAcks(), opening[0])
     return LocalPlan(opening + _forget_replica_role(state, seen, context) + kept, note=note)
 
 

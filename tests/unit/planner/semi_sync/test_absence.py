@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.names import replication_user
+from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import Phase, Settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
@@ -61,7 +63,9 @@ STAYS = {
 
 
 def view_of(state, *, waits=0.5, clients=2, db1=(), db2=(), stopping=(), **more):
-    source = a_source(acks=state.source_acks, waiting=int(waits > 0), clients=clients)
+    quiet = "db2" if dict(db2).get("seen") is QUIET else ""
+    readers = tuple(Reader(1, replication_user(m), m, acknowledges=m != quiet) for m in state.acknowledgers)
+    source = a_source(acks=state.source_acks, waiting=int(waits > 0), clients=clients, readers=readers)
     primary = a_report("db1", state=state, **{"seen": source, "lease_seconds": 3.75, **dict(db1)})
     primary = replace(primary, mysql=replace(primary.mysql, commits_wait_seconds=waits))
     replica = a_report("db2", state=state, **{"hears_primary": True, **dict(db2)})
@@ -118,6 +122,13 @@ def test_a_passive_replica_stands_in_only_for_the_whole_zone():
     assert settled(ZONED, ages={"db3": 1.0}) == ZONED
     state = settled(ZONED, ages={"db3": 1.0, "db4": 1.0})
     assert (state.required_acks, state.sync_set, state.passive) == (1, ("db1", "db2"), ())
+
+
+def test_the_stand_in_acknowledges_before_the_lost_zone_is_locked_out():
+    assert settled(ZONED, ages={"db3": 1.0, "db4": 1.0}, db2={"seen": QUIET}).locked == ()
+    state = replace(ZONED, passive=(), locked=("db3", "db4"))
+    plan = decide_local(state, "db1", a_source(waiting=1), a_context())
+    assert plan.actions == (do.FlushPendingAcks(), do.LockAccounts(state.locked))
 
 
 def test_a_stop_waits_until_both_servers_have_followed_the_log():
