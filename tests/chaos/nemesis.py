@@ -192,6 +192,12 @@ class Nemesis:
         self._sandbox.partition([right, left], one_way=True)
         return f"{','.join(left)} | {victim} | {','.join(right)}"
 
+    def _lose_packets(self, fault: Fault, victim: str) -> str:
+        share, others = 0.05 + 0.35 * fault.draw, self._others(victim)
+        peer = others[int(fault.draw * 1000) % len(others)] if fault.draw * 10 % 1 < 0.4 else None
+        self._sandbox.lose_packets(victim, share, peer)
+        return f"{share:.0%} to {peer or 'all others'}"
+
     def _switchover(self, fault: Fault, victim: str) -> str:
         body = {"by": BY, "target": victim if fault.draw < 0.3 else None}
         return str(self._post("/v1/switchover", body))
@@ -231,6 +237,11 @@ class Nemesis:
 
     def _slow_disk(self, _: Fault, victim: str) -> None:
         self._disk_faults.enter_context(self._good_disk(victim).slow())
+
+    def _slow_fsync(self, fault: Fault, victim: str) -> str:
+        seconds = 0.05 + 0.45 * fault.draw
+        self._sandbox.slow_disk(victim, seconds)
+        return f"{seconds * 1000:.0f} ms more"
 
     def _good_disk(self, victim: str) -> Disk:
         if victim not in self._stage.disks:
@@ -412,6 +423,8 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.REBUILD: Nemesis._rebuild,
     Kind.STALL_DISK: Nemesis._stall_disk,
     Kind.SLOW_DISK: Nemesis._slow_disk,
+    Kind.SLOW_FSYNC: Nemesis._slow_fsync,
+    Kind.PACKET_LOSS: Nemesis._lose_packets,
     Kind.SETTINGS: Nemesis._settings,
     Kind.BLACKOUT: Nemesis._blackout,
     Kind.POWER_CYCLE: Nemesis._power_cycle,

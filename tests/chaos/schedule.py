@@ -34,6 +34,8 @@ class Kind(enum.StrEnum):
     REBUILD = "rebuild"  # a replica's data replaced by a CLONE
     STALL_DISK = "stall-disk"  # no write of a member returns, controller and logs included
     SLOW_DISK = "slow-disk"  # each may take a quarter of a second
+    SLOW_FSYNC = "slow-fsync"  # each takes 50 to 500 ms more
+    PACKET_LOSS = "packet-loss"  # 5 to 40 % of what a member sends to one or all others
     SETTINGS = "settings"  # what acknowledgements rest on, changed by hand on the primary
     BLACKOUT = "blackout"  # all hosts lose power, and all but one return at once
     POWER_CYCLE = "power-cycle"  # a host loses power, and returns at once
@@ -172,6 +174,8 @@ _ACTS: Final = {0: 3, 1: 5, 2: 2}
 TRIAL_SHARE: Final = 0.3
 HOLD_SECONDS: Final = 8.0
 CALM_SECONDS: Final = 5.0
+SICK_SHARE: Final = 0.15
+SICK_SECONDS: Final = (20.0, 50.0)  # from just before raftctl moves a slow primary until well after it
 POWER_SHARE: Final = 0.4
 BEHIND_SHARE: Final = 0.7
 DEATH_SHARE: Final = 0.3
@@ -205,6 +209,7 @@ def schedule(
     deaths, when = _death_rounds(seed), random.Random(f"{seed} when")
     of_zones = _zone_rounds(seed, targets, toggles=zone_durability)
     behind, lags = _behind_rounds(seed, power_cuts=power_cuts), random.Random(f"{seed} lags")
+    sick, ails = _sick_rounds(seed), random.Random(f"{seed} ails")
     for number, plan in enumerate(_rounds(seed, targets)):
         if production and (lags.random() < BEHIND_SHARE or not number):
             yield next(behind)
@@ -219,6 +224,8 @@ def schedule(
             yield _power_round(power)
         hits_backups = backups and (jobs.random() < BACKUP_SHARE or not number)
         yield from _with_acts(_with_backlog(plan, jobs) if hits_backups else plan, next(acts))
+        if ails.random() < SICK_SHARE:
+            yield next(sick)
 
 
 def _with_backlog(plan: Round, choose: random.Random) -> Round:
@@ -260,6 +267,20 @@ def _power_round(choose: random.Random) -> Round:
         pause = choose.choice((0.0, choose.uniform(0, BOOT_SECONDS)))
         faults = (fault(Kind.POWER_CYCLE, Whom.OTHER), fault(Kind.KILL, Whom.PRIMARY, pause))
     return Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy, calm=0.0)
+
+
+def _sick_rounds(seed: int) -> Iterator[Round]:
+    """A member is slow for so long that raftctl may switch over. In half of these rounds, a member is then lost."""
+    choose = random.Random(f"{seed} sick")
+    while True:
+        for kind in choose.sample((Kind.SLOW_FSYNC, Kind.PACKET_LOSS), 2):
+            faults = [Fault(kind, _pick(choose, _WHOM), Target.HOST, 0.0, choose.random())]
+            hold = choose.uniform(*SICK_SECONDS)
+            if choose.random() < 0.5:
+                loss, target = _pick(choose, _LOSSES)
+                faults.append(Fault(loss, _pick(choose, _WHOM), target, hold, choose.random()))
+                hold = choose.uniform(0, HOLD_SECONDS)
+            yield Round(tuple(faults), hold, until_healthy=True, calm=0.0)
 
 
 def _behind_rounds(seed: int, *, power_cuts: bool) -> Iterator[Round]:
