@@ -24,6 +24,7 @@ from tests.bench.choices import BACKUP_STEPS, CASES, DISKS, SHAPES, WAYS, WORKLO
 from tests.bench.results import Results, Run
 from tests.support.drivers.programs import DRIVERS, built
 from tests.support.faults.delay import TUN
+from tests.support.heavy_work import KINDS
 from tests.support.programs.haproxy import haproxy_command
 
 
@@ -71,7 +72,16 @@ def _parser() -> argparse.ArgumentParser:
     add("--log-megabytes", type=_count, help=f"of binary log before the faults; default: {default.log_megabytes}")
     add("--behind-seconds", type=_positive, help=f"in `one-behind`; default: {default.behind_seconds}")
     add("--backlog", type=_positive, help=f"transactions in `all-behind`; default: {default.backlog}")
+    add = parser.add_argument_group("the part busy").add_argument
+    add("--minutes", type=_size, help=f"for each engine; it has no rounds. Default: {default.minutes:g}")
+    add("--work", **several, type=_work, metavar="KIND[+KIND]", help=f"only these, in turn: {', '.join(KINDS)}")
     return parser
+
+
+def _work(text: str) -> str:
+    if not set(text.split("+")) <= set(KINDS):
+        raise argparse.ArgumentTypeError(f"the kinds of work are {', '.join(KINDS)}")
+    return text
 
 
 def _words(value: object) -> str:
@@ -124,7 +134,9 @@ def method(part: str, choices: Choices) -> str:
         lengths = ("switchovers", "think_ms")
     if part == parts.PRODUCTION:
         lengths = ("cases", "shapes", "rate", "log_megabytes", "behind_seconds", "backlog")
-    if part == parts.PACKAGE:
+    if part == parts.BUSY:
+        lengths = ("minutes", "work")
+    if part in (parts.PACKAGE, parts.SLOW_PRIMARY):
         lengths = ()
     if part == parts.BACKUPS:
         lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
@@ -157,7 +169,9 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
         raise SystemExit("$TMPDIR is in memory, where fsync costs nothing: for --docs, point it to a disk")
     if os.geteuid() != 0:
         raise SystemExit("the clusters need network namespaces: run this as root")
-    loaded = [part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS, parts.PRODUCTION)]
+    loaded = [
+        part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS, parts.PRODUCTION, parts.SLOW_PRIMARY)
+    ]
     if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")
     if parts.PACKAGE in chosen and not (shutil.which("micromamba") and shutil.which("strip")):

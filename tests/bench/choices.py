@@ -45,6 +45,8 @@ class Choices:
     log_megabytes: int = 900
     behind_seconds: int = 120
     backlog: int = 6000
+    minutes: float = 30.0
+    work: Sequence[str] = ()
 
 
 def in_turn(names: Sequence[str], number: int) -> list[str]:

@@ -50,6 +50,8 @@ APART: Final = {
         names.SCRIPT: ("by_hand", "lead light", "lead full"),
         names.ENGINE_GROUP: _UNDER_LOAD,
     },
+    "busy": dict.fromkeys((names.RAFTCTL, names.ENGINE_GROUP), ("failovers",)),
+    "slow-primary": dict.fromkeys((names.RAFTCTL, names.ENGINE_GROUP), ("ratio",)),
     "zones": {
         names.PLAIN_ZONED: ("commit",),
         names.ZONED: ("zone_lost",),
@@ -110,6 +112,8 @@ BLOCKS: Final = {
     "new-login": Block(("new-login",), tables.new_login),
     "outages": _columns(*_OUTAGE_PARTS, corner="no writes for (s)", **_OUTAGES),
     "production": Block(("production",), tables.production),
+    "busy": Block(("busy",), tables.busy),
+    "slow-primary": Block(("slow-primary",), tables.slow_primary),
     "modes": Block(("modes",), tables.modes),
     "aged": Block(("aged",), tables.aged),
     "recovery": _columns(

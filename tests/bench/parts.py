@@ -10,7 +10,18 @@ import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tests.bench import address, drivers, footprint, group_commits, names, outages, package, throughput, zones
+from tests.bench import (
+    address,
+    busy_or_slow,
+    drivers,
+    footprint,
+    group_commits,
+    names,
+    outages,
+    package,
+    throughput,
+    zones,
+)
 from tests.bench.backups import on_clusters, on_one_server
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
@@ -40,6 +51,9 @@ ZONES: Final = "zones"
 PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 PRODUCTION: Final = "production"  # its clusters serve all rounds
+BUSY: Final = "busy"
+SLOW_PRIMARY: Final = "slow-primary"
+_WITH_DEFAULTS: Final = {BUSY: busy_or_slow.busy, SLOW_PRIMARY: busy_or_slow.slow_primary}  # on their own clusters
 _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
@@ -72,6 +86,8 @@ PARTS: Final = {
     PACKAGE: Part((names.RAFTCTL,)),
     ZONES: Part((names.PLAIN_ZONED, names.ZONED, names.WITH_REGION), (zones.links, zones.commits, zones.losses)),
     PRODUCTION: Part((*_ENGINES, names.SCRIPT)),
+    BUSY: Part(_ENGINES),
+    SLOW_PRIMARY: Part(_ENGINES),
     BACKUPS: Part((names.RAFTCTL,)),
 }
 
@@ -101,6 +117,9 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
     if PRODUCTION in results:
         yield from guarded([PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems, choices)))
+    for part, name in itertools.product(_WITH_DEFAULTS, _ENGINES):
+        if part in results and name in systems:
+            yield from guarded([part], ((part, name, samples) for samples in _WITH_DEFAULTS[part](name, choices)))
     if PACKAGE in results:
         yield from guarded([PACKAGE], ((PACKAGE, names.RAFTCTL, samples) for samples in package.measure(choices)))
     if ZONES in results:

@@ -342,3 +342,38 @@ def _with_targets(rows: Iterable[Sequence[str]]) -> str:
 
 def _load(cell: Cell) -> list[str]:
     return [f"`{cell.workload}`", cell.disk, str(cell.clients)]
+
+
+def _total(run: Run, key: str, system: str) -> str:
+    return f"{sum(run.of(key, system)):.0f}"
+
+
+def busy(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    systems = in_order(run.systems)
+    titles = {"steps": "kinds and pairs of work", "errors": "errors of that work"}
+    rows = [["minutes", *(number(sum(run.of("seconds", system)) / 60) for system in systems)]]
+    keys = dict.fromkeys((*titles, *(key for key in run.samples if key != "seconds")))
+    rows += [[titles.get(key, key), *(_total(run, key, system) for system in systems)] for key in keys]
+    return markdown(["", *systems], rows)
+
+
+def slow_primary(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    systems = in_order(run.systems)
+    titles = {
+        "before": "transactions a second, before",
+        "after": "a minute later",
+        "ratio": "later / before",
+        "named": "until `status` names the member (s)",
+        "moved": "until another member is the primary (s)",
+    }
+
+    def cell(key: str, system: str) -> str:
+        samples, rounds = run.of(key, system), len(run.of("ratio", system))
+        return f"{spread(samples)} {f'in {len(samples)} of {rounds} rounds' if len(samples) < rounds else ''}".strip()
+
+    rows = [[title, *(cell(key, system) for system in systems)] for key, title in titles.items()]
+    keys = ("switchovers", "failovers", "kills")
+    rows += [[f"{key} in all rounds", *(_total(run, key, system) for system in systems)] for key in keys]
+    return markdown(["", *systems], rows)
