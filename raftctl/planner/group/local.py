@@ -18,7 +18,7 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.stalls import STALL_SECONDS, STALLED_GROUP_SECONDS
+from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import (
@@ -155,10 +155,7 @@ def _has_stalled(context: LocalContext) -> bool:
 
     One cause is a fault of MySQL: a joining member counts for the majority before it is visible as a member. If it
     dies in that moment, and the primary was alone, commits wait for ever."""
-    stall = context.stall
-    if stall is None or stall.is_on_purpose:
-        return False
-    return stall.seconds >= (STALLED_GROUP_SECONDS if stall.where == "commit" else STALL_SECONDS)
+    return context.stall is not None and has_stalled(context.stall, in_group=True)
 
 
 def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -191,7 +188,7 @@ def _keep_online_member(
     # A member can join only if the others log in there. No rehearsal sees the password that MySQL has stored for that.
     if not context.password_in_use or (checks and len(group.members) < len(state.sync_set)):
         actions += (do.UseGroupAccount(),)
-    is_avoided = (context.disk_stalled or context.is_hard_to_reach) and not group.is_primary
+    is_avoided = (context.disk_stalled or context.is_poor_successor) and not group.is_primary
     if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
         actions += (do.ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)
