@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.sandbox.distribution import MySQLDistribution
-from tests.support.stage import CALM, Stage, start_stage
+from tests.support.stage import CALM, LOW_VERSION, Stage, start_stage
 
 
 @pytest.fixture(scope="module")
@@ -19,15 +19,16 @@ def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> It
 
 @pytest.fixture(scope="module", params=["semi-sync", "group"])
 def either(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:
-    """A cluster of each engine in turn. Its failovers may follow each other quickly."""
-    with start_stage(settings=(f"engine={request.param}", "failover.cooldown=1s", *CALM)) as made:
+    """A cluster of each engine in turn. Its failovers may follow each other quickly. A module may add `MORE_SETTINGS`."""
+    more = getattr(request.module, "MORE_SETTINGS", ())
+    with start_stage(settings=(f"engine={request.param}", "failover.cooldown=1s", *CALM, *more)) as made:
         yield made
 
 
 @pytest.fixture(scope="session")
 def shared_group(distribution: MySQLDistribution) -> Iterator[Stage]:
     """One MySQL group, on loopback addresses, for single tests of several modules."""
-    with start_stage(namespaces=False, settings=("engine=group", *CALM)) as made:
+    with start_stage(namespaces=False, settings=("engine=group", *CALM, *LOW_VERSION)) as made:
         yield made
 
 

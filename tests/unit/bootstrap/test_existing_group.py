@@ -69,7 +69,7 @@ def test_a_group_keeps_its_name_and_settings() -> None:
     assert (group.members, group.xcom_addresses) == (("db1", "db2", "db3"), {})
     kept = kept_settings(CLUSTER, group)
     assert kept == msgspec.structs.replace(
-        Settings(), group_name=NAME, group_member_expel_timeout=5, group_consistency="AFTER"
+        Settings(when_slow="switchover"), group_name=NAME, group_member_expel_timeout=5, group_consistency="AFTER"
     )
     assert [m.priority for m in kept_priorities(CLUSTER.members().values(), group)] == [20, 20, 7, 0, 0]
 

@@ -80,7 +80,7 @@ def test_the_example_file_also_has_the_settings_of_a_mysql_group() -> None:
     text = re.sub(r"^( +)# (group:|  \w+: )", r"\1\2", text, flags=re.MULTILINE)
     orders = parse_inventory(text.encode()).cluster("orders")
     assert set(orders.group_settings) == {"group_name", *GROUP_SETTINGS.values()}
-    assert msgspec.structs.replace(orders.settings, group_name="") == Settings()
+    assert msgspec.structs.replace(orders.settings, group_name="") == Settings(when_slow="switchover")
 
 
 def test_an_empty_raftctl_mapping_is_a_cluster_with_defaults() -> None:
