@@ -19,7 +19,7 @@ def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> It
 
 @pytest.fixture(scope="module", params=["semi-sync", "group"])
 def either(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:
-    """A cluster of each engine in turn. Its failovers may follow each other quickly. A module may add `MORE_SETTINGS`."""
+    """A cluster of each engine in turn. Its failovers may follow each other quickly."""
     more = getattr(request.module, "MORE_SETTINGS", ())
     with start_stage(settings=(f"engine={request.param}", "failover.cooldown=1s", *CALM, *more)) as made:
         yield made
