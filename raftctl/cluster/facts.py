@@ -13,6 +13,7 @@ from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0
+SLOW_FSYNC_SECONDS_MAX = 3.0
 NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
 # mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode.
@@ -238,6 +239,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     relaxed: bool | None = None
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
+    schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
 
     @property
     def frozen_seconds(self) -> float:
@@ -247,6 +249,12 @@ class MemberReport(msgspec.Struct, frozen=True):
     @property
     def disk(self) -> Gauge | None:
         return next((gauge for gauge in self.gauges if gauge.part is Part.DISK), None)
+
+    @property
+    def slow_fsync_seconds(self) -> float:
+        """What each fsync adds to the deadlines of a step on this member: 0 unless its disk is slow."""
+        disk = self.disk
+        return min(disk.figure, SLOW_FSYNC_SECONDS_MAX) if disk and disk.raised_seconds is not None else 0.0
 
     @property
     def observation(self) -> MySQLObservation | None:

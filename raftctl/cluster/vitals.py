@@ -17,6 +17,10 @@ class Pulse(msgspec.Struct, frozen=True):
     still_seconds: float
     work: str = "its threads run"
 
+    @property
+    def stalled_seconds(self) -> float:
+        return max(self.frozen_seconds, self.still_seconds)
+
 
 class Part(enum.StrEnum):
     DISK = "disk"  # seconds to write and sync a log

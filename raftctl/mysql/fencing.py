@@ -90,11 +90,11 @@ def require_no_waiting_commit(conn: Connection, *, timeout: float) -> None:
     )
 
 
-def stop_writes(conn: Connection, *, timeout: float) -> None:
+def stop_writes(conn: Connection, *, timeout: float, wait: int = _SHORT_WAIT_SECONDS) -> None:
     """Make the server read-only, and prove that no commit is in progress.
 
-    Raises LockWaitTimeout if a commit or statement still runs after one second. `timeout` must be longer than that."""
-    with _short_lock_wait(conn, timeout):
+    Raises LockWaitTimeout if a commit or statement still runs after `wait` seconds. `timeout` must be longer."""
+    with _short_lock_wait(conn, timeout, wait):
         _refuse_writes(conn, timeout)
         # SET GLOBAL proves nothing: it returns at once if another session is still setting super_read_only.
         # This lock waits for every commit, and for every statement that may still write.
@@ -120,7 +120,9 @@ def _refuse_writes(conn: Connection, timeout: float) -> None:
     conn.execute("SET GLOBAL read_only = ON", timeout=timeout)
 
 
-def _short_lock_wait(conn: Connection, timeout: float) -> contextlib.AbstractContextManager[None]:
-    assert timeout > _SHORT_WAIT_SECONDS, timeout
+def _short_lock_wait(
+    conn: Connection, timeout: float, wait: int = _SHORT_WAIT_SECONDS
+) -> contextlib.AbstractContextManager[None]:
+    assert timeout > wait, timeout
     sql = "SET SESSION lock_wait_timeout = %s"
-    return temporarily(conn, sql, (_SHORT_WAIT_SECONDS,), (LOCK_WAIT_SECONDS,), timeout=timeout)
+    return temporarily(conn, sql, (wait,), (LOCK_WAIT_SECONDS,), timeout=timeout)

@@ -36,6 +36,8 @@ def hand_over(state: ClusterState, view: ClusterView, rules: Membership) -> Begi
     if view.version_seconds - (slow.gauge.raised_seconds or 0.0) < _proof_seconds(state):
         text = f"{name} is slow, but the last switchover for that reason has failed or has not helped"
         return Refusal(Reason.FLAPPING, text, name)
+    if table := view.members[name].report.schema_change:
+        return Refusal(Reason.CHANGE_UNDER_WAY, f"{name} is slow, but a switchover would end a change of {table}", name)
     reasons = []
     others = [m for m in state.data_members if m != name and not state.is_to_go(m)]
     for target in sorted(others, key=lambda m: (view.series(m), rank(state, m), m)):
@@ -47,6 +49,21 @@ def hand_over(state: ClusterState, view: ClusterView, rules: Membership) -> Begi
             return msgspec.structs.replace(decided, why=f"{name} is slow: {slow.why}")
     why = "; ".join(dict.fromkeys(reasons)) or "no other data member can take over"
     return Refusal(Reason.NO_TARGET, f"{name} is slow, but {why}", name)
+
+
+def quicker_leaders(state: ClusterState, view: ClusterView, leader: str) -> tuple[str, ...]:
+    """Return the voters that should lead instead of a slow member.
+
+    Each decision would wait for its disk or link, and it might step down in the middle of a switchover."""
+    if state.phase is not Phase.STEADY or not isinstance(judge(state, view, leader), Slow):
+        return ()
+    unheard = {m for m in state.voting_members if view.report(state, m) is None}
+    return tuple(
+        name
+        for name in view.voters
+        if (report := view.report(state, name)) and report.hears_primary and set(report.unheard or ()) <= unheard
+        if isinstance(judge(state, view, name), Well)
+    )
 
 
 def _proof_seconds(state: ClusterState) -> float:

@@ -20,7 +20,7 @@ from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.switch_back import switch_back
-from raftctl.planner.verdict import is_slow
+from raftctl.planner.verdict import FROZEN_SECONDS_MIN, is_slow
 from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change
@@ -119,12 +119,23 @@ def replace_primary(
     return [Refusal(reason, f"{why}, and nobody can take over", name), *decided]
 
 
+def too_busy(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
+    """The steps of a switchover would wait where the probe waits, and all clients with them."""
+    report = view.up(state, member)
+    if report is None or report.unanswered_seconds < max(state.settings.silence_deadline, FROZEN_SECONDS_MIN):
+        return None
+    reason = Reason.PRIMARY_UNHEALTHY if member == state.primary else Reason.NO_TARGET
+    return Refusal(reason, f"mysqld of {member} is too busy to answer", member, "try again when its work is done")
+
+
 def switchover_target(
     state: ClusterState, view: ClusterView, target: str, refuse: Callable[[str], Refusal | None]
 ) -> str | list[Refusal]:
     """Return `target`, or without one the best member that may take over. `refuse` has the engine's objections."""
     candidates = [target] if target else [m for m in state.data_members if m != state.primary and not state.is_to_go(m)]
-    refusals = {m: drained(state, m) or refuse(m) for m in candidates}
+    if busy := too_busy(state, view, state.primary):
+        return [busy]
+    refusals = {m: drained(state, m) or refuse(m) or too_busy(state, view, m) for m in candidates}
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]

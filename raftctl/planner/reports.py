@@ -101,8 +101,14 @@ class ReportBook:
         else:
             kept = self._kept[report.member] = _Kept(report, now)
         kept.shut_out.note(is_shut_out, now)
-        if state.primary and receives(state, report):
+        if state.primary and receives(state, report) and not self._holds_up_commits(report, state):
             kept.receiving_at = now
+
+    def _holds_up_commits(self, report: MemberReport, state: ClusterState) -> bool:
+        """Whether commits wait while this replica stands still. Its last observation then says nothing."""
+        primary = self.latest(state.primary)
+        waits = primary.mysql.commits_wait_seconds if primary and primary.mysql else 0.0
+        return bool(waits) and report.pulse is not None and report.pulse.still_seconds >= CAUGHT_UP_SECONDS
 
     def executed_long_ago(self, member: str) -> GTIDSet:
         """Return what the member had executed at least BEHIND_SECONDS before its last report."""

@@ -110,7 +110,8 @@ def _lost(state: ClusterState, view: ClusterView, report: MemberReport) -> Lost 
     if has_witnesses and (silent := fell_silent(state, view, name)) and _replicas_agree(state, view, silent):
         return silent
     if mysql.state is MySQLState.UNRESPONSIVE:
-        return Lost(Cause.MYSQLD_UNRESPONSIVE, f"mysqld of {name} does not answer", report.unanswered_seconds)
+        seconds = report.pulse.stalled_seconds if report.pulse else report.unanswered_seconds
+        return Lost(Cause.MYSQLD_UNRESPONSIVE, f"mysqld of {name} does not answer", seconds)
     if why := disk_stall(report):
         return Lost(Cause.MYSQLD_UNRESPONSIVE, why, mysql.disk_waits_seconds)
     if (stall := mysql.stall) and has_stalled(stall, in_group=state.engine.traits.elects_primary):
@@ -171,11 +172,12 @@ def _unheard_seconds(channel: Channel) -> float:
 
 
 def channels_from_primary(state: ClusterState, view: ClusterView, age_max: float = math.inf) -> dict[str, Channel]:
-    """Return what the acknowledging replicas have reported, within `age_max`, of their channels from the primary."""
+    """Return what the acknowledging replicas have seen, within `age_max`, of their channels from the primary."""
     source, found = state.members[state.last_primary].mysql, {}
     for name in state.acknowledgers:
         seen = view.observation(state, name)
-        if seen and seen.channel and seen.channel.source == source and view.members[name].age < age_max:
+        age = view.members[name].age + view.members[name].report.unanswered_seconds if seen else math.inf
+        if seen and seen.channel and seen.channel.source == source and age < age_max:
             found[name] = seen.channel
     return found
 

@@ -288,7 +288,8 @@ class _Course:
             unfinished = self._dba.end_all()
             return self._nemesis.bring_back() or unfinished or outcome.ill(self._made)
 
-        self._await(complaint, HEALTHY_SECONDS)
+        # A CLONE first drops the tables one by one, which takes minutes for 10,000.
+        self._await(complaint, HEALTHY_SECONDS * (4 if self._plan.production else 1))
         self._slow_down(1.0)
         self._journal.note("healthy")
         if self._plan.vip:

@@ -401,7 +401,9 @@ MUTANTS += [
     Mutant("R18: take a late answer for a freeze", VERDICT, "report.frozen_sec", "report.unanswered_sec", VERDICTS),
     Mutant("R18: wait for a frozen server", VERDICT, " or is_frozen", "", VERDICTS),
     Mutant("R18: wait for a server that spins", VERDICT, " or pulse.still_seconds >= STALL_SECONDS", "", VERDICTS),
-    Mutant("R18: take checkpoints for commits", VITALS, " and now - self._committed_at < REDO_SECONDS", "", VERDICTS),
+    Mutant(
+        "R18: take checkpoints for commits", VITALS, " and now - self._committed_at < UNCOMMITTED_SECONDS", "", VERDICTS
+    ),
     Mutant("R18: take load for a slow disk", VITALS, "not is_load and ", "", VERDICTS),
     Mutant(
         "R18: ignore the other disks", VERDICT, "not is_far_above(Part.DISK, own.figure, figure)", "False", VERDICTS
@@ -472,8 +474,8 @@ MUTANTS += [
     Mutant(
         "R20: do not wait for the other zone",
         FAILOVER,
-        "is_better or is_zoned(state)",
-        "is_better",
+        "is_quicker or is_zoned(state)",
+        "is_quicker",
         SCRIPT.format("far_replicas_are_fenced_last"),
     ),
     Mutant(

@@ -35,6 +35,7 @@ from raftctl.controller.coordination.messages import (
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import predict_tolerance
+from raftctl.planner.handover import quicker_leaders
 from raftctl.planner.lease import may_be_granted, next_leaders
 from raftctl.planner.local.pacing import ReadmissionBackoff
 from raftctl.planner.plans import Reshape
@@ -236,7 +237,9 @@ class Leader:
                 await self._reshape(verdict.reshape)
             if command := verdict.command or self._log.expired():
                 await self._propose(command)
-            if successors := next_leaders(state, view, verdict):
+            if successors := next_leaders(state, view, verdict) or quicker_leaders(
+                state, view, self._raft.status().leader or ""
+            ):
                 self._raft.hand_over(successors)
             elif not command and (step := next_step(self._log.state, self.view())):
                 await self._propose(step)

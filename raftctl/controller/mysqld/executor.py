@@ -49,6 +49,8 @@ logger = logging.getLogger(__name__)
 CONNECT_SECONDS: Final = 1.0
 STATEMENT_SECONDS: Final = 5.0
 READ_ONLY_SECONDS: Final = 2.0
+STATEMENT_FSYNCS: Final = 20  # as for CHANGE REPLICATION SOURCE
+COMMIT_FSYNCS: Final = 6  # for a commit, and those in the queue before it
 APPLY_SLICE_SECONDS: Final = 0.2  # wait this long for the applier, then probe mysqld again
 FLUSH_SECONDS: Final = 1.0
 SKIPPED_SECONDS: Final = 0.2  # an empty transaction that waits longer was probably not sent to any replica
@@ -129,7 +131,7 @@ class ActionExecutor:
         return None
 
     def _as_replica(self, conn: Connection, action: do.Action) -> Answer:
-        seconds = STATEMENT_SECONDS
+        seconds = STATEMENT_SECONDS + self._for_slow_disk(STATEMENT_FSYNCS)
         match action:
             case do.StopReceiver():
                 replica.stop_receiver(conn, spare=self._spare(), timeout=seconds)
@@ -160,12 +162,13 @@ class ActionExecutor:
         return None
 
     def _as_source(self, conn: Connection, action: do.Action) -> Answer:
-        seconds = STATEMENT_SECONDS
+        seconds = STATEMENT_SECONDS + self._for_slow_disk(STATEMENT_FSYNCS)
         match action:
             case do.StopWriting():
                 # An abandoned session of this controller may still have sent a statement that enables writes.
                 end_own_sessions(conn, spare=self._spare(), timeout=seconds)
-                fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS)
+                more = self._for_slow_disk(COMMIT_FSYNCS)
+                fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS + more, wait=1 + more)
             case do.SourceOff():
                 blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
                 primary = self._context.log.state.primary  # its commits may wait until this server follows it
@@ -188,7 +191,7 @@ class ActionExecutor:
         return None
 
     def _in_any_role(self, conn: Connection, action: do.Action) -> Answer:
-        seconds = STATEMENT_SECONDS
+        seconds = STATEMENT_SECONDS + self._for_slow_disk(STATEMENT_FSYNCS)
         match action:
             case do.KeepSettings(_, changed, persisted):
                 kept_settings.restore(conn, changed, persisted, timeout=seconds)
@@ -216,6 +219,11 @@ class ActionExecutor:
             case _:
                 raise AssertionError(f"this class does not handle {action}")
         return None
+
+    def _for_slow_disk(self, fsyncs: int) -> int:
+        """Return the seconds that a step gets on top. One that is given up would begin anew, and never end."""
+        own = self._context.reports().get(self._context.me)
+        return round(fsyncs * own.slow_fsync_seconds) if own else 0
 
     @property
     def _profile(self) -> EngineProfile:

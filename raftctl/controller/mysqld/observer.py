@@ -18,7 +18,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import Channel, MySQLObservation, Reader, ReceiverState
 from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import is_dying, watch_threads
-from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside
+from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside, listener_of
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.group.plugin import avoid_privilege_lock, read_view
 from raftctl.mysql.observe import file_waits
@@ -85,6 +85,11 @@ class Observer:
     def session(self) -> int | None:
         """The MySQL connection id of this observer, None if it has not connected."""
         return self._conn.thread_id if self._conn is not None else None
+
+    @property
+    def statements(self) -> int:
+        """How far the probes have got on the present connection. Thread-safe."""
+        return conn.statements if (conn := self._conn) is not None else 0
 
     def probe(self, *, with_clone: bool = False) -> ProbeResult:
         """Read mysqld's state. `with_clone`: also the progress of a CLONE."""
@@ -158,6 +163,8 @@ class Observer:
 
     def _open(self) -> Connection:
         timeout = GROUP_PROBE_SECONDS if self.with_group() else PROBE_SECONDS
+        if not self.answers and (listener := listener_of(self.endpoint)):  # the controller may start beside a busy one
+            self.pid = listener[0]
         dial = connect_aside if self._is_aside else connect
         # Among thousands of running threads, a login takes seconds.
         is_crowded = self._silent_since is not None and self.is_busy() and not self.is_in_a_hurry()

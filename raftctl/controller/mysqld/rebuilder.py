@@ -467,6 +467,8 @@ class Rebuilder:
         parts = []
         if progress is not None and progress.state == "In Progress":
             parts.append(progress.stage.lower())
+            if progress.dropped_tables:
+                parts.append(f"{progress.dropped_tables} tables dropped since mysqld's start")
             if total := progress.bytes_estimated:
                 parts.append(f"{100 * progress.bytes_done // total} % of {total >> _MIB} MiB")
                 if gibibytes := progress.bytes_done >> _GIB:  # one percent of a terabyte takes minutes

@@ -13,6 +13,7 @@ from typing import Final, cast
 
 import msgspec
 
+from raftctl import waiting
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
@@ -133,6 +134,7 @@ class MysqldReconciler:
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
         self._running: do.Action | None = None
         self._opened_epoch: int | None = None  # until a probe has a result
+        self._may_have_opened = False  # since the last observation
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
@@ -186,6 +188,7 @@ class MysqldReconciler:
             pulse=self.watcher(pulse.PulseWatch).pulse(),
             unanswered_seconds=self.observer.unanswered_seconds,
             gauges=self.watcher(GaugeWatch).for_report,
+            schema_change=self.watcher(GaugeWatch).schema_change,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.drain.drained_version,
@@ -213,7 +216,7 @@ class MysqldReconciler:
         raftctl's MySQL account is broken. raftctl must not kill that mysqld, or nobody could repair the account."""
         mysql = self.memory.report.mysql
         seen = mysql.observation if mysql is not None else None
-        return not self.started_read_only and (seen is None or seen.accepts_writes)
+        return not self.started_read_only and (seen is None or seen.accepts_writes or self._may_have_opened)
 
     @property
     def is_open_primary(self) -> bool:
@@ -356,6 +359,7 @@ class MysqldReconciler:
     ) -> Circumstances:
         for watcher in self.watchers.values():
             known = watcher.add_facts(known, probe)
+        waited = self.watcher(pulse.PulseWatch).pulse()
         return msgspec.structs.replace(
             known,
             lease_valid=self._lease_valid(),
@@ -364,7 +368,7 @@ class MysqldReconciler:
             reports=self._context.reports(),
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
-            unanswered_seconds=self.observer.unanswered_seconds,
+            unanswered_seconds=waited.stalled_seconds if waited else self.observer.unanswered_seconds,
             started_read_only=self.started_read_only,
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
@@ -382,7 +386,7 @@ class MysqldReconciler:
             self._remember_files(self.observer.files)
         has_ended = probe.state is MySQLState.DOWN and self.last_probe.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
-            self.started_read_only = False
+            self.started_read_only = self._may_have_opened = False
         if probe.observation is not None or probe.state is not None:  # a late answer says nothing
             self._opened_epoch = None
         self.last_probe, before = probe, self.memory.report
@@ -399,8 +403,12 @@ class MysqldReconciler:
         return plan
 
     def _remember_files(self, files: ServerFiles) -> None:
+        """A power cut can empty a file that was just rewritten, and mysqld would then start unchecked (rule R9)."""
+        directory = self._context.directory
         try:
-            pre_start_protocol.remember(self._context.directory, files)
+            if not pre_start_protocol.is_remembered(directory, files):
+                pre_start_protocol.remember(directory, files)
+                waiting.in_background(partial(pre_start_protocol.remember, directory, files, sync=True))
         except OSError as error:  # the earlier file is still right, unless mysqld's options changed
             logger.warning("cannot write in %s: %s", self._context.directory, error.strerror)
 
@@ -441,6 +449,7 @@ class MysqldReconciler:
         memory, clock, loop = self.memory, self._context.clock, asyncio.get_running_loop()
         memory.begins(action, clock())
         self._running = action
+        self._may_have_opened |= isinstance(action, do.EnableWrites)
         try:
             if isinstance(action, do.AskPrimary):
                 answer: Answer = await self._context.held_by(action.primary)
@@ -549,5 +558,5 @@ class MysqldReconciler:
                 logger.warning("killing mysqld: %s", why)
                 self._context.history.add(Event.MYSQLD_KILLED, why)
                 in_background(self._rebuilder.end_mysqld())
-        elif after.previous_primary == self._context.me and self.confirmed and seen and seen.accepts_writes:
+        elif after.previous_primary == self._context.me and self.confirmed and seen and self.may_be_writable:
             self._fencer.fence(f"epoch {after.epoch} begins")

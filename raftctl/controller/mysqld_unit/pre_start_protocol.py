@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.formats import to_stored
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles
@@ -79,9 +80,14 @@ def how_to_skip(directory: Path) -> str:
     return f"To start it now, which may cost a full copy later, run `{command}` on its host"
 
 
-def remember(directory: Path, files: ServerFiles) -> None:
+def remember(directory: Path, files: ServerFiles, *, sync: bool = False) -> None:
     """Save where mysqld's files are, for the next pre-start check. Raises OSError."""
-    StateFile(FILES, ServerFiles).save(directory, files, sync=False)
+    StateFile(FILES, ServerFiles).save(directory, files, sync=sync)
+
+
+def is_remembered(directory: Path, files: ServerFiles) -> bool:
+    """Whether this release has saved just that. Raises OSError."""
+    return (directory / FILES).exists() and (directory / FILES).read_bytes() == to_stored(files)
 
 
 def remembered(directory: Path) -> ServerFiles | None:

@@ -23,6 +23,7 @@ from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
 from raftctl.hosts.tcp_sockets import Traffic
 from raftctl.mysql.connection.client import connect_aside
+from raftctl.mysql.group.plugin import schema_change
 from raftctl.mysql.observe import file_waits
 from raftctl.planner.local.vitals import WINDOW_SECONDS, Meter, Sample
 
@@ -38,6 +39,7 @@ class GaugeWatch(Watcher):
     pause_seconds = SAMPLE_SECONDS
 
     def set_up(self) -> None:
+        self.schema_change = ""
         self._gauges: tuple[Gauge, ...] = ()
         self._meters: dict[tuple[Part, str], Meter] = {}
         self._session = Session(self._context, dial=connect_aside)
@@ -67,6 +69,15 @@ class GaugeWatch(Watcher):
             self._meters.setdefault((part, peer), Meter(part, peer)).note(sample, now)
         has_commits = now - self._committed_at < WINDOW_SECONDS
         self._gauges = tuple(filter(None, (one.read(now, has_commits=has_commits) for one in self._meters.values())))
+        await self._look_for_schema_change()
+
+    async def _look_for_schema_change(self) -> None:
+        gauges = (gauge for report in self._context.reports().values() for gauge in report.gauges)
+        if self._context.log.state.primary != self._context.me or all(one.raised_seconds is None for one in gauges):
+            self.schema_change = ""
+            return
+        with contextlib.suppress(MySQLError):
+            self.schema_change = await in_own_thread(lambda: schema_change(self._session.open()))
 
     def _measure(self, members: Mapping[str, Member], seconds: float) -> list[tuple[Part, str, Sample]]:
         found: list[tuple[Part, str, Sample]] = []

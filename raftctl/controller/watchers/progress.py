@@ -63,12 +63,13 @@ class ProgressWatch(Watcher):
         self._testing: asyncio.Task[None] | None = None
         self._failing_since: float | None = None
 
-    def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
+    def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
+        has_moved = probe.observation is not None and probe.observation.gtid_executed != self._executed
         return msgspec.structs.replace(
             known,
             fitness=msgspec.structs.replace(known.fitness, violations=known.fitness.violations + self.notices),
             failed_paths=known.failed_paths | ({self._context.me: self.failure} if self.failure else {}),
-            stall=self.judge.stall,
+            stall=None if has_moved else self.judge.stall,
             commit_is_slow=self.judge.commit_is_slow,
         )
 
@@ -89,7 +90,7 @@ class ProgressWatch(Watcher):
     async def check(self) -> None:
         before, seen, sessions = self._findings(), self._mysqld.last_probe.observation, None
         if self._mysqld.observer.unanswered_seconds >= BUSY_SECONDS:
-            seen = None  # it is out of date. The pulse decides now
+            return  # `seen` is out of date, and the pulse decides meanwhile
         is_watched = seen is not None and self._should_move(seen)
         if seen is None or not is_watched or seen.gtid_executed != self._executed:
             self.judge, self._executed = StallJudge(), seen.gtid_executed if seen else None

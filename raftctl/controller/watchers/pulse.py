@@ -12,6 +12,7 @@ from typing import Final
 
 from raftctl.client.api import split_address
 from raftctl.cluster.vitals import Pulse
+from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.disk import DiskWatch
@@ -19,7 +20,7 @@ from raftctl.hosts import tcp_sockets
 from raftctl.hosts.held_process import cpu_ns
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
-from raftctl.mysql.observe.files import ServerFiles, redo_files
+from raftctl.mysql.observe.files import redo_files
 from raftctl.planner.local.vitals import ProbeWait, Signs
 from raftctl.planner.verdict import is_worth_waiting
 
@@ -60,22 +61,24 @@ class PulseWatch(Watcher):
         if self._wait is None or self._answers != observer.answers or now - self._looked_at > _GAP_SECONDS_MAX:
             # Time that nobody has watched counts neither for nor against it.
             self._wait, self._answers = ProbeWait(now - LOOK_SECONDS), observer.answers
-        if (self._reading is None or self._reading.done()) and observer.files:
-            self._reading = asyncio.create_task(self._read(self._wait, observer.files))
+        if self._reading is None or self._reading.done():
+            self._reading = asyncio.create_task(self._read(self._wait))
         pulse, has_disk = self.pulse(), not self._mysqld.watcher(DiskWatch).is_stalled()
         is_due = pulse is None or is_worth_waiting(self._context.log.state, self._context.me, pulse)
         self._is_worth_waiting, self._looked_at, self.pause_seconds = is_due and has_disk, now, LOOK_SECONDS
 
-    async def _read(self, wait: ProbeWait, files: ServerFiles) -> None:
+    async def _read(self, wait: ProbeWait) -> None:
         """A disk that hangs holds up only this task."""
         with contextlib.suppress(OSError, BinlogError):
-            wait.note_signs(await in_own_thread(lambda: self._signs(files)), self._context.clock())
+            wait.note_signs(await in_own_thread(self._signs), self._context.clock())
         await asyncio.sleep(_SIGNS_SECONDS)
 
-    def _signs(self, files: ServerFiles) -> Signs:
+    def _signs(self) -> Signs:
+        if (files := self._mysqld.files or remembered(self._context.directory)) is None:
+            return Signs()
         binlog, redo = last_file(files), redo_files(Path(files.redo_dir or files.datadir))
         written = max((path.lstat().st_mtime_ns for path in redo), default=0)
-        return Signs(binlog.name, binlog.lstat().st_size, self._sent_bytes(), written)
+        return Signs(binlog.name, binlog.lstat().st_size, self._sent_bytes(), written, self._mysqld.observer.statements)
 
     def _sent_bytes(self) -> int:
         seen, me, sent = self._report.observation, self._context.members().get(self._context.me), 0

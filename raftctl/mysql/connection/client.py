@@ -97,6 +97,7 @@ class _Session(pymysql.connections.Connection):
     deadline = Deadline(float("inf"))
     check_listener: Callable[[socket.socket], None] | None = None
     keeps_waiting: Callable[[], bool] | None = None
+    statements = 0
 
     def _get_server_information(self) -> None:
         """PyMySQL calls this after it has connected, and before it logs in."""
@@ -139,6 +140,7 @@ class _Session(pymysql.connections.Connection):
         raise pymysql.err.OperationalError(_SERVER_LOST, "the connection is closed")
 
     def _read_query_result(self, unbuffered: bool = False) -> Any:
+        self.statements += 1
         if self.keeps_waiting is not None:
             answer = select.poll()
             answer.register(self._sock, select.POLLIN)  # type: ignore[attr-defined]
@@ -211,6 +213,11 @@ class Connection:
     @property
     def is_open(self) -> bool:
         return bool(self._session.open)
+
+    @property
+    def statements(self) -> int:
+        """How many statements it has begun. Another thread may ask."""
+        return int(self._session.statements)
 
     def fileno(self) -> int:
         """Return the socket's descriptor for an event loop, -1 if it is closed."""
@@ -314,7 +321,7 @@ def at_admin_port(endpoint: Endpoint, port: int) -> Endpoint:
 def connect_aside(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: float = 5.0) -> Connection:
     """Like `connect`, but prefer the administrative port: there, no session queues behind clients in a thread pool."""
     port = endpoint.admin_port() if endpoint.admin_port is not None else 0
-    if port and (listener := _listener(endpoint)):
+    if port and (listener := listener_of(endpoint)):
         try:
             conn = _connect(at_admin_port(endpoint, port), connect_timeout=connect_timeout, timeout=timeout)
         except ConnectTimeout:
@@ -327,7 +334,7 @@ def connect_aside(endpoint: Endpoint, *, connect_timeout: float = 1.0, timeout: 
     return connect(endpoint, connect_timeout=connect_timeout, timeout=timeout)
 
 
-def _listener(endpoint: Endpoint) -> tuple[int, int, int] | None:
+def listener_of(endpoint: Endpoint) -> tuple[int, int, int] | None:
     """Return pid, uid and gid of the mysqld at the unix socket, without a login. None if there is none."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raw:
         raw.setblocking(False)

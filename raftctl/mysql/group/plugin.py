@@ -195,6 +195,11 @@ def avoid_privilege_lock(conn: Connection) -> None:
     conn.execute("USE performance_schema")
 
 
+def schema_change(conn: Connection) -> str:
+    """Return a table that a statement is altering, "" if there is none. It needs no group."""
+    return str(conn.scalar(_SCHEMA_CHANGE) or "")
+
+
 def has_flow_control(conn: Connection) -> bool:
     return bool(conn.scalar("SELECT @@GLOBAL.group_replication_flow_control_mode = 'QUOTA'"))
 

@@ -46,7 +46,8 @@ class CloneProgress:
     `state`: "In Progress", "Completed", "Failed" or "Interrupted". `stage`: the latest one, such as "FILE COPY" or
         "RECOVERY".
     `bytes_done`, `bytes_estimated`: the sum of all stages so far, so the estimate grows with each stage.
-    `began`: the server's time at the start. It identifies a CLONE, also after restarts."""
+    `began`: the server's time at the start. It identifies a CLONE, also after restarts.
+    `dropped_tables`: since mysqld's start, rounded. It shows the progress of the first stage, which has no bytes."""
 
     state: str
     stage: str
@@ -54,6 +55,7 @@ class CloneProgress:
     bytes_estimated: int
     error: str = ""
     began: str = ""
+    dropped_tables: int = 0
 
 
 def clone_from(conn: Connection, donor: Source, clearance: Clearance, *, timeout: float) -> AfterClone:
@@ -148,6 +150,8 @@ def clone_progress(conn: Connection) -> CloneProgress | None:
     )
     if not rows:
         return None
+    is_dropping = (rows[-1]["state"], rows[-1]["stage"]) == ("In Progress", DROP_DATA)
+    dropped = int(conn.query("SHOW GLOBAL STATUS LIKE 'Com_drop_table'")[0]["Value"]) if is_dropping else 0
     return CloneProgress(
         state=rows[-1]["state"],
         stage=rows[-1]["stage"],
@@ -155,6 +159,7 @@ def clone_progress(conn: Connection) -> CloneProgress | None:
         bytes_estimated=int(sum(row["bytes_estimated"] or 0 for row in rows)),
         error=rows[-1]["error"],
         began=rows[-1]["began"] or "",
+        dropped_tables=dropped // 100 * 100,
     )
 
 

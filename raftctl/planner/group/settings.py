@@ -82,8 +82,11 @@ def wrong_settings(state: ClusterState, me: str, group: GroupView, *, is_avoided
 def may_fall_behind(state: ClusterState, group: GroupView, *, is_slow: bool, already: bool) -> bool:
     """Whether flow control should not wait for this member: while it is slow, and then until it has caught up."""
     queue = group.certifier_queue + group.applier_queue
-    is_allowed = state.settings.when_slow == "switchover" and not group.is_primary and queue < QUEUE_MAX
-    return is_allowed and (is_slow or (already and queue > CAUGHT_UP_QUEUE))
+    if state.settings.when_slow != "switchover" or group.is_primary:
+        return False
+    if already:
+        return queue < QUEUE_MAX and (is_slow or queue > CAUGHT_UP_QUEUE)
+    return is_slow and state.is_failover_automatic and queue < QUEUE_MAX // 2
 
 
 def group_addresses(state: ClusterState) -> dict[str, str]:

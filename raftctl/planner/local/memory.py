@@ -82,7 +82,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     findings: Findings = Findings()
     password_in_use: bool = True
     disk_waits_seconds: float = 0.0
-    unanswered_seconds: float = 0.0
+    unanswered_seconds: float = 0.0  # without the time in which mysqld was busy
     started_read_only: bool = False  # mysqld has started, but not answered yet
     fitness: Fitness = Fitness()
     rebuildable: bool = False

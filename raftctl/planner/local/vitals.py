@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner.local.stalls import Stopwatch, synced_by
 
-REDO_SECONDS: Final = 40.0  # after the last commit. A hung server still writes checkpoints
+UNCOMMITTED_SECONDS: Final = 40.0  # so long other work counts without a commit. A hung server still writes checkpoints
 SENT_BYTES_MIN: Final = 256 << 10  # heartbeats need minutes for so much
 
 WINDOW_SECONDS: Final = 14.0
@@ -29,6 +29,7 @@ class Signs(NamedTuple):
     binlog_bytes: int = 0
     sent_bytes: int = 0
     redo_written_ns: int = 0
+    statements: int = 0  # of the probe, that it has answered
 
 
 class ProbeWait:
@@ -51,14 +52,16 @@ class ProbeWait:
         if 0 < signs.sent_bytes - before.sent_bytes < SENT_BYTES_MIN:
             signs = signs._replace(sent_bytes=before.sent_bytes)
         self._signs = signs
-        if grown := signs.binlog_bytes - (before.binlog_bytes if signs.binlog == before.binlog else 0):
+        is_same = signs.binlog == before.binlog
+        if grown := signs.binlog_bytes - (before.binlog_bytes if is_same else 0):
             self._committed_at, self._work = now, "its binary log grows"
-            self._moved_at = synced_by(self._moved_at, grown, now)
+            self._moved_at = synced_by(self._moved_at if is_same else now, grown, now)  # a rotation has synced the rest
         elif signs.sent_bytes > before.sent_bytes:
             self._committed_at, self._work = now, "its replicas receive"
             self._moved_at = max(self._moved_at, now)
-        elif signs.redo_written_ns != before.redo_written_ns and now - self._committed_at < REDO_SECONDS:
-            self._moved_at, self._work = max(self._moved_at, now), "it writes its redo log"
+        elif signs != before and now - self._committed_at < UNCOMMITTED_SECONDS:
+            self._work = "it writes its redo log" if signs.statements == before.statements else "it answers slowly"
+            self._moved_at = max(self._moved_at, now)
 
     def pulse(self, now: float) -> Pulse:
         return Pulse(now - self._ran_at, max(0.0, now - self._moved_at), self._work)
@@ -78,7 +81,7 @@ class Sample(NamedTuple):
 class Meter:
     """Compares one part with its own past.
 
-    A part that has become slow carries less than before. If it carries much more, it is under load, and that load
+    A part that has become slow carries less than before. If it carries more, it is under load, and that load
     would follow the primary to any other host."""
 
     def __init__(self, part: Part, peer: str = "") -> None:
@@ -95,8 +98,8 @@ class Meter:
             self._usual = min(sample.usual, self._usual or math.inf)
         elif self._good:
             self._usual = median_low(one.figure for one in self._good)
-        traffic = median_low(one.bytes_per_second for one in self._good) if self._good else 0.0
-        is_load = sample.bytes_per_second >= max(LOAD_BYTES_PER_SECOND, 2 * traffic) or sample.figure < sample.noise
+        traffic = median_low(one.bytes_per_second for one in self._good) if self._good else math.inf
+        is_load = sample.bytes_per_second >= max(LOAD_BYTES_PER_SECOND, 1.25 * traffic) or sample.figure < sample.noise
         is_raised = not is_load and is_far_above(self._part, sample.figure, self._usual or 0.0)
         self._recent.append((now, sample.figure, is_raised))
 

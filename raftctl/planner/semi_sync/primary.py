@@ -22,6 +22,8 @@ from raftctl.planner.semi_sync.housekeeping import (
 )
 from raftctl.planner.semi_sync.replica import INCOMPLETE
 
+APPLYING_SECONDS = 3.0  # a failover that takes longer may need the word of the previous primary
+
 
 def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     if counting := _count_outsiders(state, seen, context):
@@ -181,6 +183,9 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
         return LocalPlan(
             (*fewer, *_flush_acks(state, seen, context), *free, do.StopWriting()), note="finishes its writes"
         )
+    if seen.has_no_client_waiting and context.epoch_seconds < APPLYING_SECONDS:
+        # It was replaced before it opened. A fence would disconnect its readers, or kill a replica that writes need.
+        return LocalPlan(note="is read-only, and applies what it has received")
     return LocalPlan((do.Fence(f"epoch {state.epoch} begins"),), note="is being fenced")
 
 

@@ -20,7 +20,7 @@ from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
-from raftctl.planner.member_changes import switchover_target
+from raftctl.planner.member_changes import switchover_target, too_busy
 from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
 from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
@@ -33,6 +33,7 @@ PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; lat
 PREPARE_FAILING_SECONDS = 2.0  # the same for a replica that is lost, or reports an error
 PASSIVE_SECONDS = 0.3  # the longest wait for the word of a replica that becomes passive; a late one is locked out
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if it takes this long, including the drain of the sessions
+_FSYNCS = 20  # so many of a slow disk get their time on top
 _LATE_REPORTS = 3  # a replica may skip every second one
 
 
@@ -174,7 +175,7 @@ def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | A
     Some replicas (`state.early`) change their source to the future primary before writes stop.
     Wait for these replicas: writes go on now, but would wait for them afterwards. Abort if the target is unsuitable."""
     assert state.phase is Phase.PREPARING
-    if refusal := unfit(state, view, state.target):
+    if refusal := unfit(state, view, state.target) or too_busy(state, view, state.primary):
         return AbortSwitchover(based_on=state.version, why=refusal.text)
     late = [m for m in state.early if not _receives_from_target(state, view, m)]
     if any(view.waited_seconds < _patience(view.up(state, m)) for m in late):
@@ -270,8 +271,9 @@ def _durable(state: ClusterState, report: MemberReport) -> GTIDSet:
 
 
 def _wait(state: ClusterState, view: ClusterView, refusal: Refusal) -> AbortSwitchover | list[Refusal]:
-    if view.waited_seconds > SWITCHOVER_SECONDS:
-        return AbortSwitchover(based_on=state.version, why=f"not done within {SWITCHOVER_SECONDS:g} s: {refusal.text}")
+    old = view.report(state, state.previous_primary)
+    if view.waited_seconds > (limit := SWITCHOVER_SECONDS + _FSYNCS * (old.slow_fsync_seconds if old else 0.0)):
+        return AbortSwitchover(based_on=state.version, why=f"not done within {limit:.0f} s: {refusal.text}")
     return [refusal]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.commands import BeginFailover, BeginSwitchover
+from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupView
@@ -13,7 +13,8 @@ from raftctl.cluster.state import HistoryEntry, Pause, Phase, Settings
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner import semi_sync
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
-from raftctl.planner.handover import HELPED_SECONDS
+from raftctl.planner.handover import HELPED_SECONDS, quicker_leaders
+from raftctl.planner.lease import may_be_granted
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.vitals import Meter, ProbeWait, Sample, Signs
@@ -22,7 +23,7 @@ from raftctl.planner.switch_back import WHEN_SLOW
 from raftctl.planner.verdict import is_worth_waiting, judge
 from tests.support.builders import member_facts
 from tests.support.builders.leader_views import FAILOVER, SWITCHOVER, WITNESSED, fenced
-from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.planner_builders import a_channel, a_context, a_replica, a_report, a_source, a_state, a_view
 
 SETTINGS = Settings(when_slow="switchover", acknowledge_from="memory")
 STATE, PAIR = a_state(settings=SETTINGS), replace(WITNESSED, settings=SETTINGS)
@@ -72,6 +73,8 @@ def test_a_primary_that_neither_answers_nor_sends_heartbeats(pulse, mysql, word)
         pytest.param(int, lambda t: Signs(sent_bytes=4000 * t), 20, id="only heartbeats"),
         pytest.param(int, lambda t: Signs(redo_written_ns=t), 59, id="only the redo log"),
         pytest.param(int, lambda t: Signs("b.1", 10**9 * (t > 0)), 71, id="syncs a gigabyte"),
+        pytest.param(int, lambda t: Signs(statements=t // 13), 59, id="a storm of queries"),
+        pytest.param(int, lambda t: Signs(f"b.{min(t, 60)}", 10**8), 85, id="hangs after many commits"),
         pytest.param(int, lambda t: Signs("b.1", 300 * t), None, id="commits"),
         pytest.param(int, lambda t: Signs(f"b.{t}", 300), None, id="rotates"),
         pytest.param(int, lambda t: Signs(sent_bytes=100_000 * t), None, id="sends over a thin link"),
@@ -112,7 +115,7 @@ def test_a_lock_is_reported_only_with_the_transactions_from_after_it():
     [
         pytest.param(Part.DISK, [Sample(0.001)], [Sample(0.3)] * 3, 0, id="after three samples"),
         pytest.param(Part.DISK, [Sample(0.001)], [Sample(0.3)] * 1003, 3000, id="it never becomes usual"),
-        pytest.param(Part.DISK, [], [Sample(0.3)] * 3, 0, id="the controller has restarted"),
+        pytest.param(Part.DISK, [], [Sample(0.3, 10 * MB)] * 3, 0, id="the controller has restarted"),
         pytest.param(Part.DISK, [Sample(0.001)], [Sample(9)] * 2, None, id="one large commit"),
         pytest.param(Part.DISK, [Sample(0.0001)], [Sample(0.01)] * 5, None, id="below the floor"),
         pytest.param(Part.DISK, [Sample(0.015)], [Sample(0.06)] * 5, None, id="always slow"),
@@ -196,6 +199,38 @@ def test_a_slow_member_is_promoted_only_to_lose_nothing(other_has, target):
     assert semi_sync.decide(FAILOVER, view).command.target == target
 
 
+@pytest.mark.parametrize("report", [{"schema_change": "shop.orders"}, {"unanswered_seconds": 3, "pulse": Pulse(0, 0)}])
+def test_a_handover_waits_for_long_work(report):
+    view = measured(STATE, a_view(STATE, reports=[a_report("db1", state=STATE, **report)]), db1=[SLOW])
+    decided = semi_sync.decide(STATE, view)
+    assert (decided.command, len(decided.refusals)) == (None, 1)
+
+
+@pytest.mark.parametrize(("disk", "waited", "aborts"), [(FAST, 11, True), (SLOW, 15, False), (SLOW, 17, True)])
+def test_a_switchover_has_time_for_a_slow_disk(disk, waited, aborts):
+    view = replace(measured(SWITCHOVER, db1=[disk]), version_seconds=waited)
+    assert isinstance(semi_sync.decide(SWITCHOVER, view).command, AbortSwitchover) is aborts
+
+
+def test_only_a_switchover_renews_the_lease_of_a_primary_that_has_not_heard_of_it():
+    report = a_report("db1", state=STATE)
+    states = (SWITCHOVER, replace(SWITCHOVER, epoch=3), FAILOVER, a_state(epoch=2), a_state(epoch=2, primary="db2"))
+    assert [may_be_granted(state, report, contact_age=0) for state in states] == [True, False, False, False, False]
+
+
+def test_a_slow_member_passes_the_leadership_to_one_that_hears_as_much():
+    told = {"db2": ("db3",), "db3": ()}
+    view = a_view(STATE, reports=[a_report(m, state=STATE, hears_primary=True, unheard=told[m]) for m in told])
+    view = replace(measured(STATE, view, db1=[SLOW]), voters=STATE.voting_members)
+    assert [quicker_leaders(STATE, view, leader) for leader in ("db1", "db2")] == [("db3",), ()]
+
+
+@pytest.mark.parametrize(("owned", "seconds", "fences"), [("A:101", 1, False), ("A:101", 3, True), ("B:1", 0, True)])
+def test_a_primary_that_never_opened_is_not_fenced_at_once_for_its_applier(owned, seconds, fences):
+    plan = semi_sync.decide_local(FAILOVER, "db1", a_replica(owned=owned), a_context(epoch_seconds=seconds))
+    assert [type(action) for action in plan.actions] == [do.Fence] * fences
+
+
 def test_a_switchover_avoids_a_slow_member():
     assert semi_sync.request_switchover(STATE, measured(db2=[SLOW]), by="ann").target == "db3"
 
@@ -206,6 +241,7 @@ def test_a_switchover_avoids_a_slow_member():
         (STATE, 0, True, False, True),
         (a_state(), 0, True, True, False),
         (STATE, QUEUE_MAX, True, True, False),
+        (STATE, QUEUE_MAX - 1, True, False, False),
         (STATE, 30_000, False, True, True),
         (STATE, 30_000, False, False, False),
         (STATE, 10, False, True, False),
