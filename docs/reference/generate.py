@@ -18,6 +18,7 @@ from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.observation import SemiSync
 from raftctl.cluster.request_bodies import PauseRequest, RevokeRequest, SettingsRequest
 from raftctl.cluster.state import Engine, Member, MemberRole
+from raftctl.cluster.vitals import Gauge, Part
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
@@ -62,7 +63,7 @@ _PATHS: Final = {
     "/v1/access/revoke": "revoke a credential",
     "/v1/access/recovered": "for `raftctl access recover`: note it in the history",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
-    "/v1/pre-stop": "for the host itself: make another member the primary before this mysqld stops",
+    "/v1/pre-stop": "for the host itself: before mysqld stops, switch over, or let commits do without this replica",
     "/v1/introduce": "for a host that was added while this one was off: accept its Raft messages if there is no leader",
 }
 
@@ -207,7 +208,9 @@ def _body(path: str) -> str:
 
 
 def metrics_page() -> str:
+    status = build_status(members={"db1": Member("db1", MemberRole.DATA, "", "", zone="a")}, answers={})
     sample = metrics.Sample(
+        gauges=tuple(Gauge(part, 0.0, peer="db2") for part in Part),
         term=1,
         role="leader",
         leader="db1",
@@ -225,7 +228,8 @@ def metrics_page() -> str:
         expiries={"controller": 0},
         failovers=metrics.Failovers(last=Failover(0, "db1", 1.0)),
         status=msgspec.structs.replace(
-            build_status(members={"db1": Member("db1", MemberRole.DATA, "", "", zone="a")}, answers={}),
+            status,
+            members=(msgspec.structs.replace(status.members[0], verdict="well"),),
             backup=BackupRow(last_backup="2030-01-02T00:00:00Z", restorable_from="2030-01-01T00:00:00Z"),
         ),
     )
@@ -269,7 +273,8 @@ the cluster's health. In JSON they are in `notices`.
 
 - A `critical` code makes the cluster's health `critical`, any other `degraded`. `info` counts as a warning, except in
   messages.
-- `raftctl check all` reports every code, and `availability` all but those of `backup`. `no-quorum` and
+- `raftctl check all` reports every code, and `availability` all but those of `backup`, the forecast and slow members.
+  `no-quorum` and
   `quorum-unknown` are CRITICAL in every topic. For lag, `-w` and `-c` decide.
 - A message comes sooner if another one is sent anyway. A lost member's way back is not told.
 - An alert has the labels `cluster`, `code`, `severity`, and `member` unless it concerns the whole cluster.

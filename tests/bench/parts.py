@@ -19,6 +19,7 @@ from tests.bench import (
     names,
     outages,
     package,
+    replica_loss,
     throughput,
     zones,
 )
@@ -80,6 +81,7 @@ PARTS: Final = {
     NEW_LOGIN: Part((names.WITH_VIP,), (address.killed_while_searching,)),
     DRIVERS: Part(names.WITH_DRIVERS, drivers.STEPS),
     "bare-switchover": Part((names.RAFTCTL, names.SCRIPT), (outages.switchover,)),
+    "replica-loss": Part((names.TWO,), (replica_loss.pauses,)),
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
     "majority-lost": Part((*_ENGINES, names.GROUP), (outages.majority_lost,)),

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.durability import can_commit
+from raftctl.cluster.durability import can_commit, may_lower_acks
 from raftctl.cluster.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
@@ -446,7 +446,10 @@ class Memory:
         settled |= self._is_draining
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
-        return RETRY_SECONDS if self.failure else min(rest, state.settings.election_timeout / 2)
+        # Commits that have just begun to hang may go on without a replica, and the leader needs fresh facts for that.
+        is_urgent = 0 < self._commits.seconds < state.settings.silence_deadline and may_lower_acks(state)
+        longest = state.settings.election_timeout / (10 if is_urgent else 2)
+        return RETRY_SECONDS if self.failure else min(rest, longest)
 
     def _delays_change(self, state: ClusterState) -> bool:
         """Whether a change of primary waits for this mysqld."""
