@@ -287,7 +287,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:
-        """The issues that an operation may wait for: all but those of backups, the forecast and the layout of zones."""
+        """The issues that an operation may wait for: all but those of backups, speed and the layout of zones."""
         issues = (issue for issue in self.issues if issue.code is not IssueCode.ZONE_CANNOT_BE_LOST)
         return tuple(issue for issue in issues if issue.code.entry.concerns_availability)
 

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from tests.bench import (
     address,
+    busy_or_slow,
     drivers,
     footprint,
     group_commits,
@@ -51,6 +52,9 @@ ZONES: Final = "zones"
 PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 PRODUCTION: Final = "production"  # its clusters serve all rounds
+BUSY: Final = "busy"
+SLOW_PRIMARY: Final = "slow-primary"
+_WITH_DEFAULTS: Final = {BUSY: busy_or_slow.busy, SLOW_PRIMARY: busy_or_slow.slow_primary}  # on their own clusters
 _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
@@ -84,6 +88,8 @@ PARTS: Final = {
     PACKAGE: Part((names.RAFTCTL,)),
     ZONES: Part((names.PLAIN_ZONED, names.ZONED, names.WITH_REGION), (zones.links, zones.commits, zones.losses)),
     PRODUCTION: Part((*_ENGINES, names.SCRIPT)),
+    BUSY: Part(_ENGINES),
+    SLOW_PRIMARY: Part(_ENGINES),
     BACKUPS: Part((names.RAFTCTL,)),
 }
 
@@ -113,6 +119,9 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
     if PRODUCTION in results:
         yield from guarded([PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems, choices)))
+    for part, name in itertools.product(_WITH_DEFAULTS, _ENGINES):
+        if part in results and name in systems:
+            yield from guarded([part], ((part, name, samples) for samples in _WITH_DEFAULTS[part](name, choices)))
     if PACKAGE in results:
         yield from guarded([PACKAGE], ((PACKAGE, names.RAFTCTL, samples) for samples in package.measure(choices)))
     if ZONES in results:
