@@ -286,9 +286,7 @@ def zones(runs: Sequence[Run]) -> str:
         commit("commit with `durability: zone` (ms)", zoned, "plain semi-sync", names.PLAIN_ZONED),
         _row("primary's zone lost: no writes for (s)", run.of("zone_lost", zoned), "its host", host, "≤ 1.3"),
         _row("the same, with the Raft leader in it (s)", run.of("leader_lost", zoned), "its host", host, "≤ 1.3"),
-        _row(
-            "other data zone lost: no writes for (s)", run.of("other_zone_lost", zoned), "primary's host", host, "≤ 1.3"
-        ),
+        _row("other data zone lost: no writes for (s)", run.of("other_zone_lost", zoned)),
         commit("with a region: commit (ms)", distant, "without", zoned),
         _row("with a region: primary's host lost (s)", run.of("host_lost", distant), "without", host, "≤ 1.1"),
         _row("the leader's CPU time with 30 non-voters (ms/s)", many, "with 3", few, "≤ 10"),

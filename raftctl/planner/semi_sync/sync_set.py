@@ -441,6 +441,8 @@ def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:
 
 def _why_active(state: ClusterState, view: ClusterView, member: str) -> str:
     if not is_zoned(state):
+        if view.members[member].report.version != state.version:
+            return ""  # it may have failed with the primary, and the failover would then need its word
         # Raise k first if the others suffice. Else a write could be neither in two zones nor on enough replicas.
         is_rising = state.required_acks < wanted_acks(state, state.sync_set) <= len(state.unlocked_acknowledgers)
         return "" if is_rising and view.waited_seconds < GRACE_SECONDS else "its zone no longer matters"

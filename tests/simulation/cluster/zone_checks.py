@@ -48,7 +48,8 @@ def _works(state: ClusterState, view: ClusterView, member: str) -> bool:
     if report is None or member in state.locked or report.forgot:
         return False
     if state.phase is not Phase.FAILOVER:
-        return not state.primary or receives(state, report)
+        is_heard = view.silence_seconds(member) < state.settings.election_timeout
+        return not state.primary or (is_heard and receives(state, report))
     seen = view.members[member]
     is_expected = seen.hung_up_seconds is None and max(seen.age, view.waited_seconds) < MOMENT_SECONDS
     return is_expected and member != state.previous_primary and report.fenced_epoch != state.epoch
