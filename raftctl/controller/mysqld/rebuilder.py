@@ -154,9 +154,12 @@ class CloneWatch:
         self._adopted = self._progress is not None
         return self._adopted
 
-    def failed(self, now: float) -> None:
-        """Delay the next attempt, longer each time."""
-        self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=RETRY_SECONDS_MAX)
+    def failed(self, now: float, *, writes_wait: bool = False) -> None:
+        """Delay the next attempt, longer each time.
+
+        Not if writes wait and nothing was copied: the donor may only have to apply its backlog first."""
+        most = RETRY_SECONDS if writes_wait and not self._sent else RETRY_SECONDS_MAX
+        self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=most)
 
     def postponed(self) -> None:
         """Record that this attempt has only prepared the next one, which need not wait."""
@@ -289,7 +292,7 @@ class Rebuilder:
             if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
-            self.clone_watch.failed(self.context.clock())
+            self.clone_watch.failed(self.context.clock(), writes_wait=self.context.log.state.is_short_of_replicas())
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):

@@ -54,7 +54,8 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
             return LocalPlan((do.Fence("a commit on the read-only primary waits for replicas that cannot connect"),))
         return LocalPlan((do.FlushPendingAcks(),), note="releases a waiting commit")
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
-    kept = check_accounts(state, context) + keep_next_start(seen) if seen.writable else ()
+    kept = check_accounts(state, context) if seen.writable or note else ()  # the replicas may lack their accounts
+    kept += keep_next_start(seen) if seen.writable else ()
     opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
     is_swap = may_lower_acks(state) and set(state.locked) & set(state.acknowledgers) and state.unlocked_acknowledgers
     if is_swap and seen.writable and seen.semi_sync.wait_sessions and opening[:1] == (do.LockAccounts(state.locked),):

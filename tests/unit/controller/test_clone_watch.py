@@ -203,3 +203,16 @@ def test_a_clone_that_has_begun_outlives_its_statement(tmp_path: Path) -> None:
     for seen, running in ((progress(done=50), True), (None, False)):
         rebuilding.adopt(seen, 2.0)
         assert rebuilding.running == running
+
+
+@pytest.mark.parametrize(
+    ("writes_wait", "has_copied", "pause"), [(True, False, 5), (True, True, 40), (False, False, 40)]
+)
+def test_a_donor_that_is_not_ready_is_asked_again_soon_while_writes_wait(tmp_path, writes_wait, has_copied, pause):
+    watch = CloneWatch(tmp_path)
+    for _ in range(4):
+        watch.begin(donor="db1", why="", now=0)
+        if has_copied:
+            watch.sending("")
+        watch.failed(0, writes_wait=writes_wait)
+    assert watch.not_before == pause

@@ -875,3 +875,10 @@ def test_errant_transactions_of_a_replica_are_never_removed() -> None:
     assert do.PointTo("db1") in plan(state, "db3", seen, known).actions
     behind = a_context(primary_executed=gtids("A:1-100"))
     assert isinstance(plan(state, "db3", seen, behind).actions[0], do.Rebuild)
+
+
+def test_a_new_primary_that_waits_for_replicas_checks_their_accounts() -> None:
+    state = a_state(phase=Phase.PROMOTING, sync_set=("db1",))
+    seen = a_source(clients=0, read_only=True, super_read_only=True)
+    plan = decide_local(state, "db1", seen, a_context(accounts_due=True))
+    assert [type(action) for action in plan.actions] == [do.CheckAccounts]
