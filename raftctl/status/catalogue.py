@@ -205,7 +205,6 @@ class IssueCode(enum.StrEnum):
         "is `switchover`. No member is clearly better, or the last such switchover has failed or has not helped",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
-        is_about_speed=True,
         advice="repair that part of {member}. To move the primary anyway, run `raftctl switchover`",
         begun="the primary {member} is slow, and cannot hand over",
         ended="the primary is no longer slow",

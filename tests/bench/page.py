@@ -51,6 +51,7 @@ APART: Final = {
         names.ENGINE_GROUP: _UNDER_LOAD,
     },
     "busy": dict.fromkeys((names.RAFTCTL, names.ENGINE_GROUP), ("failovers",)),
+    "replica-loss": {names.TWO: ("host_lost",)},
     "slow-primary": dict.fromkeys((names.RAFTCTL, names.ENGINE_GROUP), ("ratio",)),
     "zones": {
         names.PLAIN_ZONED: ("commit",),
