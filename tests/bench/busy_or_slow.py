@@ -58,8 +58,8 @@ def busy(system: str, choices: Choices) -> Iterator[Samples]:
             news = [entry for entry in stage.history() if entry.index not in seen]
             seen.update(entry.index for entry in news)
             _tell(news, during)
-            for key, kinds in INTERVENTIONS.items():
-                found[key].append(times := sum(entry.kind in kinds for entry in news))
+            for key, times in _counts(news).items():
+                found[key].append(times)
                 if times:
                     found.setdefault(f"{key} during {during}", []).append(times)
 
@@ -81,6 +81,17 @@ def busy(system: str, choices: Choices) -> Iterator[Samples]:
             if sum(found["seconds"]) >= 60 * choices.minutes:
                 break
     yield {key: [sum(values)] for key, values in found.items()} | {"steps": [len(found["seconds"])]}
+
+
+def _counts(news: list[HistoryEntry]) -> dict[str, int]:
+    """A group's election that only completes a switchover or a failover is no further one."""
+    begins, is_under_way, kinds = (Event.BEGIN_SWITCHOVER, Event.BEGIN_FAILOVER), False, []
+    for entry in news:
+        if not (is_under_way and entry.kind == Event.GROUP_ELECTED):
+            kinds.append(entry.kind)
+        if entry.kind in (*begins, Event.GROUP_ELECTED, Event.ABORT_SWITCHOVER, Event.COMPLETE_PROMOTION):
+            is_under_way = entry.kind in begins
+    return {key: sum(kind in counted for kind in kinds) for key, counted in INTERVENTIONS.items()}
 
 
 def _tell(news: list[HistoryEntry], during: str) -> None:
@@ -110,7 +121,7 @@ def slow_primary(system: str, choices: Choices) -> Iterator[Samples]:
             after = _throughput(stage, SAMPLE_SECONDS)
             news = [entry for entry in stage.history() if entry.index > last]
             _tell(news, "the slow disk")
-            found |= {key: [sum(entry.kind in kinds for entry in news)] for key, kinds in INTERVENTIONS.items()}
+            found |= {key: [times] for key, times in _counts(news).items()}
         yield found | {"before": [before], "after": [after], "ratio": [after / before]}
 
 

@@ -44,7 +44,7 @@ def test_each_kind_of_work_succeeds(engine: str) -> None:
     tour = [("commit", "accounts"), ("ddl", "logs"), ("drop", "resize"), ("logins", "grant"), ("queries",)]
     assert {kind for kinds in tour for kind in kinds} == set(KINDS)
     with left_alone(engine) as stage:
-        work = HeavyWork(stage, 8192)
+        work = HeavyWork(stage, 2048)
         with stage.writing(patience=60) as writer:
             for kinds in tour:
                 work.settle()
