@@ -40,7 +40,7 @@ def library() -> Path:
                 subprocess.run(command, capture_output=True, timeout=_COMPILE_SECONDS, check=True)
                 draft.replace(path)
     except (OSError, subprocess.SubprocessError) as error:
-        hint = "install a C compiler (apt-get install gcc libc6-dev), then run `raftctl sandbox down` and `up`"
+        hint = "install a C compiler (apt-get install gcc libc6-dev), then take the sandbox down and bring it up"
         raise HostError("cannot compile the library for a slow disk", causes=[error], hint=hint) from None
     return path
 

@@ -231,6 +231,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         source, lag = _name_of(evidence, channel.source, channel.source_uuid), channel.apply_lag_seconds
     else:
         source, lag = None, None
+    error = _channel_error(seen, evidence.members[primary].mysql if primary else None)
     return msgspec.structs.replace(
         row,
         writable=seen.writable,
@@ -238,7 +239,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         replicating_from=source,
         lag_seconds=lag,
         delay_seconds=seen.by_hand.delay_seconds or None,
-        error=row.error or _channel_error(seen, evidence.members[primary].mysql if primary else None),
+        error=row.error or (None if row.state == MySQLState.REBUILDING else error),  # a CLONE stops replication
         applier_running=channel.applier_running and not channel.applier_error if channel else row.applier_running,
         gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
         receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,

@@ -438,7 +438,9 @@ def slow_disk(
     except ValueError as error:
         raise UsageError(str(error), hint="write for example 300ms, or 0s") from None
     if seconds > _DELAY_SECONDS_MAX:
-        raise UsageError("the delay must be at most 1m", hint="for a host that hangs, use `raftctl sandbox freeze`")
+        raise UsageError(
+            "the delay must be at most 1m", hint="for a host that hangs, use `raftctl sandbox freeze DIR NAME`"
+        )
     _open(directory).slow_disk(name, seconds)
 
 

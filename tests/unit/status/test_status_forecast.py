@@ -100,6 +100,11 @@ def test_nobody_is_told_to_wait_for_an_applier_that_has_failed_or_stands_still()
     assert told(answers)["joining"] == STILL.format(member="db3", seconds=20)
 
 
+def test_the_stopped_applier_of_a_member_that_is_being_copied_is_no_error():
+    answers = behind(healthy(), ["db3"], None, state=MySQLState.REBUILDING, applier_error="x")
+    assert told(answers)["rebuilding"] == IssueCode.REBUILDING.entry.advice
+
+
 def test_a_catch_up_without_fsyncs_is_shown():
     answers = behind(healthy(), ["db3"], 90)
     found = status(answers | {"db3": with_mysql(answers["db3"], answers["db3"].report.mysql, relaxed=True)})
