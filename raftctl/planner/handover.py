@@ -61,7 +61,8 @@ def quicker_leaders(state: ClusterState, view: ClusterView, leader: str) -> tupl
     return tuple(
         name
         for name in view.voters
-        if (report := view.report(state, name)) and report.hears_primary and set(report.unheard or ()) <= unheard
+        if (report := view.report(state, name)) and report.hears_primary and report.unheard is not None
+        if set(report.unheard) <= unheard and not view.keeps_crashing(name)
         if isinstance(judge(state, view, name), Well)
     )
 

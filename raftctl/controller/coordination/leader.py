@@ -171,7 +171,7 @@ class Leader:
             return None
         if not may_be_granted(state, report, contact_age=contact_age):
             return None
-        return LeaseGrant(epoch=state.epoch, seq=report.seq, ttl=state.settings.lease_ttl)
+        return LeaseGrant(epoch=report.epoch, seq=report.seq, ttl=state.settings.lease_ttl)
 
     def _is_news(self, before: MemberReport, report: MemberReport) -> bool:
         """Whether the leader should decide at once, and not only in its next round."""
@@ -243,9 +243,8 @@ class Leader:
                 await self._reshape(verdict.reshape)
             if command := verdict.command or self._log.expired():
                 await self._propose(command)
-            if successors := next_leaders(state, view, verdict) or quicker_leaders(
-                state, view, self._raft.status().leader or ""
-            ):
+            quicker = () if command else quicker_leaders(state, view, self._raft.status().leader or "")
+            if successors := next_leaders(state, view, verdict) or quicker:
                 self._raft.hand_over(successors)
             elif not command and (step := next_step(self._log.state, self.view())):
                 await self._propose(step)

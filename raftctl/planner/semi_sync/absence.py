@@ -29,8 +29,9 @@ def excused(state: ClusterState, view: ClusterView) -> list[str]:
     waits = report.mysql.commits_wait_seconds >= WAITING_TIMEOUTS * settings.election_timeout
 
     def is_missed(member: str) -> bool:
+        has_left = has_too_few and not _is_connected(state, view, member)
         # A host that closes connections is neither frozen nor cut off. If mysqld had ended too, the primary would know.
-        return is_absent(state, view, member) and (has_too_few or (waits and not _has_hung_up(view, member)))
+        return is_absent(state, view, member) and (has_left or (waits and not _has_hung_up(view, member)))
 
     return [m for m in state.unlocked_acknowledgers if m in view.stopping or is_missed(m)]
 
@@ -70,9 +71,14 @@ def _is_cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 def acknowledging(state: ClusterState, view: ClusterView) -> list[str]:
     """Return the replicas that are present, and that the primary sees connected with semi-sync."""
+    return [m for m in state.unlocked_acknowledgers if _is_connected(state, view, m) and not is_absent(state, view, m)]
+
+
+def _is_connected(state: ClusterState, view: ClusterView, member: str) -> bool:
     source = view.observation(state, state.primary)
-    users = {reader.user for reader in source.readers if reader.acknowledges} if source else set()
-    return [m for m in state.unlocked_acknowledgers if replication_user(m) in users and not is_absent(state, view, m)]
+    return source is not None and any(
+        one.acknowledges and one.user == replication_user(member) for one in source.readers
+    )
 
 
 def should_delay_stop(state: ClusterState, view: ClusterView, member: str) -> bool:

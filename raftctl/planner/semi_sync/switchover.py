@@ -147,6 +147,8 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
     report = view.up(state, member)
     if report is None:
         return view.why_not_up(state, member)
+    if member in view.stopping:
+        return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {member} is about to stop", member)
     if view.keeps_crashing(member):
         return Refusal(Reason.NOT_REPORTING, f"{member}'s controller keeps crashing", member)
     if report.errant:

@@ -143,7 +143,7 @@ def _is_replaced(state: ClusterState, view: ClusterView, member: str) -> bool:
         return False
     others = acknowledging(state, view)
     is_lowered = state.source_acks < _wanted(state, state.acknowledgers) or not _far(state, view)
-    return is_lowered and 0 < state.source_acks <= len(others)
+    return is_lowered and 0 < state.required_acks == state.source_acks <= len(others)
 
 
 def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -299,10 +299,13 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         ready = [m for m in replicas if _has_nearly_caught_up(state, view, m)]
         if not waits:  # its controller must turn semi-sync on next, so it must not be in the middle of a long action
             ready = [m for m in ready if view.members[m].report.version == state.version]
-        if len(ready) < wanted or (not waits and _are_connecting(state, view, wanted)):
+        is_alone = not k and state.settings.durability_policy == "available"  # then one replica is better than none
+        step = max(1, min(wanted, len(ready))) if is_alone and not waits else wanted
+        if len(ready) >= step and (waits or not _are_connecting(state, view, step)):
+            why = f"{', '.join(ready)} can acknowledge"
+            return ChangeAcks(based_on=state.version, required_acks=k, source_acks=step, why=why)
+        if not is_alone:
             return None
-        why = f"{', '.join(ready)} can acknowledge"
-        return ChangeAcks(based_on=state.version, required_acks=k, source_acks=wanted, why=why)
     report = view.report(state, state.primary)
     if waits == k or report is None or report.version != state.version or report.source_acks != waits:
         return None

@@ -13,6 +13,7 @@ from raftctl.cluster.state import Phase, Settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.local import decide_local
+from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.builders.planner_builders import (
     a_channel,
@@ -66,6 +67,7 @@ def view_of(state, *, waits=0.5, clients=2, db1=(), db2=(), stopping=(), **more)
     quiet = "db2" if dict(db2).get("seen") is QUIET else ""
     readers = tuple(Reader(1, replication_user(m), m, acknowledges=m != quiet) for m in state.acknowledgers)
     source = a_source(acks=state.source_acks, waiting=int(waits > 0), clients=clients, readers=readers)
+    source = replace(source, readers=readers if clients > 1 else readers[len(readers) - clients :])
     primary = a_report("db1", state=state, **{"seen": source, "lease_seconds": 3.75, **dict(db1)})
     primary = replace(primary, mysql=replace(primary.mysql, commits_wait_seconds=waits))
     replica = a_report("db2", state=state, **{"hears_primary": True, **dict(db2)})
@@ -116,6 +118,21 @@ def test_a_replica_connects_with_semi_sync_before_commits_wait_for_it():
 def test_the_remaining_replica_can_take_over_at_once():
     state = settled(a_state(settings=replace(AVAILABLE, durability="all"), required_acks=2), **GONE["host froze"])
     assert (state.required_acks, state.sync_set) == (1, ("db1", "db3"))
+
+
+def test_a_replica_without_its_controller_still_counts_when_another_one_dies():
+    state = a_state(settings=replace(AVAILABLE, durability="all"), required_acks=2)
+    view = view_of(state, clients=1, hung_up={"db3": 3.0}, **GONE["mysqld died"])
+    assert maintain(state, view).required_acks == 1
+
+
+def test_a_replica_that_lags_does_not_keep_the_primary_alone():
+    state = a_state(settings=replace(AVAILABLE, durability="all"), required_acks=0)
+    assert settled(state, waits=0.0, db2={"seen": a_replica(executed="A:1-60")}).required_acks == 1
+
+
+def test_no_switchover_goes_to_a_replica_that_is_about_to_stop():
+    assert request_switchover(a_state(), view_of(a_state(), stopping=("db2",)), by="ann").target == "db3"
 
 
 def test_a_passive_replica_stands_in_only_for_the_whole_zone():
