@@ -138,7 +138,8 @@ def blackout_in_a_promotion(world, **how):
 
 def blackout_while_only_the_new_primary_has_the_last_write(world):
     yield from blackout_in_a_promotion(world, last_write_on=("db2",))
-    assert not world.counted["primary relaxed"]
+    if world.counted["primary relaxed"]:
+        raise Violation("R21", "the only copy of a write skipped its fsyncs")
 
 
 def blackout_just_after_a_promotion(world):
@@ -241,7 +242,7 @@ class FencedWhileRelaxed(BacklogRules):
 class ReliesOnAnUnsyncedReplica(BacklogRules):
     def decide_local(self, state, me, seen, context):
         if state.phase is Phase.PROMOTING and me != state.primary:
-            state = replace(state, phase=Phase.STEADY)
+            state, context = replace(state, phase=Phase.STEADY), replace(context, catch_up=CatchUp.DURABLE)
         elif state.phase is Phase.PROMOTING and seen.backlog:
             context = replace(context, catch_up=CatchUp.RELAXED if context.catch_up.is_marked else CatchUp.BEGIN)
         return super().decide_local(state, me, seen, context)

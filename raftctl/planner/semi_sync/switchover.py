@@ -228,7 +228,7 @@ def advance_switchover(
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))
-    if report is None or not final.holds <= _durable(state, report):
+    if report is None or not final.holds <= _durable(report):
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
@@ -243,7 +243,7 @@ def advance_switchover(
     return Promote(
         based_on=state.version,
         target=target,
-        certificate=_durable(state, report) - dispensable(state, (final, report)),
+        certificate=_durable(report) - dispensable(state, (final, report)),
         sync_set=tuple(m for m in state.sync_set if m not in doubtful),
         passive=tuple(m for m in near if m not in doubtful),
         required_acks=wanted_acks(state, set(state.sync_set) - set(near)),
@@ -263,12 +263,12 @@ def _cannot_acknowledge_to_target(state: ClusterState, view: ClusterView, member
     return seen is not None and (seen.channel is None or seen.channel.source != state.members[state.target].mysql)
 
 
-def _durable(state: ClusterState, report: MemberReport) -> GTIDSet:
+def _durable(report: MemberReport) -> GTIDSet:
     """Return what the member keeps if it loses power (rule R13). It syncs its relay log only while it acknowledges."""
     seen = report.observation
     if seen is None or report.relaxed or report.incomplete:
         return GTIDSet()
-    is_unsynced = report.unsynced or (state.source_acks > 0 and not seen.semi_sync.replica_enabled)
+    is_unsynced = report.unsynced or not seen.semi_sync.replica_enabled
     return seen.gtid_executed if is_unsynced else report.on_disk
 
 
