@@ -102,7 +102,7 @@ def test_the_redo_log_of_a_stopped_mysqld_is_synced_too(standing, tmp_path, monk
 
 @pytest.mark.parametrize("loss", ["power", "write"])
 def test_after_a_loss_the_data_count_as_incomplete_and_are_not_cleared(standing, tmp_path, monkeypatch, loss):
-    def fail(_):
+    def fail(*_):
         raise OSError(errno.EIO, "Input/output error")
 
     commits = RelaxedCommits(tmp_path, boot="first")
@@ -113,7 +113,7 @@ def test_after_a_loss_the_data_count_as_incomplete_and_are_not_cleared(standing,
             kept_settings.resume_fsyncs(admin, timeout=DEADLINE_S)
         else:
             with monkeypatch.context() as broken, pytest.raises(MySQLError):  # noqa: PT012
-                broken.setattr(os, "fsync", fail)
+                broken.setattr("raftctl.controller.watchers.relaxed.sync_file", fail)
                 commits.sync(DEADLINE_S)
             with pytest.raises(OSError, match=f"Errno {errno.EIO}"):
                 commits.end(admin, spare=(), timeout=DEADLINE_S)
