@@ -243,8 +243,10 @@ class Leader:
                 await self._reshape(verdict.reshape)
             if command := verdict.command or self._log.expired():
                 await self._propose(command)
-            quicker = () if command else quicker_leaders(state, view, self._raft.status().leader or "")
-            if successors := next_leaders(state, view, verdict) or quicker:
+            successors = next_leaders(state, view, verdict)
+            if not (successors or command):
+                successors = quicker_leaders(state, view, self._raft.status().leader or "")
+            if successors:
                 self._raft.hand_over(successors)
             elif not command and (step := next_step(self._log.state, self.view())):
                 await self._propose(step)
