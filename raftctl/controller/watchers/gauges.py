@@ -115,7 +115,9 @@ class GaugeWatch(Watcher):
             share = resent / max(resent, sum(new.segments for new in all_new)) if resent > 1 else 0.0
             best = min(all_new, key=lambda new: new.round_trip_seconds)
             yield Part.LOSS, peer, Sample(share, rate)
-            yield Part.ROUND_TRIP, peer, Sample(best.round_trip_seconds, rate, usual=best.least_round_trip_seconds)
+            # No commit waits for a member without a vote, so its distance is no fault.
+            if all(name in members and members[name].should_vote for name in (peer, self._context.me)):
+                yield Part.ROUND_TRIP, peer, Sample(best.round_trip_seconds, rate, usual=best.least_round_trip_seconds)
 
 
 def _peers_of(me: str, members: Mapping[str, Member]) -> dict[IPAddress, str]:
