@@ -124,7 +124,7 @@ class MysqldReconciler:
             patience=lambda: log.state.settings.silence_deadline,
             with_group=lambda: log.state.engine is Engine.GROUP,
             is_busy=lambda: self.watcher(pulse.PulseWatch).is_busy(),
-            is_in_a_hurry=lambda: log.state.epoch != self.memory.report.epoch,  # only a report on it gets a lease
+            is_in_a_hurry=lambda: log.state.epoch != self.memory.report.epoch,  # a change of primary awaits the report
             prepare=self._clone_watch.clean_copy,
             clock=context.clock,
         )
