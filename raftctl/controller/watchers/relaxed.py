@@ -22,13 +22,13 @@ from raftctl.member_files.relaxed_mark import FILE, Relaxed, give_up
 from raftctl.mysql import kept_settings
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_own_sessions
+from raftctl.mysql.observe.files import redo_files
 from raftctl.mysql.replication.relay_log import in_time, listed, sync_file
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)
 
 SYNC_SECONDS: Final = 1.0  # this bounds what is left to sync in a failover
-_REDO_LOGS: Final = ("#innodb_redo/#ib_redo*", "ib_logfile*")  # from MySQL 8.0.30 on, and before
 
 
 class RelaxedCommits:
@@ -85,7 +85,7 @@ class RelaxedCommits:
         datadir = Path(mark.datadir)
         names = listed(datadir / mark.index, mark.owner)
         paths = [datadir / name for name in names[names.index(mark.first) if mark.first in names else 0 :]]
-        paths += [path for pattern in _REDO_LOGS if with_redo for path in (datadir / mark.redo).glob(pattern)]
+        paths += redo_files(datadir / mark.redo) if with_redo else []
         try:
             for path in paths:
                 sync_file(path, mark.owner)

@@ -70,7 +70,8 @@ def directories_of(files: ServerFiles) -> tuple[Path, ...]:
 
 
 def redo_files(directory: Path) -> list[Path]:
-    return [*directory.glob("#innodb_redo/*[0-9]"), *directory.glob("ib_logfile*")]
+    """Return the files of the redo log, as MySQL names them from 8.0.30 on, and before."""
+    return [*directory.glob("#innodb_redo/#ib_redo*"), *directory.glob("ib_logfile*")]
 
 
 def innodb_paths(conn: Connection) -> list[Path]:
