@@ -1,4 +1,4 @@
-"""Make a base backup of this member, and maintain the repository.
+"""Make a base backup of this member.
 
 CLONE copies the data directory. A server starts on the copy, checks every table, and shuts down cleanly, so that a
 later version of MySQL can open it too. Only then does the copy go to the repository."""
@@ -14,9 +14,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backup.aside import Aside, Progress
-from raftctl.backup.catalog import Base, Catalog, Copy
+from raftctl.backup.catalog import Base, Copy
 from raftctl.backup.event_statuses import keep_list
 from raftctl.backup.link import Link
+from raftctl.backup.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.site import Site
@@ -31,24 +32,12 @@ from raftctl.waiting import Deadline, Patience, wait_until
 
 logger = logging.getLogger(__name__)
 
-PRIMARY_SECONDS: Final = 60.0
 CATCH_UP_SECONDS: Final = Patience(600.0)
 COPY_SECONDS: Final = Patience(3600.0)  # a CLONE shows no progress while it syncs
 KEPT_SECONDS: Final = 60.0
-LOCK_SECONDS: Final = 60.0
 ROOM: Final = "free some space, or set backup.work_dir to a larger disk"
 _NAMED_TABLES: Final = 10
 _SEEN_SECONDS: Final = 15.0
-
-
-def own_history(site: Site, link: Link) -> tuple[Catalog, str]:
-    """Wait until the archiver has begun the cluster's history. Raises RaftctlError."""
-    for _ in Deadline(PRIMARY_SECONDS).tries(1.0):
-        catalog = site.repository.catalog()
-        history = catalog.history_for(link.with_primary(PRIMARY_SECONDS), time.time())
-        if history.snapshot:
-            return catalog, history.history
-    raise RefusedError("the archive has not begun yet", reason="no-archive", hint="see `raftctl status`")
 
 
 def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
@@ -168,23 +157,3 @@ def _require_kept(link: Link, gtids: GTIDSet, *, since: Order) -> Order:
             return order
     text = f"the copy has transactions that the cluster has not committed: {gtids - order.kept}"
     raise RefusedError(text, reason="not-committed", hint="see `raftctl status`")
-
-
-def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: bool = False) -> None:
-    """Remove what has expired, free its space, and check the repository. Raises RaftctlError.
-
-    `only_for_a_base`: do nothing unless a base backup has expired."""
-    progress("maintaining the repository", None)
-    catalog, history = own_history(site, link)
-    expired = catalog.expired(history, now=time.time(), keep_seconds=site.settings.keep_seconds)
-    if only_for_a_base and not any(isinstance(one, Base) for one in expired):
-        return
-    link.tell(is_maintaining=True)
-    try:
-        site.repository.forget(expired, patience_seconds=LOCK_SECONDS)
-        site.repository.prune(patience_seconds=LOCK_SECONDS)
-    except RepositoryError as error:
-        if error.reason != "locked":
-            raise
-        logger.warning("the repository's maintenance is put off: %s", error)
-    link.tell(is_maintaining=False, changed_at=time.time())

@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl import __version__
-from raftctl.backup import base
+from raftctl.backup import base, maintenance
 from raftctl.backup.archiver import archive_continuously
 from raftctl.backup.jobs import Job, explained
 from raftctl.backup.link import Link
@@ -85,12 +85,12 @@ def do_duty(config_file: Path, duty: Duty) -> None:
             archive_continuously(site, link, lambda: link.has_lost_controller or load_settings(path) != settings)
             return
         os.nice(_NICE)
-        catalog, history = base.own_history(site, link)
+        catalog, history = maintenance.own_history(site, link)
         if catalog.summary(history).is_base_due(settings.schedule, time.time()):
             made = base.make_base(site, link, history, lambda *_: None)
             logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
         if catalog.bases():
-            base.maintain(site, link, lambda *_: None)
+            maintenance.maintain(site, link, lambda *_: None)
 
 
 def tidy(config_file: Path) -> None:

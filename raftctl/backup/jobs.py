@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from raftctl.backup import base, restore
+from raftctl.backup import base, maintenance, restore
 from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import Base
 from raftctl.backup.link import Link
@@ -51,9 +51,9 @@ class Create(Job[Created], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> Created:
         progress("waiting: for a backup that is under way", None)
         with site.alone(Duty.BASE, wait_seconds=LONG_SECONDS), Link(site.member.directory, Duty.BASE) as link:
-            made = base.make_base(site, link, base.own_history(site, link)[1], progress)
+            made = base.make_base(site, link, maintenance.own_history(site, link)[1], progress)
             try:
-                base.maintain(site, link, progress, only_for_a_base=True)
+                maintenance.maintain(site, link, progress, only_for_a_base=True)
             except RaftctlError as error:
                 link.failed(error)
                 return Created(made, (str(error),))

@@ -1,6 +1,4 @@
-"""Store and fetch what `catalog.py` describes. Each thing is a snapshot of one file, with tags such as `kind=base`.
-
-A value is percent-encoded. A list is one tag for each item, and a GTID set one for each server UUID."""
+"""Store and fetch what `catalog.py` describes. Each thing is a snapshot of one file, with the tags of `tags.py`."""
 
 from __future__ import annotations
 
@@ -9,27 +7,25 @@ import contextlib
 import re
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, Final, TypeVar
-from urllib.parse import quote, unquote
+from typing import IO, Final, TypeVar
+from urllib.parse import quote
 
 import msgspec
 
-from raftctl import __version__
 from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
 from raftctl.backup.restic import RepositoryError, Restic
-from raftctl.cluster.codec import dec_hook, enc_hook, from_json, to_json
-from raftctl.errors import LaterFormatError
+from raftctl.backup.tags import from_tags, tags_of
+from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import BackupSettings
 from raftctl.waiting import Deadline
 
 S = TypeVar("S", History, Copy, Base, Segment)
 T = TypeVar("T")
 
-FORMAT: Final = 1
 LOCK_SECONDS: Final = 1800.0  # how long to wait for somebody's maintenance
 DEAD_LOCK_SECONDS: Final = 400.0  # a living restic replaces its lock every 300 s
 MAINTENANCE_STALL_SECONDS: Final = 900.0  # it deletes files and walks trees, which moves few bytes
@@ -37,36 +33,11 @@ _REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
 _AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
 _FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog"}
 _SKIPPED: Final = re.compile(r"Ignoring|could not load snapshot")  # restic only warns, and exits with 0
-_SETS: Final = ("gtids", "before")
-_LISTS: Final = ("options", "emptied")
 
 
 class _Snapshot(msgspec.Struct):
     id: str
     tags: tuple[str, ...] = ()
-
-
-def tags_of(stored: AnyStored) -> Iterator[str]:
-    fields = {"format": FORMAT, "written_by": __version__} | msgspec.to_builtins(stored, enc_hook=enc_hook)
-    for name, value in fields.items():
-        items = value.split(",") if name in _SETS else value if name in _LISTS else [value]
-        yield from (f"{name}={quote(str(item), safe=':=/')}" for item in items if item != "")
-
-
-def from_tags(snapshot: str, tags: Iterable[str]) -> AnyStored | None:
-    """Return None if somebody has changed the tags beyond recognition. Raises LaterFormatError."""
-    items = collections.defaultdict(list)
-    for tag in tags:
-        name, _, value = tag.partition("=")
-        items[name].append(unquote(value))
-    fields: dict[str, Any] = {name: values if name in _LISTS else ",".join(values) for name, values in items.items()}
-    if (number := fields.get("format", "")).isdecimal() and int(number) > FORMAT:
-        raise LaterFormatError("a backup", written_by=fields.get("written_by", ""), number=int(number))
-    try:
-        found: AnyStored = msgspec.convert(fields | {"snapshot": snapshot}, AnyStored, strict=False, dec_hook=dec_hook)
-    except msgspec.ValidationError:
-        return None
-    return found
 
 
 class Repository:
@@ -152,6 +123,15 @@ class Repository:
         """restic checks the hash of all that it reads. End it with `restic.finish`."""
         snapshot, kind = (stored.copy, Copy) if isinstance(stored, Base) else (stored.snapshot, Segment)
         return self.restic.start("--no-lock", "dump", snapshot, f"/{_FILES[kind]}", stdout=into)
+
+    def read_base(
+        self, base: Base, sink: Callable[[], contextlib.AbstractContextManager[Stream]], tick: Callable[[float], object]
+    ) -> None:
+        """Write its tar file to what `sink` opens, anew for each attempt. `tick` gets the share that is done."""
+        with sink() as into, self.start_reading(base, into) as restic:
+            what = f"read the base backup {base.copy[:8]} from"
+            tick(0.0)
+            self.restic.finish(restic, what, lambda: tick(min((restic.moved("w") or 0) / max(base.bytes, 1), 1.0)))
 
     def fetch(self, segments: Sequence[Segment], tick: Tick = lambda: None) -> Iterator[IO[bytes]]:
         """Yield each segment as a temporary file, and fetch the next one meanwhile. It may have grown since."""

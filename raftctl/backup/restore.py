@@ -15,7 +15,7 @@ import msgspec
 
 from raftctl.backup.aside import Aside, Mysqld, Progress
 from raftctl.backup.catalog import Catalog, Piece, Route, Segment, timestamp
-from raftctl.backup.programs import require_room
+from raftctl.backup.programs import Stream, require_room
 from raftctl.backup.repository import Repository
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
@@ -240,13 +240,16 @@ def _replayed(
 
 
 def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress) -> None:
-    def tick() -> None:
+    def tick(done: float) -> None:
         require_room(aside.directory)
-        progress("fetching the base backup", min((restic.moved("w") or 0) / max(route.base.bytes, 1), 1.0))
+        progress("fetching the base backup", done)
 
-    with aside.tar(packs=False) as (_, pipe), repository.start_reading(route.base, pipe) as restic:
-        tick()
-        repository.restic.finish(restic, f"read the base backup {route.base.copy[:8]} from", tick)
+    @contextlib.contextmanager
+    def unpacking() -> Iterator[Stream]:
+        with aside.tar(packs=False) as (_, pipe):
+            yield pipe
+
+    repository.read_base(route.base, unpacking, tick)
     aside.sync()
 
 

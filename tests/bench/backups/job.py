@@ -16,7 +16,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 import raftctl.backup.host_process  # noqa: F401 (for its memory)
-from raftctl.backup import base, restore
+from raftctl.backup import base, maintenance, restore
 from raftctl.backup.programs import Child
 from raftctl.backup.site import Site
 from raftctl.cluster.backups import Order
@@ -78,7 +78,7 @@ def _serve() -> dict[str, float]:
     meter = _Meter(site)
     if isinstance(task, Order):
         link = SimpleNamespace(ask=lambda: task, with_primary=lambda _: task, tell=lambda **_: None)
-        base.make_base(site, link, base.own_history(site, link)[1], meter.progress)
+        base.make_base(site, link, maintenance.own_history(site, link)[1], meter.progress)
         return meter.result()
     aside = site.aside("bench")
     try:

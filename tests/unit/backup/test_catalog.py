@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup.catalog import Base, Catalog, Copy, ForeignRepository, History, Segment
-from raftctl.backup.repository import from_tags, tags_of
+from raftctl.backup.tags import from_tags, tags_of
 from raftctl.cluster.backups import Lineage, Order, Schedule
 from raftctl.errors import LaterFormatError
 from raftctl.mysql.connection.version import ServerVersion
