@@ -12,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs packages
 
-.PHONY: help demo test test-all lint types unit search quick core integration server older long simulate mutants \
+.PHONY: help demo test test-all lint types unit search quick journeys core integration durations server older long simulate mutants \
   bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock packages release add-release clean
 
 help: ## list the targets
@@ -44,7 +44,7 @@ endif
 demo: $(READY) ## a cluster on this machine that survives its primary
 	$(BIN)/raftctl sandbox demo
 
-test: lint types unit quick ## less than 6 minutes: lint, types, fast tests, some on real MySQL and real clusters
+test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
 test-all: older test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
 
@@ -74,9 +74,8 @@ unit: $(READY) ## fast tests without MySQL: logic, scenarios, simulation, compat
 search: $(READY) ## the simulations that compute for long
 	$(BIN)/pytest $(FAST) -m 'search and not long' -n 2 --dist worksteal -q
 
-# Each worker has one cluster at a time. They take the files in this order. The longest come first and the shortest
-# last, so all end at about the same time.
-REAL := tests/containers tests/chaos tests/e2e tests/compatibility tests/integration
+# Each worker has one cluster at a time. The longest files come first, by tests/durations.tsv.
+REAL := tests/journeys tests/containers tests/chaos tests/e2e tests/compatibility tests/integration
 WORKERS ?= 2
 ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --durations 5
 # A test on a cluster waits for most of its time, so two cores have room for four. That needs 16 GB of memory.
@@ -85,11 +84,18 @@ integration: WORKERS = 4
 quick: $(READY) ## the tests on real MySQL and real clusters that belong to `make test`; no root, no Docker. MYSQL=8.4: on this version
 	$(ON_CLUSTERS) -m quick
 
-core: $(READY) ## failovers of both engines; bootstrap, upgrade and migration; needs root and a Docker engine
+STAGE ?=
+journeys: $(READY) ## the life of a cluster of each engine; as root, with a VIP. STAGE='restore[group]': only this
+	$(BIN)/pytest tests/journeys -v -n $(WORKERS) --dist loadgroup -k '$(STAGE)'
+
+core: $(READY) ## the journeys; failovers of both engines; bootstrap, upgrade and migration; needs root and a Docker engine
 	$(ON_CLUSTERS) -m core
 
 integration: $(READY) ## `make core`, and all other tests on real MySQL, processes and networks; needs root and a Docker engine
 	$(ON_CLUSTERS) -m 'not fast and not quick and not long'
+
+durations: $(READY) ## write the times of the last test runs to tests/durations.tsv, and list the longest files
+	$(BIN)/python -m tests.support.durations
 
 long: $(READY) ## what the tests above leave out because it takes long; needs root and a Docker engine
 	$(BIN)/pytest tests -m long -v

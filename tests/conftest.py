@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import functools
 import os
 from collections.abc import Generator, Iterator
@@ -12,13 +13,16 @@ from hypothesis import settings
 from raftctl.cluster.state import Engine
 from raftctl.sandbox import cluster, network
 from raftctl.sandbox.distribution import MySQLDistribution
-from tests.support import cluster_logs
+from tests.support import cluster_logs, durations
 from tests.support.mysqld import LEAN, MySQLFactory, mysql_distribution, mysqld_maker
 
 settings.register_profile("untimed", deadline=None)  # a busy machine is no reason to fail
 settings.load_profile("untimed")
 
 # A chosen port is free until its server listens. So each worker of pytest-xdist chooses among its own ports.
+# Two runs at the same time need RAFTCTL_TEST_PORTS=even and =odd.
+if half := os.environ.get("RAFTCTL_TEST_PORTS"):
+    network._PORTS = network._PORTS[("even", "odd").index(half) :: 2]
 if worker := os.environ.get("PYTEST_XDIST_WORKER"):
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     network._PORTS = network._PORTS[int(worker.removeprefix("gw")) :: workers]
@@ -29,13 +33,18 @@ os.environ["ANSIBLE_PIPELINING"] = "true"  # half as many commands for each task
 
 FAST_DIRECTORIES = {"unit", "scenarios", "simulation", "compatibility"}
 SHARED_CLUSTERS = ("adopted", "shared_group")  # fixtures that serve several modules
+GUESSED_SECONDS = {"containers": 90, "chaos": 90, "compatibility": 30, "e2e": 20, "journeys": 20}  # if not known
 _FAILED = pytest.StashKey[bool]()
 _cluster_fixtures: dict[pytest.FixtureDef[object], pytest.FixtureRequest] = {}
 
 
-@pytest.hookimpl(tryfirst=True)  # before -m and pytest-xdist read the marks
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the fast tests. Keep those that may share a cluster on one worker, and in a row."""
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+    """Mark the fast tests. Keep those that may share a cluster in one queue, for one worker.
+
+    The longest queues come first, so that all workers end at about the same time."""
+    known = durations.read(durations.KNOWN)
+    queues, seconds = {}, {}
     items[:] = filter(_has_its_engine, items)
     items.sort(key=lambda item: [name not in item.fixturenames for name in SHARED_CLUSTERS])
     for item in items:
@@ -43,7 +52,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if directory in FAST_DIRECTORIES and not item.get_closest_marker("mysql"):
             item.add_marker("fast")
         else:
-            item.add_marker(pytest.mark.xdist_group(_queue_of(item, directory)))
+            queues[item] = _queue_of(item, directory)
+            seconds[item] = known.get(item.nodeid, GUESSED_SECONDS.get(directory, 2))
+            item.add_marker(pytest.mark.xdist_group(queues[item]))
+    yield  # -m and pytest-xdist read the marks
+    if worker:
+        length = collections.Counter()
+        for item in items:
+            length[queues.get(item)] += seconds.get(item, 0)
+        items.sort(key=lambda item: (-length[queues.get(item)], queues.get(item, "")))
 
 
 def _has_its_engine(item: pytest.Item) -> bool:
@@ -54,6 +71,8 @@ def _has_its_engine(item: pytest.Item) -> bool:
 def _queue_of(item: pytest.Item, directory: str) -> str:
     """Container hosts need much memory and processor time, so they get only two workers."""
     name = item.path.stem.removeprefix("test_")
+    if directory == "journeys":
+        return f"{name}-{item.callspec.id}"
     if directory == "containers":
         return "upgrades" if name in ("upgrade", "migration", "playbooks_on_hosts") else "hosts"
     return "shared-group" if "shared_group" in item.fixturenames else name
@@ -85,6 +104,8 @@ class _FixtureWatch:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_FixtureWatch())
+    if not worker and config.rootpath == durations.PROJECT:
+        config.pluginmanager.register(durations.Recorder())
 
 
 @pytest.hookimpl(wrapper=True)

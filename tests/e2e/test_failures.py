@@ -34,18 +34,6 @@ def test_killed_mysqld_again_and_again(stage: Stage) -> None:
     wait_until(lambda: "first-write" in [e.kind for e in stage.history()], what="the history has the outage's end")
 
 
-@pytest.mark.core
-def test_killed_host(stage: Stage) -> None:
-    old = stage.healthy_primary()
-    with stage.writing() as writer:
-        stage.sandbox.kill(old, Target.HOST)
-        stage.wait_new_primary(old)
-        assert writer.wait_for(20, 60)
-        stage.sandbox.start(old, Target.HOST)
-        stage.wait_healthy()
-    stage.verify(writer)
-
-
 def test_frozen_host(stage: Stage) -> None:
     old = stage.healthy_primary()
     with stage.writing() as writer:

@@ -23,7 +23,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO
 
-from raftctl import bootstrap, cli, hosts, sandbox
+import typer.main
+
+from raftctl import bootstrap, cli, hosts, operations, sandbox
 from raftctl.cli.main import main
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -139,9 +141,10 @@ class _LineByLine(io.TextIOWrapper):
 
 
 def _import_everything() -> None:
-    for package in (cli, bootstrap, hosts, sandbox):
+    for package in (cli, bootstrap, hosts, operations, sandbox):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             importlib.import_module(module.name)
+    typer.main.get_command = functools.cache(typer.main.get_command)  # it takes longer than most commands
     # The libraries of the command line import more when they first need it.
     sys.argv = ["raftctl", "no such command"]
     with contextlib.redirect_stderr(io.StringIO()), contextlib.suppress(SystemExit):

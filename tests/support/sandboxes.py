@@ -37,12 +37,13 @@ def mysqld_socket(sandbox: Sandbox, name: str) -> Path:
     return sandbox.layout.place(sandbox.directory, sandbox.layout.member(name)).socket
 
 
-def query(sandbox: Sandbox, name: str, statement: str) -> str:
-    """Return the first value of the result. Connects as root through the unix socket."""
+def query(sandbox: Sandbox, name: str, *statements: str) -> str:
+    """Return the first value of the last result. Connects as root through the unix socket."""
     path = str(mysqld_socket(sandbox, name))
     connection = pymysql.connect(unix_socket=path, user="root", connect_timeout=10, read_timeout=30)
     with connection, connection.cursor() as cursor:
-        cursor.execute(statement)
+        for statement in statements:
+            cursor.execute(statement)
         row = cursor.fetchone()
     return str(row[0]) if row else ""
 

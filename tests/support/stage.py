@@ -317,6 +317,10 @@ def start_servers(*mysql_options: OptionFile, **shape: Any) -> Iterator[AnySandb
         yield sandbox
 
 
+def can_have_namespaces() -> bool:
+    return os.geteuid() == 0 and bool(shutil.which("ip"))
+
+
 def stage_of(sandbox: AnySandbox) -> Stage:
     """Return the stage of servers that the test has bootstrapped. Creates the application's account."""
     return _stage(bring_up(sandbox.directory), {})
@@ -337,7 +341,7 @@ def _stage(sandbox: AnySandbox, disks: Mapping[str, Disk]) -> Stage:
 def _started(
     shape: Shape, *, disks: bool, furnish: Callable[[AnySandbox], None] | None = None
 ) -> Iterator[tuple[AnySandbox, dict[str, Disk]]]:
-    if shape.namespaces and (os.geteuid() != 0 or not shutil.which("ip")):
+    if shape.namespaces and not can_have_namespaces():
         pytest.skip("network namespaces need root and the ip command")
     parent = Path(tempfile.mkdtemp(prefix="rc-"))  # a unix socket's path must stay short
     directory, sandbox = parent / "s", None

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import socket
+import struct
 from collections.abc import Iterator
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.writer import Writer
-from tests.support.namespaces import entries
+from tests.support.namespaces import entries, inside
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
 SECONDS = 45.0
+RTMGRP_IPV4_IFADDR, RTM_DELADDR, SO_RCVBUFFORCE = 0x10, 21, 33
 
 
 def space(sandbox, name: str) -> str:
@@ -31,6 +34,28 @@ def holders(sandbox, address: str = "") -> list[str]:
 def wait_for_holders(sandbox, *names: str, address: str = "") -> None:
     what = f"the VIP is on {', '.join(names) or 'no host'}, and on no other"
     wait_until(lambda: holders(sandbox, address) == list(names), what=what, timeout=SECONDS, pause_max=0.5)
+
+
+@contextlib.contextmanager
+def released_by(sandbox, name: str) -> Iterator[None]:
+    """Require that a program on this host removes the VIP.
+
+    That the address is gone proves nothing: its lifetime ends a few seconds later anyway. But the kernel's notice of a
+    removal names the socket that asked for it, and none if the address has expired."""
+    with inside(space(sandbox, name)):
+        notices = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
+    with notices:
+        notices.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 16 << 20)  # each renewal is a notice, too
+        notices.bind((0, RTMGRP_IPV4_IFADDR))
+        yield
+        wait_until(lambda: name not in holders(sandbox), what=f"the VIP leaves {name}", timeout=SECONDS)
+        askers = []
+        with contextlib.suppress(BlockingIOError):
+            while notice := notices.recv(1 << 16):
+                _, kind, _, _, asker = struct.unpack_from("IHHII", notice)
+                if kind == RTM_DELADDR and socket.inet_aton(address_of(sandbox)) in notice:
+                    askers.append(asker)
+    assert any(askers), f"{name} has not released the VIP: it has only expired"
 
 
 def endpoint(stage: Stage, address: str = "") -> Endpoint:

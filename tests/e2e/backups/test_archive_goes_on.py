@@ -58,7 +58,6 @@ def wait_until_restorable(stage, scratch):
     return wait_until(probe, what="all can be restored", timeout=240, pause_max=2.0)
 
 
-@pytest.mark.core
 def test_no_gap_across_a_failover_a_dead_archiver_and_a_rebuilt_primary(stage, tmp_path):
     with stage.writing() as writer:
         old = stage.healthy_primary()

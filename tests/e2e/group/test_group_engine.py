@@ -89,7 +89,6 @@ def test_a_frozen_mysqld_is_replaced_and_restarted(stage: Stage) -> None:
     stage.verify(writer)
 
 
-@pytest.mark.core
 def test_a_lost_host_returns_to_the_group(stage: Stage) -> None:
     with stage.writing() as writer:
         with fault(stage, "The primary's host is lost"):

@@ -55,13 +55,13 @@ class Web:
 
 
 @contextlib.contextmanager
-def start_web(inventory: Path, *flags: str) -> Iterator[Web]:
-    """Start it with a long timeout, because the machine may be busy."""
+def start_web(inventory: Path, *flags: str, seconds: float = 600) -> Iterator[Web]:
+    """Start it with a long timeout, because the machine may be busy. It ends after `seconds` at the latest."""
     arguments = ("-i", str(inventory), "--timeout", "30s", "web", *flags)
     with (
         tempfile.NamedTemporaryFile("w") as output,
         tempfile.NamedTemporaryFile("w") as errors,
-        start_program(*arguments, output=output, errors=errors, timeout=600) as running,
+        start_program(*arguments, output=output, errors=errors, timeout=seconds) as running,
     ):
         web = Web("", Path(errors.name), running)
         try:

@@ -23,6 +23,7 @@ from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.base import CommandResult
 from tests.support.builders.member_facts import healthy, leaderless
 
+PROGRAM = typer.main.get_command(app)
 PACKAGE = Path(advised.__file__).parents[2]
 SELECTION = {"inventory": "my  hosts/it's.yaml", "cluster": "orders"}
 
@@ -150,7 +151,7 @@ def texts(node: ast.AST) -> Iterator[str]:
 
 def parse(arguments: list[str]) -> dict[str, Any]:
     """Parse as the program does, and return the values that were given. Raises CommandLineError."""
-    command: Any = typer.main.get_command(app)
+    command: Any = PROGRAM
     given: dict[str, Any] = {}
     while True:
         context = command.context_class(command, help_option_names=["--help"])

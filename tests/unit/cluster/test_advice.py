@@ -27,8 +27,9 @@ def test_each_command_in_the_advice_exists():
     texts = [code.entry.advice + code.entry.manual for code in IssueCode]
     lines = [line for text in (*texts, AWAY, FAILING, HELD, IDLE) for line in re.findall("`raftctl (.*?)`", text)]
     assert lines
+    program = get_command(app)
     for line in lines:
-        command = get_command(app)
+        command = program
         for word in line.split():
             command = getattr(command, "commands", {}).get(word, command)
         assert not hasattr(command, "commands"), line
