@@ -48,13 +48,15 @@ test: lint types unit quick ## less than 6 minutes: lint, types, fast tests, som
 
 test-all: older test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
 
-older: ## fetch MySQL 8.0, Python 3.6, glibc 2.17 and an S3 server with micromamba; without them, some tests are skipped
+older: ## fetch MySQL 8.0, Python 3.6, glibc 2.17, rclone and an S3 server with micromamba; without them, some tests are skipped
 ifneq ($(shell command -v micromamba),)
 	$(MAKE) --silent server MYSQL=8.0
 	test -x build/python-3.6/bin/python \
 	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/python-3.6 --override-channels --channel conda-forge python=3.6
 	test -x build/seaweedfs/bin/weed \
 	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/seaweedfs --override-channels --channel conda-forge seaweedfs=4.18
+	test -x build/rclone/bin/rclone \
+	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/rclone --override-channels --channel conda-forge rclone
 	test -d build/glibc-2.17/conda-meta \
 	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/glibc-2.17 --override-channels --channel conda-forge sysroot_linux-64=2.17
 endif

@@ -51,6 +51,7 @@ class Child:
         stdin: Stream = subprocess.DEVNULL,
         stdout: Stream = subprocess.DEVNULL,
         ending: signal.Signals = signal.SIGKILL,
+        directory: Path = Path("/"),
     ) -> None:
         self.name, self._ending = Path(argv[0]).name, ending
         self._errors = in_memory()
@@ -62,7 +63,7 @@ class Child:
                 stdout=stdout,
                 stderr=self._errors,
                 env=environment,
-                cwd="/",
+                cwd=directory,
                 umask=0o077,
                 start_new_session=True,  # no terminal: ssh must not ask anything
                 preexec_fn=lambda: _prctl(_PR_SET_PDEATHSIG, int(ending), 0, 0, 0),  # noqa: PLW1509 (takes no lock)
@@ -76,17 +77,24 @@ class Child:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
+        self.end()
+        self._errors.close()
+
+    def end(self) -> None:
         for number in (self._ending, signal.SIGKILL):
             if self.process.poll() is None:
                 os.killpg(self.process.pid, number)
                 self._has_ended(_END_SECONDS)
-        self._errors.close()
 
     @property
     def errors(self) -> str:
         """The end of its standard error."""
+        return self.last_errors(4096)
+
+    def last_errors(self, limit_bytes: int) -> str:
         size = os.fstat(self._errors.fileno()).st_size
-        return os.pread(self._errors.fileno(), 4096, max(0, size - 4096)).decode(errors="replace").strip()
+        start = max(0, size - limit_bytes)
+        return os.pread(self._errors.fileno(), size - start, start).decode(errors="replace").strip()
 
     def moved(self, direction: str) -> int | None:
         """Return the bytes that it has read (`r`) or written (`w`). None if the kernel does not tell."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import logging
 import re
 import tempfile
 import time
@@ -15,28 +16,37 @@ from urllib.parse import quote
 
 import msgspec
 
+from raftctl.backoff import Backoff
 from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
-from raftctl.backup.restic import RepositoryError, Restic
+from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError, Restic
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import BackupSettings
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, Patience
+
+logger = logging.getLogger(__name__)
 
 S = TypeVar("S", History, Copy, Base, Segment)
 T = TypeVar("T")
 
-LOCK_SECONDS: Final = 1800.0  # how long to wait for somebody's maintenance
-DEAD_LOCK_SECONDS: Final = 400.0  # a living restic replaces its lock every 300 s
+# A living restic replaces its lock every 5 minutes, which counts as progress. After 30 minutes, a lock is stale.
+LOCK_SECONDS: Final = Patience(2400.0)
+_LOCKING_SECONDS: Final = 240.0  # a later complaint about a lock is about its renewal
 MAINTENANCE_STALL_SECONDS: Final = 900.0  # it deletes files and walks trees, which moves few bytes
 _REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
 _AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
 _FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog"}
 _SKIPPED: Final = re.compile(r"Ignoring|could not load snapshot")  # restic only warns, and exits with 0
+_NO_LOCK: Final = re.compile(r"(Save|List|Load)\(<?lock|unable to create lock|already locked")
+_UNINDEXED: Final = r"not found in (?:repository|index|the index)"
+_BAD_PACKS: Final = re.compile(r"restic repair packs .*|pack \w+(?: contains|: unexpected file size)|match, want \w+")
+_PACK_BYTES: Final = 32 << 20  # twice the usual size
 
 
 class _Snapshot(msgspec.Struct):
     id: str
+    tree: str = ""
     tags: tuple[str, ...] = ()
 
 
@@ -54,7 +64,7 @@ class Repository:
             if (catalog := self._listed()).is_whole:
                 return catalog
         except RepositoryError as error:
-            if error.reason != "repository":
+            if error.reason not in ("repository", "damaged"):
                 raise
         return self._listed()
 
@@ -75,7 +85,7 @@ class Repository:
             # restic locks the repository before it reads anything.
             source = description if content is None else content
             store = partial(self.restic.run, "write to", "backup", *options, stdin=source, tick=tick)
-            output = self._despite_locks(store, LOCK_SECONDS, tick, ends_dead_locks=True)
+            output = self._despite_locks(store, LOCK_SECONDS, tick)
         snapshot = msgspec.json.decode(output.splitlines()[-1])["snapshot_id"]
         if isinstance(stored, Copy) and len(snapshot) < 64:  # restic 0.14 shortens it
             snapshot = next(one.snapshot for one in self.catalog().stored if one.snapshot.startswith(snapshot))
@@ -87,20 +97,26 @@ class Repository:
 
     def prune(self, *, patience_seconds: float) -> None:
         """Free the space of forgotten snapshots, and check that all that the others need exists."""
-        self._maintain("prune", patience_seconds, "prune", f"--max-repack-size={_REPACK}")
+        prune = partial(self._maintain, "prune", patience_seconds, "prune", f"--max-repack-size={_REPACK}")
+        try:
+            prune()
+        except RepositoryError:
+            if not re.search(_UNINDEXED, self.restic.warnings):
+                raise
+            self._forget_lost(patience_seconds)
+            prune()
         self._maintain("verify", patience_seconds, "check")
 
-    def _maintain(self, what: str, patience_seconds: float, *arguments: str) -> None:
+    def _maintain(self, what: str, patience_seconds: float, *arguments: str, tick: Tick = lambda: None) -> None:
         stall = MAINTENANCE_STALL_SECONDS if patience_seconds else 0.0
-        self._despite_locks(partial(self.restic.run, what, *arguments, stall_seconds=stall), patience_seconds)
+        work = partial(self.restic.run, what, *arguments, tick=tick, stall_seconds=stall)
+        self._despite_locks(work, patience_seconds, tick)
 
-    def _despite_locks(
-        self, work: Callable[[], T], seconds: float, tick: Tick = lambda: None, *, ends_dead_locks: bool = False
-    ) -> T:
-        """restic's `unlock` removes the locks of this host's dead processes, but those of others only after 30 minutes.
+    def _despite_locks(self, work: Callable[[], T], seconds: float, tick: Tick) -> T:
+        """restic's `unlock` removes the locks of this host's dead processes, and those of others after 30 minutes.
 
-        `ends_dead_locks` is for work that only an exclusive lock keeps out, so there is no other lock to harm."""
-        locks, unchanged, deadline = b"", Deadline(DEAD_LOCK_SECONDS), Deadline(seconds)
+        No lock may go earlier: a `prune` that cannot renew its lock goes on deleting for 22 minutes."""
+        deadline, pauses = Deadline(seconds), Backoff(0.5, 10.0)
         while True:
             try:
                 return work()
@@ -108,30 +124,135 @@ class Repository:
                 if error.reason != "locked" or deadline.has_passed:
                     raise
             self.restic.run("unlock", "unlock")
-            before, locks = locks, self.restic.run("read", "--no-lock", "list", "locks").strip()
-            if not locks or set(before.split()) != set(locks.split()):
-                unchanged.restart(DEAD_LOCK_SECONDS)
-            elif ends_dead_locks and unchanged.has_passed:
-                self.restic.run("unlock", "unlock", "--remove-all")
-            else:
-                time.sleep(5.0)
+            if locks := self._files("locks"):
+                deadline.note(locks)
+                time.sleep(pauses.failed())
             tick()
+
+    def _files(self, kind: str) -> set[bytes]:
+        return set(self.restic.run("read", "--no-lock", "list", kind).split())
+
+    # --- repairing -------------------------------------------------------------------------------------
+
+    def repair(self, tick: Tick = lambda: None) -> None:
+        """Read the whole repository, and take all that is damaged out of the index, so that restic stores it anew.
+
+        No snapshot changes: one that lacks data is whole again once a later one has brought the same data."""
+        can_salvage = self.restic.version() >= RESTIC_ADVISED
+        try:
+            if can_salvage:  # a new index would drop the whole of a truncated pack
+                self._salvage(_packs_in(self._check(tick)), tick)
+            self._reindex(LOCK_SECONDS, tick)
+            packs = _packs_in(report := self._check(tick, "--read-data"))
+            if packs and not can_salvage:
+                hint = "install restic 0.17 or later, or run `raftctl backup expire --repair` on a machine that has it"
+                raise _irreparable(f"this restic cannot repair the damaged pack {packs[0]}", hint)
+            self._salvage(packs, tick)
+        except RepositoryError as error:
+            if error.reason != "append-only":
+                raise
+            hint = "run `raftctl backup expire --repair` with a --repository or an --env-file that may delete"
+            raise _irreparable("it forbids deleting", hint) from None
+        if found := re.search(r"<snapshot/(\w+)>.*invalid data returned", report):
+            raise _irreparable("a snapshot's own file is damaged", f"delete the repository's snapshots/{found[1]}*")
+
+    def _check(self, tick: Tick, *options: str) -> str:
+        """Return restic's complaints. It takes no lock, so they may include what has changed meanwhile."""
+        try:
+            self._maintain("verify", LOCK_SECONDS, "--no-lock", "check", *options, tick=tick)
+        except RepositoryError as error:
+            if error.reason != "damaged":
+                raise
+        return self.restic.warnings
+
+    def _reindex(self, patience_seconds: float, tick: Tick = lambda: None) -> None:
+        command = ("repair", "index") if self.restic.version() >= RESTIC_ADVISED else ("rebuild-index",)
+        self._maintain("repair", patience_seconds, "--no-cache", *command, tick=tick)
+
+    def _salvage(self, packs: Sequence[str], tick: Tick) -> None:
+        """restic first copies each pack to its working directory, and fails if the copy exists or the pack does not."""
+        existing = self._files("packs") if packs else set()
+        packs = [pack for pack in packs if pack.encode() in existing]
+        for at in range(0, len(packs), 20):
+            for copy in self._scratch.glob("pack-*"):
+                copy.unlink()
+            require_room(self._scratch, len(some := packs[at : at + 20]) * _PACK_BYTES)
+            self._maintain("repair", LOCK_SECONDS, "--no-cache", "repair", "packs", *some, tick=tick)
+
+    def _forget_lost(self, patience_seconds: float) -> None:
+        """restic prunes nothing while a snapshot lacks data. Give up those that a later, whole base has not healed."""
+        self._reindex(patience_seconds)  # perhaps only the index is lost
+        catalog = self.catalog()
+        trees = tuple(re.findall(rf"error for tree (\w+):\n.*{_UNINDEXED}", self._check(lambda: None)))
+        output = self.restic.run("read", "--no-lock", "snapshots", "--json")
+        broken = {one.id for one in from_json(output, list[_Snapshot]) if one.tree.startswith(trees)}
+        whole_at = max((base.at for base in catalog.bases() if base.copy not in broken), default=0.0)
+        lost: list[AnyStored] = []
+        for one in (one for one in catalog.stored if one.snapshot in broken):
+            if not isinstance(one, Copy | Segment):  # its tags say all
+                self.put(msgspec.structs.replace(one, snapshot=""))  # type: ignore[type-var]
+            elif (one.at if isinstance(one, Copy) else one.to) >= whole_at:
+                continue
+            logger.warning("the snapshot %s has lost data, and is removed", one.snapshot[:8])
+            lost.append(one)
+        self.forget(lost, patience_seconds=patience_seconds)
 
     # --- reading ---------------------------------------------------------------------------------------
 
-    def start_reading(self, stored: Base | Segment, into: Stream) -> Child:
-        """restic checks the hash of all that it reads. End it with `restic.finish`."""
+    def _start_reading(self, stored: Base | Segment, into: Stream, *options: str) -> Child:
+        """restic checks the hash of all that it reads."""
         snapshot, kind = (stored.copy, Copy) if isinstance(stored, Base) else (stored.snapshot, Segment)
-        return self.restic.start("--no-lock", "dump", snapshot, f"/{_FILES[kind]}", stdout=into)
+        return self.restic.start(*options, "dump", snapshot, f"/{_FILES[kind]}", stdout=into)
+
+    def _despite_pruning(self, read: Callable[[], object]) -> None:
+        """To a reader without a lock, data that `prune` has moved look lost. But then an index file has gone, too."""
+        index = self._files("index")
+        while True:
+            try:
+                read()
+            except RepositoryError as error:
+                if error.reason != "damaged":
+                    raise
+                before, index = index, self._files("index")
+                if before <= index:
+                    raise
+            else:
+                return
 
     def read_base(
         self, base: Base, sink: Callable[[], contextlib.AbstractContextManager[Stream]], tick: Callable[[float], object]
     ) -> None:
-        """Write its tar file to what `sink` opens, anew for each attempt. `tick` gets the share that is done."""
-        with sink() as into, self.start_reading(base, into) as restic:
-            what = f"read the base backup {base.copy[:8]} from"
-            tick(0.0)
-            self.restic.finish(restic, what, lambda: tick(min((restic.moved("w") or 0) / max(base.bytes, 1), 1.0)))
+        """Write its tar file to what `sink` opens, anew for each attempt. `tick` gets the share that is done.
+
+        restic cannot resume, so a shared lock keeps `prune` away. If there is none to be had at once, do without."""
+
+        def read(*options: str) -> None:
+            locking = Deadline(_LOCKING_SECONDS)
+
+            def look() -> object:
+                if not (options or locking.has_passed) and _NO_LOCK.search(restic.errors):
+                    raise RepositoryError("cannot lock the repository", reason="locked")
+                return tick(min((restic.moved("w") or 0) / max(base.bytes, 1), 1.0))
+
+            with sink() as into, self._start_reading(base, into, "--no-cache", *options) as restic:
+                tick(0.0)
+                self.restic.finish(restic, f"read the base backup {base.copy[:8]} from", look, needs_all=True)
+
+        try:
+            read()
+        except RepositoryError as error:
+            if error.reason == "damaged":
+                self.restic.identity()  # files are also missing from a directory that is no longer mounted
+            if error.reason != "locked" and not re.search(r"\block\b", " ".join(error.causes)):
+                raise
+            self._despite_pruning(partial(read, "--no-lock"))
+
+    def read_segment(self, segment: Segment, file: IO[bytes], tick: Tick = lambda: None) -> None:
+        """Replace the content of `file` with that of exactly this snapshot."""
+        file.truncate(0)
+        file.seek(0, 2)
+        with self._start_reading(segment, file, "--no-lock") as restic:
+            self.restic.finish(restic, f"read the segment {segment.snapshot[:8]} from", tick, needs_all=True)
 
     def fetch(self, segments: Sequence[Segment], tick: Tick = lambda: None) -> Iterator[IO[bytes]]:
         """Yield each segment as a temporary file, and fetch the next one meanwhile. It may have grown since."""
@@ -142,20 +263,25 @@ class Repository:
                     require_room(self._scratch, one.bytes)
                     its = stack.enter_context(contextlib.ExitStack())
                     file = its.enter_context(tempfile.TemporaryFile(dir=self._scratch))
-                    under_way.append((its, file, its.enter_context(self.start_reading(one, file))))
+                    under_way.append((its, file, its.enter_context(self._start_reading(one, file, "--no-lock"))))
                 its, ready, child = under_way.popleft()
                 with its:
                     self._complete(segment, ready, child, tick)
                     yield ready
 
     def _complete(self, segment: Segment, file: IO[bytes], child: Child, tick: Tick) -> None:
-        what = f"read the segment {segment.snapshot[:8]} from"
         try:
-            self.restic.finish(child, what, tick)
+            self.restic.finish(child, "read", tick, needs_all=True)
         except RepositoryError:  # maintenance may have replaced the snapshot, or moved its data
-            file.truncate(0)
-            file.seek(0, 2)
-            with self.start_reading(self.catalog().grown(segment), file) as again:
-                self.restic.finish(again, what, tick)
+            child.end()
+            self._despite_pruning(lambda: self.read_segment(self.catalog().grown(segment), file, tick))
         if file.seek(0, 2) < segment.bytes:
-            raise RepositoryError(f"the segment {segment.snapshot[:8]} is incomplete", reason="repository")
+            raise RepositoryError(f"the segment {segment.snapshot[:8]} is incomplete", reason="damaged")
+
+
+def _packs_in(report: str) -> list[str]:
+    return sorted(set(re.findall(r"\b[0-9a-f]{64}\b", " ".join(_BAD_PACKS.findall(report)))))
+
+
+def _irreparable(why: str, hint: str) -> RepositoryError:
+    return RepositoryError("cannot repair the repository", reason="irreparable", causes=[why], hint=hint)

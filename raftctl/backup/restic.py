@@ -4,6 +4,7 @@ https://restic.readthedocs.io/en/stable/075_scripting.html"""
 
 from __future__ import annotations
 
+import collections
 import os
 import re
 import signal
@@ -19,6 +20,17 @@ from raftctl.errors import HostError, RefusedError
 from raftctl.member_files.backup import BackupSettings
 from raftctl.secret import masked_url, url_password
 
+RESTIC_ADVISED: Final = (0, 17)  # it has `repair packs`, and its `dump` fetches several blobs at once
+_REPORT_BYTES: Final = 64 << 20
+_TRIES: Final = 4  # of one read, since a broken connection can look like a file that is too short
+_GONE: Final = r"(?i:no such file|(?:not|n't) exist|not ?found|too short|EOF|\b416\b|range|input/output error)"
+_READ_AGAIN: Final = re.compile(rf"(Load\(<(?:data|index|snapshot)/.*\)) returned error, retrying .*: .*{_GONE}")
+_DAMAGE: Final = re.compile(
+    r"ciphertext verification failed|invalid data returned|wrong data returned|returned invalid hash"
+    r"|not found in (repository|the index)|no matching ID found|repository contains errors|missing in repo"
+    rf"|(ReadFull\(<data/|failed to load snapshot|Load\(<index/.* failed:).*{_GONE}"
+)
+_NOT_REMOVED: Final = r"Remove\(<(data|index|snapshot)/.*(?i:\(403\)|forbidden|denied|not permitted|authorized)"
 # Exit codes tell these apart only from restic 0.17 on.
 _REASONS: Final = {
     "wrong password": ("wrong-password", "check backup.password_file"),
@@ -27,7 +39,9 @@ _REASONS: Final = {
         "no-repository",
         "check backup.repository and its mount; see `raftctl doctor`",
     ),
+    _NOT_REMOVED: ("append-only", "run `raftctl backup expire` with a --repository or an --env-file that may delete"),
 }
+_DAMAGED: Final = "damaged", "run `raftctl backup expire --repair`, and then `raftctl backup create`"
 _OTHERWISE: Final = "repository", "check that the repository can be reached and has room; `restic check` finds damage"
 _STALLED: Final = "stalled", "check that the repository can be reached and has room"
 INHERITED: Final = re.compile(r"PATH|HOME|USER|SSH_AUTH_SOCK|SSL_CERT_.*|RAFTCTL_SANDBOX_.*|(?i:.*_proxy)")
@@ -35,15 +49,24 @@ _SECRET_NAME: Final = re.compile(r"KEY|SECRET|PASS|TOKEN|SAS|CREDENTIAL", re.IGN
 
 
 class RepositoryError(RefusedError):
-    """restic has failed. `reason` is one of `wrong-password`, `locked`, `no-repository`, `stalled` and `repository`."""
+    """restic has failed.
+
+    `reason` is `wrong-password`, `locked`, `no-repository`, `stalled`, `append-only` (deleting is forbidden), `damaged`
+    (stored data are wrong or missing), `irreparable`, or else `repository`."""
+
+
+def restic_version(output: str) -> tuple[int, ...]:
+    """Return the numbers in the output of `restic version`; none if another program has answered."""
+    found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
+    return tuple(map(int, found.groups())) if found else ()
 
 
 class Restic:
-    """`scratch` is a private directory for the cache. Readers take no lock, so they write nothing to the repository."""
+    """`scratch` is a private directory for the cache, and for the files that restic leaves."""
 
     def __init__(self, settings: BackupSettings, scratch: Path, *, stall_seconds: float = STALL_SECONDS) -> None:
         self.stall_seconds = stall_seconds
-        self.warnings = ""  # of the last `run` that has succeeded
+        self.warnings = ""  # the standard error of the last `run`. It may hold secrets
         self._settings = settings
         self._scratch = scratch
 
@@ -59,13 +82,24 @@ class Restic:
         }
         argv = [settings.restic, "--quiet", *arguments]
         # After SIGINT, it removes its lock.
-        return Child(argv, environment=environment, stdin=stdin, stdout=stdout, ending=signal.SIGINT)
+        return Child(
+            argv, environment=environment, stdin=stdin, stdout=stdout, ending=signal.SIGINT, directory=self._scratch
+        )
 
-    def finish(self, child: Child, what: str, tick: Tick = lambda: None, *, stall_seconds: float = 0.0) -> None:
-        """Wait for its end. `what` completes "cannot ..."."""
+    def finish(
+        self, child: Child, what: str, tick: Tick = lambda: None, *, stall_seconds: float = 0.0, needs_all: bool = False
+    ) -> None:
+        """Wait for its end, but not while it retries in vain. `what` completes "cannot ...".
+
+        `needs_all`: it cannot succeed if a file is missing or too short."""
         stalled = ""
         try:
-            if child.wait(tick, stall_seconds or self.stall_seconds) == 0:
+            for deadline in child.watch(stall_seconds or self.stall_seconds):
+                deadline.note(tick())
+                if re.search(_NOT_REMOVED, child.errors) or (needs_all and _reads_in_vain(child.errors)):
+                    break
+            # Some versions only warn of a file that they could not remove.
+            if child.process.returncode == 0 and not re.search(_NOT_REMOVED, child.errors):
                 return
         except HostError as error:
             stalled = str(error)
@@ -74,7 +108,8 @@ class Restic:
     def failure(self, what: str, errors: str, *, status: int | None, stalled: str = "") -> RepositoryError:
         """`errors`: restic's standard error. `stalled`: why it was ended, if it was."""
         known = (found for words, found in _REASONS.items() if re.search(words, errors))
-        reason, hint = next(known, _STALLED if stalled else _OTHERWISE)
+        is_damaged = _DAMAGE.search(errors) or _reads_in_vain(errors)
+        reason, hint = next(known, _DAMAGED if is_damaged else _STALLED if stalled else _OTHERWISE)
         causes = [*filter(None, [stalled]), *_complaints(self._masked(errors))] or [f"restic's exit status is {status}"]
         where = masked_url(self._settings.repository.reveal())
         return RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)
@@ -89,14 +124,19 @@ class Restic:
     ) -> bytes:
         """Return restic's output."""
         with in_memory() as output, self.start(*arguments, stdin=stdin, stdout=output) as child:
-            self.finish(child, what, tick, stall_seconds=stall_seconds)
-            self.warnings = child.errors
+            try:
+                self.finish(child, what, tick, stall_seconds=stall_seconds)
+            finally:
+                self.warnings = child.last_errors(_REPORT_BYTES)
             output.seek(0)
             return output.read()
 
     def identity(self) -> str:
         """Return the id that the repository got when it was created."""
         return str(msgspec.json.decode(self.run("open", "--no-lock", "--no-cache", "cat", "config"))["id"])
+
+    def version(self) -> tuple[int, ...]:
+        return restic_version(self.run("open", "--quiet=false", "version").decode())
 
     def create(self) -> None:
         self.run("create", "init")
@@ -108,6 +148,10 @@ class Restic:
         for secret in (*secrets, url_password(without_path)):
             text = text.replace(secret, "***") if secret else text
         return text
+
+
+def _reads_in_vain(errors: str) -> bool:
+    return max(collections.Counter(_READ_AGAIN.findall(errors)).values(), default=0) >= _TRIES
 
 
 def _complaints(errors: str) -> Sequence[str]:

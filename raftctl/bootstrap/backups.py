@@ -62,12 +62,6 @@ def _restic_of_sandboxes() -> str:
     return LocalHost("sandbox").run(program, timeout=_FETCH_SECONDS).stdout.decode().strip()
 
 
-def restic_version(output: str) -> tuple[int, ...]:
-    """Return the numbers in the output of `restic version`; none if another program has answered."""
-    found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
-    return tuple(map(int, found.groups())) if found else ()
-
-
 def backup_files(cluster: ClusterInventory, host: InventoryHost) -> list[HostFile]:
     """Return `backup.json`, which is empty once backups are turned off. Raises UsageError and HostError."""
     settings, path = settings_for(cluster, host), HostLayout(host.directory).backup

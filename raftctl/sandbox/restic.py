@@ -7,7 +7,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from raftctl.bootstrap.backups import RESTIC_MIN, restic_version
+from raftctl.backup.restic import restic_version
+from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.errors import HostError
 from raftctl.sandbox.apt import AptSource, PrivateApt, Progress, ignore_progress, sources
 from raftctl.sandbox.distribution import locked_cache, output_of

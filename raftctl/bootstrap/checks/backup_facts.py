@@ -16,8 +16,8 @@ import msgspec
 from raftctl.backup.catalog import Catalog
 from raftctl.backup.programs import Stream, Tick
 from raftctl.backup.repository import Repository
-from raftctl.backup.restic import INHERITED, RepositoryError, Restic
-from raftctl.bootstrap.backups import RESTIC_MIN, restic_version
+from raftctl.backup.restic import INHERITED, RepositoryError, Restic, restic_version
+from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.errors import HostError, RaftctlError, UsageError

@@ -196,7 +196,7 @@ def test_no_copy_counts_as_restored_unless_it_is_whole(one, tmp_path):
     with pack.open("r+b") as file:
         file.seek(100)
         file.write(b"damage")
-    assert refusal(route) == "repository"
+    assert refusal(route) == "damaged"
 
 
 def test_clone_ends_when_the_cluster_needs_the_member(one, tmp_path, monkeypatch):

@@ -14,8 +14,8 @@ from raftctl.backup.repository import Repository
 from raftctl.backup.restic import RepositoryError
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.secret import Secret
+from raftctl.waiting import Patience
 from tests.support.backups import settings_in
-from tests.support.waiting import wait_until
 
 ONE = History(history="one", began=1.0)
 
@@ -55,18 +55,18 @@ def test_failures_are_told_apart(repository, tmp_path):
     assert reason_of(repository.catalog) == "stalled"
 
 
-def test_exclusive_lock_is_respected_until_its_holder_stops_renewing_it(repository, tmp_path, monkeypatch):
-    """To restic, a process that hangs here is like one on a dead host."""
+def test_exclusive_lock_is_respected_until_its_holder_is_dead(repository, tmp_path, monkeypatch):
     trap = tmp_path / "repository/snapshots" / ("0" * 64)
     os.mkfifo(trap)
-    with repository.restic.start("--no-cache", "prune", stdout=subprocess.DEVNULL):
-        wait_until(lambda: list((tmp_path / "repository/locks").glob("?" * 64)), what="the lock")
-        with trap.open("wb"):
-            trap.unlink()
-            monkeypatch.setattr(module, "LOCK_SECONDS", 3.0)
-            assert reason_of(repository.put, ONE) == "locked"
-            assert repository.catalog().stored == [], "a reader does not wait"
-            monkeypatch.setattr(module, "LOCK_SECONDS", 120.0)
-            monkeypatch.setattr(module, "DEAD_LOCK_SECONDS", 0.1)
-            repository.put(ONE)
+    with repository.restic.start("--no-cache", "prune", stdout=subprocess.DEVNULL) as prune, trap.open("wb"):
+        trap.unlink()
+        (lock,) = (tmp_path / "repository/locks").iterdir()
+        monkeypatch.setattr(module, "LOCK_SECONDS", Patience(3.0))
+        assert reason_of(repository.put, ONE) == "locked"
+        assert repository.catalog().stored == [], "a reader does not wait"
+        prune.process.kill()
+        prune.process.wait()
+    assert lock.exists()
+    monkeypatch.undo()
+    repository.put(ONE)
     assert list(repository.catalog().histories) == ["one"]

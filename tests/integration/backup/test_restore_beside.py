@@ -190,9 +190,9 @@ def test_a_damaged_segment_leaves_the_directory_as_it_was(lost, home):
         damaged.write_bytes(bytes(pack.stat().st_size))
     (copy := home / "copy").mkdir()
     copy.chmod(0o751)
-    assert refusal("restore", "--latest", "--into", copy) == "repository"
+    assert refusal("restore", "--latest", "--into", copy) == "damaged"
     assert (list(copy.iterdir()), copy.stat().st_mode & 0o777) == ([], 0o751)
-    assert refusal("backup", "find") == "repository"
+    assert refusal("backup", "find") == "damaged"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root runs mysqld as another user")

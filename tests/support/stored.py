@@ -1,0 +1,45 @@
+"""Backups of any bytes in a real repository, without MySQL. RAFTCTL_TEST_RESTIC names another restic to try."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+
+from msgspec.structs import replace
+
+from raftctl.backup.catalog import Base, Copy
+from raftctl.backup.programs import in_memory
+from raftctl.backup.repository import Repository
+from tests.support.backups import settings_in, silent
+
+
+def repository_in(directory, **changes):
+    settings = settings_in(directory)
+    restic = os.environ.get("RAFTCTL_TEST_RESTIC", settings.restic)
+    made = Repository(replace(settings, restic=restic, **changes), directory)
+    if not (directory / "repository").exists():
+        made.restic.create()
+    return made
+
+
+def put(repository, stored, data):
+    with in_memory(data) as content:
+        return repository.put(stored, content)
+
+
+def put_base(repository, data, at, **fields):
+    copy = put(repository, Copy(at=at), data)
+    return repository.put(Base(history="one", copy=copy.snapshot, at=at, finished=at, bytes=len(data), **fields))
+
+
+def read(repository, base):
+    with tempfile.TemporaryFile(buffering=0) as file:
+
+        def sink():
+            file.truncate(file.seek(0))
+            return contextlib.nullcontext(file)
+
+        repository.read_base(base, sink, silent)
+        file.seek(0)
+        return file.read()
