@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import itertools
 import logging
 import secrets
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
 from raftctl.backup.catalog import Catalog, ForeignRepository, History, Segment
+from raftctl.backup.expiry import is_overdue
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
@@ -36,6 +38,7 @@ SEGMENT_SECONDS: Final = 6 * 3600.0
 ROUND_BYTES: Final = 256 << 20
 RELOAD_ROUNDS: Final = 10  # somebody may have deleted snapshots
 SUPERSEDED_MAX: Final = 60
+APPEND_ONLY_SECONDS: Final = 86400.0  # until it tries again to delete, after the repository has refused that
 GIVE_UP_SECONDS: Final = 300.0  # for a member that has the missing binary logs to archive them
 _KEPT_SECONDS: Final = 2.0  # until the reports have caught up with a commit
 _IDLE_SECONDS: Final = 3.0
@@ -60,6 +63,7 @@ class Archiver:
         self._segment: Segment | None = None
         self._file: IO[bytes] = tempfile.TemporaryFile(dir=site.scratch, buffering=1 << 20)  # noqa: SIM115
         self._closes = Deadline(0.0)
+        self._may_forget = Deadline(0.0)
         self._position: tuple[object, Position | None] = None, None  # valid for one mysqld process
 
     def close(self) -> None:
@@ -68,9 +72,11 @@ class Archiver:
 
     def reload(self) -> None:
         self.catalog = self._repository.catalog()
-        if len(superseded := self.catalog.superseded()) >= SUPERSEDED_MAX:
-            with contextlib.suppress(RepositoryError):  # it is locked, or forbids deleting
+        if self._may_forget.has_passed and len(superseded := self.catalog.superseded()) >= SUPERSEDED_MAX:
+            try:
                 self._repository.forget(superseded, patience_seconds=0.0)
+            except RepositoryError as error:  # if it lasts, expiry becomes overdue
+                self._may_forget.restart(APPEND_ONLY_SECONDS if error.reason == "append-only" else 0.0)
 
     def archive(self, order: Order, *, at: float | None, skips: bool = False) -> bool:
         """Store the next part of `order.kept`. Return whether that was all that this member has of it.
@@ -157,7 +163,9 @@ class Archiver:
     def _store(self, segment: Segment) -> None:
         """Also without new transactions: that proves the repository, and moves the end of what can be restored."""
         self._file.flush()
-        with open(f"/proc/self/fd/{self._file.fileno()}", "rb") as content:  # noqa: PTH123 (with an offset of its own)
+        with open(f"/proc/self/fd/{self._file.fileno()}", "rb", 0) as content:  # noqa: PTH123 (with an offset of its own)
+            segment = replace(segment, sha256=hashlib.file_digest(content, "sha256").hexdigest())
+            content.seek(0)
             self._segment = self._repository.put(segment, content if segment.bytes else None)
         self.catalog.add(self._segment)
 
@@ -200,7 +208,8 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
             continue
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
-        link.summary = archiver.catalog.summary(archiver.history.history)
+        overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, time.time())
+        link.summary = replace(archiver.catalog.summary(archiver.history.history), is_expiry_overdue=overdue)
         link.tell(error="", lacks=GTIDSet(), is_foreign=False)
         yield
         took = time.monotonic() - began

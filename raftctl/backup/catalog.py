@@ -104,6 +104,7 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     last: float = 0.0
     bytes: int = 0
     statements: int = 0
+    sha256: str = ""  # of its content, for `expiry.py`. Releases up to 1.2.0 stored none
 
 
 AnyStored = History | Copy | Base | Segment

@@ -44,7 +44,10 @@ def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: boo
         site.repository.forget(expired, patience_seconds=LOCK_SECONDS)
         site.repository.prune(patience_seconds=LOCK_SECONDS)
     except RepositoryError as error:
-        if error.reason != "locked":
+        if error.reason == "locked":  # `is_maintaining` stays, so the controller starts the job again after a pause
+            logger.warning("the repository's maintenance is put off: %s", error)
+            return
+        if error.reason != "append-only":
             raise
-        logger.warning("the repository's maintenance is put off: %s", error)
+        logger.info("the repository forbids deleting, so its maintenance is left to `raftctl backup expire`")
     link.tell(is_maintaining=False, changed_at=time.time())

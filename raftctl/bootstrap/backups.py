@@ -6,12 +6,14 @@ import functools
 import re
 import shutil
 import sys
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
 from raftctl.bootstrap.install.system import HostFile
 from raftctl.cluster.backups import Duty
+from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.reach import reach
 from raftctl.inventory.fields import fault
@@ -19,6 +21,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.secret_files import read_password, read_variables
 from raftctl.member_files.backup import BackupSettings, dump_settings
 from raftctl.member_files.layout import HostLayout
+from raftctl.secret import Secret, url_password
 
 RESTIC_MIN: Final = (0, 14)
 _FETCH_SECONDS: Final = 2400.0
@@ -53,6 +56,18 @@ def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> Backu
     if not restic and (host or cluster.hosts[0]).services:
         restic = _restic_of_sandboxes()
     return replace(settings, work_dir=work_dir or settings.work_dir, restic=restic or settings.restic)
+
+
+def with_own_access(settings: BackupSettings, repository: str | None, env_file: str | None) -> BackupSettings:
+    """Put the administrator's address and variables in place of those that the hosts have. Raises UsageError."""
+    if repository and repository.startswith("rest:") and url_password(repository):
+        hint = "write the address into the --env-file, as RESTIC_REPOSITORY"
+        raise UsageError("--repository has a password, which other users of this machine can see", hint=hint)
+    variables = read_variables(env_file, f"--env-file ({env_file})") if env_file else {}
+    address = repository or variables.get("RESTIC_REPOSITORY", settings.repository).reveal()
+    own = {name: value for name, value in variables.items() if not _NAMED_IN_INVENTORY.fullmatch(name)}
+    address = address if ":" in address else str(Path(address).absolute())
+    return replace(settings, repository=Secret(address), environment=settings.environment | own)
 
 
 @functools.cache

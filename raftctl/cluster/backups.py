@@ -45,7 +45,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     `last_backup`: when the newest base backup that a restore can use was finished.
     `reaches_back`: every point from this time on can be restored. None if not even the newest can.
     `has_gap`: transactions are missing between the newest base backup and the end of the archive.
-    `needs_base`: a base backup is due whatever the schedule says."""
+    `needs_base`: a base backup is due whatever the schedule says.
+    `is_expiry_overdue`: it still has what should have been removed days ago."""
 
     archived: GTIDSet
     complete_to: float
@@ -53,6 +54,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     reaches_back: float | None = None
     has_gap: bool = False
     needs_base: bool = False
+    is_expiry_overdue: bool = False
 
     def is_base_due(self, schedule: Schedule, now: float) -> bool:
         return self.needs_base or self.last_backup is None or now >= schedule.next_after(self.last_backup)
@@ -68,7 +70,8 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     `lacks`: transactions that are not archived, and that this member's binary log cannot deliver.
     `is_foreign`: the repository has the backups of an earlier cluster of this name, so nothing is written to it.
-    `is_maintaining`: it locks the repository, so the archive waits. If it no longer runs, `error` is about that.
+    `is_maintaining`: it locks the repository, so the archive waits. If it no longer runs, the maintenance is still
+    due, and `error` is about that.
     `changed_at`: when it last changed which base backups the repository has."""
 
     runs: bool = False

@@ -14,7 +14,7 @@ from raftctl.backup.aside import Mysqld, Progress
 from raftctl.backup.jobs import Hurry, Job, explained
 from raftctl.backup.restore import Target
 from raftctl.backup.site import Site
-from raftctl.bootstrap.backups import settings_for
+from raftctl.bootstrap.backups import settings_for, with_own_access
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.lookup import managed_cluster
 from raftctl.client.selection import Selection
@@ -78,6 +78,11 @@ class Places:
         self._is_silent = False
 
     # --- jobs ------------------------------------------------------------------------------------------
+
+    def use_own_access(self, repository: str | None, env_file: str | None) -> None:
+        """They count only for jobs on this machine, and never reach a host."""
+        assert self._settings is not None
+        self._settings = with_own_access(self._settings, repository, env_file)
 
     def run(self, place: Place, job: Job[R], progress: Progress) -> R:
         settings = settings_for(self.inventory, place) if place else self._settings

@@ -97,6 +97,9 @@ class _Backups:
             yield Issue(IssueCode.BACKUP_OVERDUE, None, f"a base backup is overdue: {why}")
         if errors := self._errors(of_maintenance=True):
             yield Issue(IssueCode.BACKUP_MAINTENANCE_FAILING, None, f"the repository's maintenance {errors[-1]}")
+        elif summary and summary.is_expiry_overdue:
+            text = "the repository still has backups that expired days ago: it is append-only, or was always locked"
+            yield Issue(IssueCode.BACKUP_MAINTENANCE_FAILING, None, text)
 
     def _is_stalled(self, row: BackupRow) -> bool:
         limit = 2 * self._main.interval_seconds + SLACK_SECONDS + (MAINTENANCE_SECONDS if row.maintaining else 0.0)

@@ -659,9 +659,11 @@ class IssueCode(enum.StrEnum):
     )
     BACKUP_MAINTENANCE_FAILING = Entry(
         "backup-maintenance-failing",
-        meaning="restic could not remove expired backups, or its check has found damage in the repository",
+        meaning="restic could not remove expired backups, nobody has removed them for 3 days, or restic's check has "
+        "found damage in the repository",
         topics=(Topic.BACKUP,),
-        advice="remove the cause of the error. `raftctl backup verify` tests whether a restore still works",
+        advice="remove the cause of the error; if the hosts may only append, run `raftctl backup expire` daily. "
+        "`raftctl backup verify` tests whether a restore still works",
         begun="the maintenance of the backup repository fails",
     )
     FOREIGN_REPOSITORY = Entry(

@@ -7,6 +7,7 @@ from typing import Final
 
 from raftctl.backup.catalog import Catalog, ForeignRepository
 from raftctl.backup.programs import reserve_of
+from raftctl.backup.restic import RESTIC_ADVISED
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.backup_facts import BackupFacts
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
@@ -31,6 +32,11 @@ def check_programs(name: str, found: BackupFacts) -> Iterator[Finding]:
         yield failure(name, "restic", f"backups need restic, but `{found.settings.restic} version` fails", fix)
     elif found.restic < RESTIC_MIN:
         yield failure(name, "restic", f"restic {version} is too old", fix)
+    elif found.restic < RESTIC_ADVISED and not found.settings.repository.reveal().startswith("/"):
+        what = f"restic {version} restores slowly over a network, one blob at a time, and cannot repair a damaged pack"
+        yield warning(name, "restic", what, "install restic 0.17 or later; backup.restic can name its path")
+    elif found.restic < RESTIC_ADVISED:
+        yield passed(name, "restic", f"restic {version}; the repair of a damaged pack needs 0.17")
     else:
         yield passed(name, "restic", f"restic {version}")
     if not found.has_gnu_tar:

@@ -1,4 +1,4 @@
-"""`raftctl backup`: make, list, search and test backups."""
+"""`raftctl backup`: make, list, search, test and expire backups."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Annotated
 import typer
 
 from raftctl.cli.app import App, Output
-from raftctl.cli.confirmation import DryRun, show_plan, warn
+from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.times import parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import UsageError
 
-app = App(help="Make, list, search and test backups.\n\nExample: raftctl backup list")
+app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 
 LAST_IN_A_TABLE, LAST_AS_DATA = 200, 50_000
 
@@ -54,6 +54,11 @@ Table = Annotated[str | None, text_option("--table", "DB.TABLE", "Only what chan
 Since = Annotated[str | None, text_option("--since", "TIME", "From this time on, or for example 2h for two hours ago.")]
 Until = Annotated[str | None, text_option("--until", "TIME", "Up to this time.")]
 Ddl = Annotated[bool, typer.Option("--ddl", help="Only CREATE, ALTER, DROP, RENAME, TRUNCATE, GRANT and REVOKE.")]
+Address = Annotated[str | None, text_option("--repository", "ADDRESS", "An address that allows deleting.")]
+EnvFile = Annotated[
+    str | None, text_option("--env-file", "FILE", "Your own variables for restic: keys, or RESTIC_REPOSITORY.")
+]
+Repair = Annotated[bool, typer.Option("--repair", help="First read the whole repository, and repair it.")]
 _LAST = f"Only the newest N [default: {LAST_IN_A_TABLE}; {LAST_AS_DATA} in JSON and YAML]."
 Last = Annotated[int | None, typer.Option("--last", "-n", metavar="N", min=1, help=_LAST)]
 
@@ -87,6 +92,31 @@ def create(options: Options, on: On = None, dry_run: DryRun = False, _yes: Never
         f"the base backup {views.id_of(base)} of {base.member} is verified and stored ({views.size_text(base.bytes)})"
     )
     result([text], views.base_value(base) | {"warnings": warnings}, options.output)
+
+
+@app.command()
+@with_options
+def expire(
+    options: Options,
+    repository: Address = None,
+    env_file: EnvFile = None,
+    repair: Repair = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
+    """Remove expired backups, from this machine.
+
+    Run it daily if the hosts may only append to the repository. It goes by this machine's clock and inventory, and
+    contacts no host.
+
+    Example: raftctl backup expire --env-file admin.env --yes
+    """
+    from raftctl.cli.commands.backup_expire import expire_from_here
+    from raftctl.cli.this_machine import places_for
+
+    places = places_for(options, None)
+    places.use_own_access(repository, env_file)
+    expire_from_here(places, options.output, repair=repair, dry_run=dry_run, yes=yes)
 
 
 @app.command("list")

@@ -61,6 +61,7 @@ TROUBLED = [
     ("backup-overdue", {"summary": DUE, "db3": {"failed": (FAILED, FAILED), "base": RUNS}}),
     ("backup-overdue", {"summary": summary(last_backup=NOW - 2 * DAY), "db3": {"base": RUNS}}),
     ("backup-maintenance-failing", {"db3": {"failed": (NOT_MAINTAINED,)}}),
+    ("backup-maintenance-failing", {"summary": summary(is_expiry_overdue=True)}),
     ("foreign-repository", FOREIGN | {"since": NOW - 610}),
 ]
 

@@ -1,0 +1,77 @@
+"""The jobs of `raftctl backup expire`, which run on the administrator's machine."""
+
+from __future__ import annotations
+
+import collections
+import tempfile
+import time
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from raftctl.backup.aside import Progress
+from raftctl.backup.catalog import AnyStored, Segment
+from raftctl.backup.expiry import contains, date_of, removable
+from raftctl.backup.jobs import Job
+from raftctl.backup.programs import require_room
+from raftctl.backup.repository import LOCK_SECONDS
+from raftctl.backup.restic import RepositoryError
+from raftctl.backup.site import Site
+from raftctl.errors import RefusedError
+
+_CLOCK_SECONDS: Final = 3600.0  # how far a host's clock may be ahead
+
+
+class Expiry(msgspec.Struct, frozen=True):
+    """`suspects`: snapshots that are dated in the future, or lack what earlier ones of their segment have."""
+
+    unwanted: list[AnyStored]
+    suspects: list[str]
+
+
+class PlanExpiry(Job[Expiry], frozen=True, kw_only=True):
+    def run(self, site: Site, progress: Progress) -> Expiry:
+        progress("reading the repository", None)
+        catalog, now = site.repository.catalog(), time.time()
+        if (history := catalog.current()) is None:
+            text = f"the repository has no backups of {site.settings.cluster}"
+            raise RefusedError(text, reason="no-archive", hint="check the repository's address")
+        unwanted, replaced = removable(catalog, history.history, site.settings, now)
+        suspects = {one.snapshot for one in catalog.stored if date_of(one) > now + _CLOCK_SECONDS}
+        by_name = collections.defaultdict(list)
+        for one in replaced:
+            by_name[one.name].append(one)
+        for done, earlier in enumerate(by_name.values()):
+            progress("comparing the archive's snapshots", done / len(by_name))
+            proven = _proven(site, newest := catalog.grown(earlier[0]), earlier)
+            unwanted += proven
+            if len(proven) < len(earlier):
+                suspects.add(newest.snapshot)
+        return Expiry(unwanted, sorted(suspects))
+
+
+def _proven(site: Site, newest: Segment, earlier: list[Segment]) -> list[Segment]:
+    with tempfile.TemporaryFile(dir=site.scratch) as file:
+        try:
+            site.repository.read_segment(newest, file, partial(require_room, site.scratch))
+        except RepositoryError as error:
+            if error.reason != "damaged":
+                raise
+            return []
+        return list(contains(newest, file, earlier))
+
+
+class Expire(Job[None], frozen=True, kw_only=True):
+    unwanted: list[AnyStored]
+    repairs: bool = False
+
+    def run(self, site: Site, progress: Progress) -> None:
+        if self.repairs:
+            progress("reading and repairing the repository", None)
+            site.repository.repair()
+        progress("removing snapshots, as soon as the repository is not locked", None)
+        site.repository.forget(self.unwanted, patience_seconds=LOCK_SECONDS)
+        if not self.repairs:  # restic prunes nothing until a new base backup has followed the repair
+            progress("pruning and checking the repository", None)
+            site.repository.prune(patience_seconds=LOCK_SECONDS)
