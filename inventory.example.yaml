@@ -85,6 +85,8 @@ all:
             # env_file: /home/dba/orders.env   # example; likewise. Lines of NAME=VALUE for restic, such as AWS_ACCESS_KEY_ID
             schedule: daily                    # base backups, in UTC: hourly | daily (at 02:00) | weekly (Sun 02:00) |
                                                # "02:30" | "Sun 02:30" | a duration such as 6h
+            verify_schedule: weekly            # when the cluster restores itself aside, and compares the rows. As
+                                               # `schedule`, or never
             keep: 14d                          # how far back a restore must reach
             archive_interval: 60s              # the longest time until a commit is in the repository
             work_dir: /var/lib/mysql-files     # on each host: room for one copy of the data, where mysqld may write

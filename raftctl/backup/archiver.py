@@ -15,6 +15,7 @@ from typing import IO, Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
+from raftctl.backup import server_settings
 from raftctl.backup.catalog import Catalog, ForeignRepository, History, Segment
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
@@ -68,7 +69,7 @@ class Archiver:
 
     def reload(self) -> None:
         self.catalog = self._repository.catalog()
-        if len(superseded := self.catalog.superseded()) >= SUPERSEDED_MAX:
+        if self.history and len(superseded := self.catalog.superseded(self.history.history)) >= SUPERSEDED_MAX:
             with contextlib.suppress(RepositoryError):  # it is locked, or forbids deleting
                 self._repository.forget(superseded, patience_seconds=0.0)
 
@@ -79,12 +80,14 @@ class Archiver:
         of raising LacksLogs. Raises RaftctlError and OSError."""
         history = self.history = self._history_for(order, at or time.time())
         archived = self.catalog.archived(history.history)
+        settings = server_settings.record(self._site, self.catalog).name
         with self._site.connect() as conn:
             executed, lacks = variables.gtid_executed(conn), (variables.gtid_purged(conn) & order.kept) - archived
         while True:
             if not (skips or lacks <= order.lost):
                 raise LacksLogs(lacks)
-            segment, wanted = self._segment_after(history, archived | lacks), (order.kept & executed) - archived - lacks
+            segment = self._segment_after(history, archived | lacks, settings)
+            wanted = (order.kept & executed) - archived - lacks
             copied = self._copy((archived | lacks) & executed, wanted) if wanted else Copied()
             if copied.is_full or copied.gtids == wanted:
                 break
@@ -100,6 +103,7 @@ class Archiver:
             last=min(copied.time, time.time() + _KEPT_SECONDS) or segment.last,
             bytes=self._file.tell(),
             statements=segment.statements + copied.statements,
+            rebuilt=order.rebuilt or segment.rebuilt,
         )
         self._store(segment)
         return not copied.is_full
@@ -113,12 +117,12 @@ class Archiver:
             self.catalog.add(history := self._repository.put(history))
         return history
 
-    def _segment_after(self, history: History, archived: GTIDSet) -> Segment:
-        """Return the open segment if it ends with `archived`, or else a new one."""
+    def _segment_after(self, history: History, archived: GTIDSet, settings: str) -> Segment:
+        """Return the open segment if it ends with `archived` and has these settings, or else a new one."""
         segment, before = self._segment, archived - history.gtids
         if segment is None or (segment.history, segment.before | segment.gtids) != (history.history, before):
             self._position = None, None
-        elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed:
+        elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed and segment.settings == settings:
             return segment
         self._file.seek(0)
         self._file.truncate()
@@ -131,6 +135,8 @@ class Archiver:
             position=archived.count(),
             before=before,
             to=to,
+            settings=settings,
+            keep=self._site.settings.keep_seconds,
         )
 
     def _copy(self, known: GTIDSet, wanted: GTIDSet) -> Copied:
@@ -200,7 +206,7 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
             continue
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
-        link.summary = archiver.catalog.summary(archiver.history.history)
+        link.summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule)
         link.tell(error="", lacks=GTIDSet(), is_foreign=False)
         yield
         took = time.monotonic() - began

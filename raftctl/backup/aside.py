@@ -87,6 +87,7 @@ class Aside:
         self.pid_file = directory / "mysqld.pid"
         self.log = directory / "mysqld.err"
         self.server: Child | None = None  # while it is `running`
+        self.time_zone: str | None = None  # TZ for its mysqld, if not this machine's
 
     # --- files -----------------------------------------------------------------------------------------
 
@@ -160,7 +161,7 @@ class Aside:
             file.write(copies.account_statements(password).encode())
         endpoint = Endpoint(user=copies.RESTORE_USER, password=password, unix_socket=str(self.socket), dial=self._dial)
         argv = self.command([*options, f"--init-file={init_file}"])
-        with Child(argv, owner=self.mysqld.owner, environment=_environment()) as self.server:
+        with Child(argv, owner=self.mysqld.owner, environment=_environment(self.time_zone)) as self.server:
             with self._connect(self.server, endpoint) as conn:
                 try:
                     yield conn
@@ -190,7 +191,7 @@ class Aside:
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                env=_environment(),
+                env=_environment(self.time_zone),
                 cwd="/",
                 timeout=SERVER_STALL_SECONDS,
                 check=False,
@@ -214,14 +215,17 @@ class Aside:
     def check_tables(self, conn: Connection, progress: Progress) -> list[copies.Table]:
         """Check the tables of InnoDB, and return the others: CLONE has copied them without their rows."""
         tables = copies.tables(conn)
-        server = self.server
-        assert server is not None
         for number, table in enumerate(tables):
             progress("checking the tables", number / len(tables))
             if table.engine == "InnoDB":
-                with watched(conn, f"the check of {table}", SERVER_STALL_SECONDS, server.look):
+                with self.watching(conn, f"the check of {table}"):
                     copies.check_table(conn, table)
         return [table for table in tables if table.engine not in ("InnoDB", "BLACKHOLE")]
+
+    def watching(self, conn: Connection, what: str) -> contextlib.AbstractContextManager[None]:
+        """Give up the block's statements once the server no longer reads or writes."""
+        assert self.server is not None
+        return watched(conn, what, SERVER_STALL_SECONDS, self.server.look)
 
     def _connect(self, server: Child, endpoint: Endpoint) -> Connection:
         for _ in server.watch(SERVER_STALL_SECONDS, every=0.05):
@@ -280,10 +284,11 @@ def _with_path(configuration: str, keys: Path) -> str:
     return re.sub(r'("path"\s*:\s*)"(?:[^"\\]|\\.)*"', lambda found: found[1] + json.dumps(str(keys)), configuration)
 
 
-def _environment() -> dict[str, str]:
+def _environment(time_zone: str | None = None) -> dict[str, str]:
     """mysqld's user can read it, so it has nothing of root's or of the operator's."""
     wanted = re.compile(r"PATH|TZ|LD_LIBRARY_PATH|RAFTCTL_SANDBOX_.*")
-    return {name: value for name, value in os.environ.items() if wanted.fullmatch(name)}
+    inherited = {name: value for name, value in os.environ.items() if wanted.fullmatch(name)}
+    return inherited if time_zone is None else inherited | {"TZ": time_zone}
 
 
 def hand_over(directory: Path, owner: int) -> None:

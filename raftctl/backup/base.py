@@ -1,27 +1,31 @@
 """Make a base backup of this member.
 
 CLONE copies the data directory. A server starts on the copy, checks every table, and shuts down cleanly, so that a
-later version of MySQL can open it too. Only then does the copy go to the repository."""
+later version of MySQL can open it too. Then the copy goes to the repository, and counts once it has been read back:
+restic trusts its index, so a new snapshot can refer to damaged data of an earlier one."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.backup import server_settings, verification
 from raftctl.backup.aside import Aside, Progress
-from raftctl.backup.catalog import Base, Copy
+from raftctl.backup.catalog import Base, Copy, Verification
 from raftctl.backup.event_statuses import keep_list
 from raftctl.backup.link import Link
 from raftctl.backup.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.site import Site
-from raftctl.cluster.backups import Order
+from raftctl.cluster.backups import Order, Outcome
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
@@ -40,9 +44,30 @@ _NAMED_TABLES: Final = 10
 _SEEN_SECONDS: Final = 15.0
 
 
-def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
-    """The backup has all that was committed before this call. Raises RaftctlError and OSError."""
+def back_up(site: Site, link: Link, progress: Progress, *, verifies: bool = False) -> tuple[Base, Verification | None]:
+    """Make a base backup, and verify the backups with it if that is asked for or owed. Raises like `make_base`."""
+    catalog, history = own_history(site, link)
+    verified = catalog.verified(history)
+    if not (verifies or verified.is_owed):
+        return make_base(site, link, history, progress), None
+    if verified.outcome.is_damage:
+        try:
+            _repair(site, progress)
+        except RepositoryError as error:  # the new base backup may need nothing of what is damaged
+            logger.warning("%s", error)
+    digests: verification.Digests = {}
+    base = make_base(site, link, history, progress, digests=digests)
+    return base, verification.verify(site, link, base, digests, progress)
+
+
+def make_base(
+    site: Site, link: Link, history: str, progress: Progress, *, digests: verification.Digests | None = None
+) -> Base:
+    """The backup has all that was committed before this call. Raises RaftctlError and OSError.
+
+    If a verification is to follow, `digests` gets those of its tables."""
     order, aside = link.with_primary(PRIMARY_SECONDS), site.aside("base")
+    settings = server_settings.record(site, site.repository.catalog())
     tidy(site)
     aside.create()
     try:
@@ -68,16 +93,13 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
                 options=options,
                 emptied=tuple(map(str, aside.check_tables(conn, progress)[:_NAMED_TABLES])),
                 needs_keys=encrypts_logs or copies.needs_keys(conn),
+                settings=settings.name,
+                time_zone=settings.time_zone,
+                rebuilt=order.rebuilt if order.covers_rebuild else 0.0,
             )
-        size = aside.size()
-        progress("storing the copy", 0.0)
-        with aside.tar(packs=True) as (tar, pipe):
-
-            def tick() -> int | None:
-                progress("storing the copy", min((tar.moved("w") or 0) / size, 1.0))
-                return tar.moved("r")  # restic gets nothing while tar searches a large file for holes
-
-            copy = site.repository.put(Copy(at=at), pipe, tick)
+            if digests is not None:
+                digests.update(verification.digests_of(aside, conn, progress))
+        base = _store_or_repair(site, link, aside, base, progress)
     except RepositoryError:
         with contextlib.suppress(RaftctlError):  # it may be full
             maintain(site, link, progress, only_for_a_base=True)
@@ -85,11 +107,54 @@ def make_base(site: Site, link: Link, history: str, progress: Progress) -> Base:
         raise
     finally:
         aside.remove()
-    base = site.repository.put(replace(base, copy=copy.snapshot, bytes=size, finished=round(time.time(), 6)))
+    serial = 0 if digests is None else site.repository.catalog().verified(base.history).serial + 1
+    base = site.repository.put(replace(base, verification=serial, finished=round(time.time(), 6)))
     progress("waiting for the archive", None)
     link.tell(changed_at=base.finished)
     wait_until(lambda: _is_known(link.ask(), base), timeout=_SEEN_SECONDS)
     return base
+
+
+def _store_or_repair(site: Site, link: Link, aside: Aside, base: Base, progress: Progress) -> Base:
+    """After damage, repair the repository, and store the copy again while it still exists."""
+
+    def report(outcome: Outcome, error: RepositoryError, *, compared_at: float = 0.0) -> None:
+        found = Verification(history=base.history, at=time.time(), outcome=outcome, member=base.member)
+        verification.publish(site, link, replace(found, why=verification.reason_of(error), compared_at=compared_at))
+
+    try:
+        return _store(site, aside, base, progress)
+    except RepositoryError as error:
+        if error.reason != "damaged":
+            raise
+        report(Outcome.DAMAGED, error)
+    try:
+        _repair(site, progress)
+        return _store(site, aside, base, progress)
+    except RepositoryError as error:
+        if error.reason in ("damaged", "irreparable"):
+            report(Outcome.IRREPARABLE, error, compared_at=base.at)
+        raise
+
+
+def _repair(site: Site, progress: Progress) -> None:
+    progress("repairing the repository", None)
+    site.repository.repair()
+
+
+def _store(site: Site, aside: Aside, base: Base, progress: Progress) -> Base:
+    size = aside.size()
+    progress("storing the copy", 0.0)
+    with aside.tar(packs=True) as (tar, pipe):
+
+        def tick() -> int | None:
+            progress("storing the copy", min((tar.moved("w") or 0) / size, 1.0))
+            return tar.moved("r")  # restic gets nothing while tar searches a large file for holes
+
+        base = replace(base, copy=site.repository.put(Copy(at=base.at), pipe, tick).snapshot, bytes=size)
+    reading = partial(progress, "reading the copy back")
+    site.repository.read_base(base, lambda: contextlib.nullcontext(subprocess.DEVNULL), reading)
+    return replace(base, is_read_back=True)
 
 
 def tidy(site: Site) -> None:

@@ -9,17 +9,19 @@ from __future__ import annotations
 import datetime as dt
 import functools
 import hashlib
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 import msgspec
 
-from raftctl.cluster.backups import Lineage, Order, Summary
+from raftctl.cluster.backups import Lineage, Order, Outcome, Schedule, Summary, Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 
 _ABANDONED_SECONDS: Final = 600.0
 _UNCLAIMED_SECONDS: Final = 3 * 86400.0
+USUAL_KEEP_SECONDS: Final = 14 * 86400.0
 
 
 class Stored(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
@@ -63,7 +65,9 @@ class Copy(Stored, frozen=True, kw_only=True, tag="copy"):
 class Base(Stored, frozen=True, kw_only=True, tag="base"):
     """A server has started on the snapshot `copy`, and checked its tables. All of `gtids` was committed before `at`.
 
-    `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows."""
+    `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows.
+    `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
+    `verification`: the serial of the one that is to follow it, 0 for none."""
 
     history: str
     copy: str
@@ -77,6 +81,11 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     options: tuple[str, ...] = ()
     emptied: tuple[str, ...] = ()
     needs_keys: bool = False
+    is_read_back: bool = False
+    settings: str = ""
+    time_zone: str = ""  # for a restore without raftctl
+    rebuilt: float = 0.0
+    verification: int = 0
 
     @property
     def key_holder(self) -> str:
@@ -90,7 +99,8 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     An archiver stores a segment again each time that it grows, under the next `serial`. restic uploads only the new
     part, and the earlier snapshots are then forgotten. So a day has few segments, however short the interval is.
     `to`: nothing else was committed before this time. `last`: the time of its last commit, which may be later.
-    `statements`: how many are logged as text, such as DDL."""
+    `statements`: how many are logged as text, such as DDL. `settings`: the name of its `ServerSettings`.
+    `rebuilt`: as in `Order`. `keep`: its cluster's `backup.keep`, which other clusters of that name respect."""
 
     history: str
     name: str
@@ -104,9 +114,41 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     last: float = 0.0
     bytes: int = 0
     statements: int = 0
+    settings: str = ""
+    rebuilt: float = 0.0
+    keep: float = USUAL_KEEP_SECONDS
 
 
-AnyStored = History | Copy | Base | Segment
+class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):
+    """What decides the result of a statement, and is not in the binary log. `name` is a hash of the other fields.
+
+    `time_zone`: the system's, as the variable TZ names it. `zone_file`: its rules, compressed and in base64, because
+    another machine may have none or others. `offsets`: a hash of what mysqld has made of them."""
+
+    name: str = ""
+    options: tuple[str, ...] = ()
+    time_zone: str = ""
+    zone_file: str = ""
+    offsets: str = ""
+
+
+class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
+    """The result of a trial restore that began with the copy `base`. `serial` gives their order, not the clocks.
+
+    `compared_at`: the time of the base backup with which it was to be compared; 0 if it was to compare nothing."""
+
+    history: str
+    serial: int = 0
+    at: float
+    outcome: Outcome
+    why: str = ""
+    seconds: float = 0.0
+    member: str = ""
+    base: str = ""
+    compared_at: float = 0.0
+
+
+AnyStored = History | Copy | Base | Segment | ServerSettings | Verification
 
 
 class Window(NamedTuple):
@@ -126,12 +168,15 @@ class Piece(msgspec.Struct, frozen=True):
 
 
 class Route(msgspec.Struct, frozen=True):
-    """Replaying `pieces` on `base` gives exactly the transactions `gtids` of `history`."""
+    """Replaying `pieces` on `base` gives exactly the transactions `gtids` of `history`.
+
+    `settings`: those that the base and the pieces name, as far as they are known."""
 
     history: str
     gtids: GTIDSet
     base: Base
     pieces: tuple[Piece, ...]
+    settings: dict[str, ServerSettings] = {}
 
 
 def timestamp(time: float) -> str:
@@ -155,6 +200,7 @@ class Catalog:
         self.is_whole = is_whole
         self.stored: list[AnyStored] = []
         self.histories: dict[str, History] = {}
+        self.settings: dict[str, ServerSettings] = {}
         self._segments: dict[str, Segment] = {}
         for one in stored:
             self.add(one)
@@ -167,6 +213,8 @@ class Catalog:
             self.histories[one.history] = max(twin, one, key=lambda it: (it.gtids.count(), it.began))
         elif isinstance(one, Segment) and one.serial >= self._segments.get(one.name, one).serial:
             self._segments[one.name] = one
+        elif isinstance(one, ServerSettings):
+            self.settings[one.name] = one
 
     # --- one history -----------------------------------------------------------------------------------
 
@@ -226,7 +274,16 @@ class Catalog:
             if needed := piece.gtids & missing:
                 pieces.append(Piece(piece.segment, needed))
                 missing -= needed
-        return None if missing else Route(history, gtids, base, tuple(pieces))
+        names = {base.settings, *(piece.segment.settings for piece in pieces)}
+        return None if missing else Route(history, gtids, base, tuple(pieces), self._settings_named(names, base))
+
+    def _settings_named(self, names: Collection[str], base: Base) -> dict[str, ServerSettings]:
+        """Release 1.2.0 stored none. Its backups get the first time zone that their cluster has recorded since."""
+        found = {name: self.settings[name] for name in names if name in self.settings}
+        later = (one.settings for name in self.of_same_cluster(base.history) for one in self.segments(name))
+        if "" in names and (first := next(filter(None, map(self.settings.get, later)), None)):
+            found[""] = msgspec.structs.replace(first, options=())
+        return found
 
     def windows(self, history: str) -> list[Window]:
         start, segments = self.histories[history], self.segments(history)
@@ -245,7 +302,7 @@ class Catalog:
             found.append(Window(history, first, last, have))
         return found
 
-    def summary(self, history: str) -> Summary:
+    def summary(self, history: str, verify_schedule: Schedule | None = None) -> Summary:
         archived, bases = self.archived(history), self.usable_bases(history)
         reach = min((window.first for window in self.windows(history) if archived <= window.gtids), default=None)
         if reach == (start := self.histories[history]).began and start.parent in self.histories:
@@ -257,21 +314,99 @@ class Catalog:
             reaches_back=reach,
             has_gap=bool(bases) and reach is None,
             needs_base=reach is None or not self.bases(history),
+            history=history,
+            rebuilt=own[-1].rebuilt if (own := self.bases(history)) else None,
+            verified=self.verified(history, verify_schedule),
+        )
+
+    # --- verifications ---------------------------------------------------------------------------------
+
+    def verifications(self, history: str) -> list[Verification]:
+        """Return those of the cluster that has this history. The oldest comes first."""
+        own = self.of_same_cluster(history)
+        found = [one for one in self.stored if isinstance(one, Verification) and one.history in own]
+        return sorted(found, key=lambda one: (one.serial, one.at))
+
+    def last_outcome(self, base: Base) -> Outcome | None:
+        """Return how the last restore from this base backup has ended, None if there was none."""
+        outcomes = (one.outcome for one in reversed(self.verifications(base.history)) if one.base == base.copy)
+        return next((one for one in outcomes if one is not Outcome.SKIPPED), None)
+
+    def is_verified(self, base: Base) -> bool:
+        outcome = self.last_outcome(base)
+        return outcome is Outcome.PASSED if outcome else base.is_read_back
+
+    def verified(self, history: str, schedule: Schedule | None = None) -> Verified:
+        """A failure starts one base backup at once. After a second one, only scheduled base backups try again."""
+        own, done = self.of_same_cluster(history), self.verifications(history)
+        bases, serial = [one for one in self.bases() if one.history in own], done[-1].serial if done else 0
+        passed = next((one for one in reversed(done) if one.outcome is Outcome.PASSED), None)
+        troubles: list[Verification] = []
+        for one in done:
+            if one.outcome is not Outcome.PASSED:
+                troubles.append(one)
+            elif one.compared_at:
+                troubles.clear()
+        is_unfinished = any(one.verification > serial for one in bases)
+        tried = [one.at for one in bases if one.verification] + [one.compared_at for one in done if one.compared_at]
+        since = max(tried, default=min(self.histories[name].began for name in own))
+        due_at = schedule.next_after(since) if schedule else None
+        last = troubles[-1] if troubles else None
+        if last and last.outcome.is_failure and not is_unfinished and (len(troubles) == 1 or not last.compared_at):
+            due_at = 0.0
+        return Verified(
+            serial=serial,
+            passed_at=passed.at if passed else None,
+            seconds=passed.seconds if passed else None,
+            outcome=last.outcome if last else Outcome.PASSED,
+            why=last.why if last else "",
+            is_unfinished=is_unfinished,
+            due_at=due_at,
         )
 
     # --- which history ---------------------------------------------------------------------------------
 
-    def current(self) -> History | None:
+    def of_same_cluster(self, history: str) -> list[str]:
+        """Return the histories of the cluster that has this one, the oldest first. Several clusters can have one name:
+        a lost one and its successor, or production and a drill."""
+        ordered = sorted(self.histories.values(), key=lambda one: one.began)
+
+        def cluster_of(one: History) -> tuple[str, int]:
+            if not one.founded and (parent := self.histories.get(one.parent)) and parent.cluster_id == one.cluster_id:
+                return cluster_of(parent)
+            return one.cluster_id, one.founded or next(it.founded for it in ordered if it.cluster_id == one.cluster_id)
+
+        own = cluster_of(self.histories[history]) if history in self.histories else None
+        return [one.history for one in ordered if cluster_of(one) == own]
+
+    def life(self, history: str) -> tuple[float, float]:
+        """Return when the cluster with this history first and last wrote to the repository."""
+        own = self.of_same_cluster(history)
+        return self.histories[own[0]].began, max(max(self.histories[it].began, self.complete_to(it)) for it in own)
+
+    def sources(self, history: str) -> set[str]:
+        """Return the histories of this one's cluster, and of the clusters from whose backups that was restored."""
+        found: set[str] = set()
+        left = [history]
+        while left:
+            new = set(self.of_same_cluster(left.pop())) - found
+            found |= new
+            left += [self.histories[name].parent for name in new]
+        return found
+
+    def current(self, among: Collection[str] | None = None) -> History | None:
         """Return the history that began last. A child counts as later than its parent, whatever the clocks said.
 
-        One that another has outlived does not count: it was a drill on spare hosts, or a restore that was cancelled."""
+        One that another has outlived does not count: it was a restore that was cancelled. Between several clusters,
+        this is only a guess: see `latest.py`."""
 
         def rank(one: History) -> tuple[float, int]:
             began, depth = rank(self.histories[one.parent]) if one.parent in self.histories else (one.began, 0)
             return max(began, one.began), depth + 1
 
-        ends = {name: max(one.began, self.complete_to(name)) for name, one in self.histories.items()}
-        alive = [one for name, one in self.histories.items() if ends[name] >= max(ends.values()) - _ABANDONED_SECONDS]
+        names = self.histories if among is None else among
+        ends = {name: max(self.histories[name].began, self.complete_to(name)) for name in names}
+        alive = [self.histories[name] for name in names if ends[name] >= max(ends.values()) - _ABANDONED_SECONDS]
         return max(alive, key=rank, default=None)
 
     def history_for(self, order: Order, now: float) -> History:
@@ -300,8 +435,8 @@ class Catalog:
 
     def _after_loss(self, order: Order) -> History | None:
         """Only what the primary had at its promotion is the parent's: it may have used lost numbers again since."""
-        parent = self.current()
-        if parent is None or not order.lineage.is_same_cluster(parent.lineage):
+        own = [name for name, one in self.histories.items() if order.lineage.is_same_cluster(one.lineage)]
+        if (parent := self.current(own)) is None or not set(own) <= set(self.of_same_cluster(parent.history)):
             return None
         epoch = max(one.epoch for one in self._of(parent.history))
         later = [gtids for since, gtids in order.survived.items() if since > epoch]
@@ -320,18 +455,24 @@ class Catalog:
 
     # --- retention -------------------------------------------------------------------------------------
 
-    def superseded(self) -> list[Segment]:
+    def superseded(self, history: str) -> list[Segment]:
         """The last but one stays, for a reader that listed the snapshots just before the last one came."""
-        return [one for one in self.stored if isinstance(one, Segment) and one.serial + 1 < self.grown(one).serial]
+        own = self.of_same_cluster(history)
+        segments = (one for one in self.stored if isinstance(one, Segment) and one.history in own)
+        return [one for one in segments if one.serial + 1 < self.grown(one).serial]
 
     def expired(self, history: str, *, now: float, keep_seconds: float) -> list[AnyStored]:
         """Return what no restore to a time within `keep_seconds` needs. `history` is the cluster's own.
 
         Nothing expires while its newest state cannot be restored. Time counts only as far as the archive has come."""
-        if not self.is_whole or self.route(history, self.newest(history)) is None:
-            return list(self.superseded())
+        is_damaged = not self.is_whole or self.verified(history).outcome.is_damage
+        if is_damaged or self.route(history, self.newest(history)) is None:
+            return list(self.superseded(history))
         now = min(now, self.complete_to(history))
-        needed = [one for name in self.histories for one in self._needed(name, now - keep_seconds)]
+        spared = self._spared(history, now=now, keep_seconds=keep_seconds)
+        cutoffs = {name: -math.inf if name in spared else now - keep_seconds for name in self.histories}
+        needed = [one for name, cutoff in cutoffs.items() for one in self._needed(name, cutoff)]
+        passed = [it.serial for it in self.verifications(history) if it.compared_at and it.outcome is Outcome.PASSED]
         kept = {one.copy if isinstance(one, Base) else one.name for one in needed}
         claimed = {base.copy: base for base in self.bases()}
 
@@ -339,14 +480,31 @@ class Catalog:
             if isinstance(one, Copy):
                 base = claimed.get(one.snapshot)
                 return is_expired(base) if base else one.at < now - _UNCLAIMED_SECONDS
-            if isinstance(one, History) or one.history not in self.histories:
+            if isinstance(one, History | ServerSettings) or one.history not in self.histories.keys() - spared:
                 return False
+            if isinstance(one, Verification):
+                return one.at < now - keep_seconds and one.base not in kept and one.serial < max(passed, default=0)
             if isinstance(one, Base):
                 return one.copy not in kept
             grown = self.grown(one)
             return one.name not in kept or one.serial + (grown.to > now - 3600) < grown.serial
 
         return list(filter(is_expired, self.stored))
+
+    def _spared(self, history: str, *, now: float, keep_seconds: float) -> set[str]:
+        """Return the histories of other clusters that this one must leave alone.
+
+        It clears away a predecessor, and a drill that was made of it, once they have been silent for their own
+        `backup.keep`. Any other cluster that worked at the same time may be production."""
+
+        def is_over(other: str) -> bool:
+            ended = self.life(other)[1]
+            segments = [one for name in self.of_same_cluster(other) for one in self.segments(name)]
+            keep = max(segments, key=lambda one: one.to).keep if segments else 0.0
+            is_related = ended <= self.life(history)[0] or history in self.sources(other)
+            return is_related and ended < now - max(keep, keep_seconds)
+
+        return {name for name in self.histories.keys() - self.of_same_cluster(history) if not is_over(name)}
 
     def _needed(self, history: str, cutoff: float) -> Iterator[Base | Segment]:
         bases, segments = self.bases(history), self.segments(history)

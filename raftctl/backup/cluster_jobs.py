@@ -87,10 +87,13 @@ def _require_room_for(conn: Connection, size: int) -> None:
 
 
 class Standing(msgspec.Struct, frozen=True):
-    """`is_foreign`: the repository refuses this cluster's transactions. `has_gap`: it could not restore them."""
+    """`is_foreign`: the repository refuses this cluster's transactions. `has_gap`: it could not restore them.
+
+    `history`: the last one that the cluster has there."""
 
     is_foreign: bool = False
     has_gap: bool = False
+    history: str = ""
 
 
 class JudgeArchive(Job[Standing], frozen=True, kw_only=True):
@@ -103,7 +106,10 @@ class JudgeArchive(Job[Standing], frozen=True, kw_only=True):
             history = catalog.history_for(self.order, time.time())
         except ForeignRepository:
             return Standing(is_foreign=True)
-        return Standing(has_gap=not history.snapshot or catalog.summary(history.history).reaches_back is None)
+        if not history.snapshot:
+            own = [name for name, one in catalog.histories.items() if self.order.lineage.is_same_cluster(one.lineage)]
+            return Standing(has_gap=True, history=history.parent or (own[0] if len(own) == 1 else ""))
+        return Standing(has_gap=catalog.summary(history.history).reaches_back is None, history=history.history)
 
 
 class TryWriting(Job[None], frozen=True, kw_only=True):
@@ -118,13 +124,14 @@ class TryWriting(Job[None], frozen=True, kw_only=True):
                 raise
 
 
-class Build(Job[None], frozen=True, kw_only=True):
+class Build(Job[restore.Built], frozen=True, kw_only=True):
     """Build the copy, and prove that this member's mysqld can take it. `is_rehearsed`: an earlier job has done that."""
 
     plan: restore.Plan
     is_rehearsed: bool = False
+    falls_back: bool = True
 
-    def run(self, site: Site, progress: Progress) -> None:
+    def run(self, site: Site, progress: Progress) -> restore.Built:
         with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
             aside, route = site.aside(_NAME), self.plan.route
 
@@ -133,15 +140,19 @@ class Build(Job[None], frozen=True, kw_only=True):
                 with aside.new_file(aside.directory / _EVENTS) as file:
                     file.write(to_json(events))
 
+            built = restore.Built(route)
             is_built = restore.is_built(aside, route) and aside.read(aside.directory / _EVENTS)
             if not (is_built or restore.advance(site.repository, route, aside, progress, then=note_events)):
-                restore.build(site.repository, route, aside, progress, then=note_events)
+                built = restore.build(
+                    site.repository, route, aside, progress, falls_back=self.falls_back, then=note_events
+                )
             with site.connect() as conn:
                 _require_room_for(conn, aside.size())
             if not self.is_rehearsed:
                 progress("checking that mysqld can take the copy", None)
-                with _donor(site, aside, route) as (_, donor):
+                with _donor(site, aside, built.route) as (_, donor):
                     _rehearse(site, donor)
+            return built
 
 
 def _rehearse(site: Site, donor: Source) -> None:
@@ -210,8 +221,9 @@ class BeginHistory(Job[None], frozen=True, kw_only=True):
         progress("beginning a new history in the repository", None)
         catalog = site.repository.catalog()
         # Another host's clock may have dated the others, and no time may belong to two histories.
-        began = round(max(time.time(), *map(catalog.complete_to, catalog.histories)) + 0.001, 6)
-        history = History.new(self.lineage, 0, self.route.gtids, began=began, parent=self.route.history)
+        began = round(max([time.time(), *map(catalog.complete_to, catalog.histories)]) + 0.001, 6)
+        parent = self.route.history if self.route.history in catalog.histories else ""  # else another cluster has it
+        history = History.new(self.lineage, 0, self.route.gtids, began=began, parent=parent)
         if history.history not in catalog.histories:
             site.repository.put(history)
 
@@ -219,6 +231,7 @@ class BeginHistory(Job[None], frozen=True, kw_only=True):
 class Installed(msgspec.Struct, frozen=True):
     server_uuid: str
     events: Events
+    obstacles: tuple[str, ...] = ()
 
 
 class Install(Job[Installed], frozen=True, kw_only=True):
@@ -233,6 +246,7 @@ class Install(Job[Installed], frozen=True, kw_only=True):
             with _donor(site, aside, self.route) as (copy, donor), site.connect() as conn:
                 accounts.drop_earlier_passwords(copy, [ADMIN_USER])
                 accounts.keep_accounts(copy, {}, timeout=copy.timeout)  # the controller makes those of today's members
+                obstacles = tuple(copies.obstacles(copy))
                 copies.drop_account(copy)
                 before, process = clone.last_clone(conn), conn.server_pid()
                 clone_mark.save(directory, clone_mark.Mark(donor=""))
@@ -246,7 +260,7 @@ class Install(Job[Installed], frozen=True, kw_only=True):
                     raise RaftctlError("the CLONE of the restored copy did not finish", causes=causes, hint=_AGAIN)
                 _require_planned(conn, self.route)
                 clone_mark.remove(directory)
-                return Installed(variables.read(conn, "server_uuid"), events)
+                return Installed(variables.read(conn, "server_uuid"), events, obstacles)
 
 
 def _clone(site: Site, conn: Connection, donor: Source, progress: Progress) -> None:

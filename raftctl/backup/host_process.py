@@ -86,9 +86,12 @@ def do_duty(config_file: Path, duty: Duty) -> None:
             return
         os.nice(_NICE)
         catalog, history = maintenance.own_history(site, link)
-        if catalog.summary(history).is_base_due(settings.schedule, time.time()):
-            made = base.make_base(site, link, history, lambda *_: None)
+        summary, order = catalog.summary(history, settings.verify_schedule), link.ask()
+        if summary.is_base_due(settings.schedule, time.time()) or (order and order.owes_base(summary)):
+            made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(time.time()))
             logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
+            if result:
+                logger.info("the verification has ended after %.0f s: %s", result.seconds, result.why or result.outcome)
         if catalog.bases():
             maintenance.maintain(site, link, lambda *_: None)
 

@@ -9,9 +9,9 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from raftctl.backup import base, maintenance, restore
+from raftctl.backup import base, maintenance, restore, verification
 from raftctl.backup.aside import Progress
-from raftctl.backup.catalog import Base
+from raftctl.backup.catalog import Base, Verification
 from raftctl.backup.link import Link
 from raftctl.backup.site import Site
 from raftctl.cluster.backups import Duty
@@ -43,21 +43,35 @@ def explained() -> Iterator[None]:
 class Created(msgspec.Struct, frozen=True):
     base: Base
     warnings: tuple[str, ...] = ()
+    verification: Verification | None = None
 
 
 class Create(Job[Created], frozen=True, kw_only=True):
     """Make a base backup of this member, after the one that may be under way."""
 
+    verifies: bool = False
+
     def run(self, site: Site, progress: Progress) -> Created:
         progress("waiting: for a backup that is under way", None)
         with site.alone(Duty.BASE, wait_seconds=LONG_SECONDS), Link(site.member.directory, Duty.BASE) as link:
-            made = base.make_base(site, link, maintenance.own_history(site, link)[1], progress)
+            made, result = base.back_up(site, link, progress, verifies=self.verifies)
             try:
                 maintenance.maintain(site, link, progress, only_for_a_base=True)
             except RaftctlError as error:
                 link.failed(error)
-                return Created(made, (str(error),))
-        return Created(made)
+                return Created(made, (str(error),), result)
+        return Created(made, (), result)
+
+
+class StoreVerification(Job[Verification], frozen=True, kw_only=True):
+    """Let the cluster know the result of `backup verify`. It runs on the member that archives."""
+
+    result: Verification
+
+    def run(self, site: Site, progress: Progress) -> Verification:
+        progress("waiting: the cluster learns the result", None)
+        with Link(site.member.directory, None) as link:
+            return verification.publish(site, link, msgspec.structs.replace(self.result, at=round(time.time(), 6)))
 
 
 class Hurry(Job[None], frozen=True, kw_only=True):

@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment
+from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment, ServerSettings, Verification
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
 from raftctl.backup.restic import RepositoryError, Restic
 from raftctl.backup.tags import from_tags, tags_of
@@ -23,7 +23,7 @@ from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import BackupSettings
 from raftctl.waiting import Deadline
 
-S = TypeVar("S", History, Copy, Base, Segment)
+S = TypeVar("S", History, Copy, Base, Segment, ServerSettings, Verification)
 T = TypeVar("T")
 
 LOCK_SECONDS: Final = 1800.0  # how long to wait for somebody's maintenance
@@ -31,7 +31,9 @@ DEAD_LOCK_SECONDS: Final = 400.0  # a living restic replaces its lock every 300 
 MAINTENANCE_STALL_SECONDS: Final = 900.0  # it deletes files and walks trees, which moves few bytes
 _REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
 _AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
-_FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog"}
+# Release 1.2.0 takes a kind that it does not know for damage. So these have another tag, which it does not ask for.
+_NOTES: Final = {ServerSettings: "settings.json", Verification: "verification.json"}
+_FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog", **_NOTES}
 _SKIPPED: Final = re.compile(r"Ignoring|could not load snapshot")  # restic only warns, and exits with 0
 
 
@@ -47,6 +49,7 @@ class Repository:
         self.restic = Restic(settings, scratch)
         self._scratch = scratch
         self._own = f"raftctl={quote(settings.cluster, safe='')}"
+        self._notes = self._own.replace("=", "-notes=", 1)
 
     def catalog(self) -> Catalog:
         """A snapshot may be forgotten while restic reads it, so only a second failure counts."""
@@ -59,7 +62,9 @@ class Repository:
         return self._listed()
 
     def _listed(self) -> Catalog:
-        output = self.restic.run("read", "--no-lock", "snapshots", "--json", f"--tag={self._own}")
+        output = self.restic.run(
+            "read", "--no-lock", "snapshots", "--json", f"--tag={self._own}", f"--tag={self._notes}"
+        )
         snapshots: list[_Snapshot] | None = from_json(output, list[_Snapshot] | None)
         stored = [from_tags(one.id, one.tags) for one in snapshots or ()]
         return Catalog(filter(None, stored), is_whole=all(stored) and not _SKIPPED.search(self.restic.warnings))
@@ -68,7 +73,7 @@ class Repository:
 
     def put(self, stored: S, content: Stream | None = None, tick: Tick = lambda: None) -> S:
         """Store `content` from its present offset on, or else a description. Return `stored` with its snapshot."""
-        tags = [self._own, *tags_of(stored)]
+        tags = [self._notes if type(stored) in _NOTES else self._own, *tags_of(stored)]
         options = [f"--tag={','.join(tags[at : at + _AT_ONCE])}" for at in range(0, len(tags), _AT_ONCE)]
         options += ["--json", "--force", "--stdin", f"--stdin-filename={_FILES[type(stored)]}"]
         with in_memory(to_json(stored)) as description:

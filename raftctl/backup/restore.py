@@ -5,6 +5,7 @@ The copy proves itself: afterwards its `gtid_executed` is exactly the planned se
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -13,10 +14,14 @@ from typing import Final
 
 import msgspec
 
+from raftctl.backup import latest
 from raftctl.backup.aside import Aside, Mysqld, Progress
-from raftctl.backup.catalog import Catalog, Piece, Route, Segment, timestamp
+from raftctl.backup.catalog import Catalog, Piece, Route, Segment, ServerSettings, timestamp
+from raftctl.backup.doubts import doubts, earlier_routes
 from raftctl.backup.programs import Stream, require_room
 from raftctl.backup.repository import Repository
+from raftctl.backup.restic import RepositoryError
+from raftctl.backup.server_settings import zone_values
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql import copies
@@ -32,7 +37,7 @@ _MARK: Final = "raftctl-restore.json"
 _REPLAYING: Final = (
     *("--server-id=4294967295", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=OFF"),
     *("--loose-replica-parallel-type=LOGICAL_CLOCK", "--replica-preserve-commit-order=OFF"),
-    *("--log-bin-trust-function-creators=ON",),
+    *copies.WITHOUT_LIMITS,
     *("--performance-schema-instrument=%=OFF", "--innodb-log-writer-threads=OFF"),
 )
 
@@ -40,37 +45,44 @@ _REPLAYING: Final = (
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """What the cluster had at `time`, or just before the transaction `before`. With neither, its newest state.
 
-    `history` and `base`, if given, are names from `raftctl backup list`."""
+    `history` and `base`, if given, are names from `raftctl backup list`. `own`: the history of the cluster that asks.
+    `cluster`: the name of another cluster, whose backups are meant."""
 
     time: float | None = None
     before: GTIDSet = GTIDSet()
     history: str = ""
     base: str = ""
+    own: str = ""
+    cluster: str = ""
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """`time`: when the cluster had that state. `left_out`: what its history has archived after it."""
+    """`time`: when the cluster had that state. `left_out`: what its history has archived after it.
+
+    `doubts`: why its rows may not be those that the cluster had."""
 
     route: Route
     time: float
     left_out: GTIDSet
+    doubts: tuple[str, ...] = ()
 
     @property
     def warnings(self) -> list[str]:
         names = ", ".join(self.route.base.emptied)
-        return [f"tables that do not use InnoDB lack the rows from before the base backup: {names}"] if names else []
+        emptied = f"tables that do not use InnoDB lack the rows from before the base backup: {names}"
+        return [*([emptied] if names else []), *self.doubts]
 
 
 def plan_restore(repository: Repository, target: Target) -> Plan:
     """Changes nothing. Raises RaftctlError."""
     catalog = repository.catalog()
-    current = catalog.current()
-    if current is None or not catalog.bases():
+    if not (catalog.histories and catalog.bases()):
         raise RefusedError("the repository has no base backup of this cluster", reason="no-backup", hint=_LIST)
     if target.history and target.history not in catalog.histories:
         raise RefusedError(f"the repository has no history {target.history}", reason="unknown-history", hint=_LIST)
-    newest_first = sorted(catalog.histories.values(), key=lambda one: (one is current, one.began), reverse=True)
-    histories = [target.history] if target.history else [one.history for one in newest_first]
+    newest = [target.history] if target.history else latest.candidates(catalog, target.own)
+    others = () if target.history else (catalog.sources(target.own) or catalog.histories.keys()) - set(newest)
+    histories = [*newest, *sorted(others, key=lambda name: -catalog.histories[name].began)]
     if target.before:
         history, gtids, time = _before(repository, catalog, histories, target.before)
     elif target.time is not None:
@@ -78,16 +90,28 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
     elif not catalog.is_whole:
         text, hint = "a snapshot cannot be read, so the newest state is unknown", "see `restic check`, or use --to-time"
         raise RefusedError(text, reason="repository", causes=_reach(catalog), hint=hint)
+    elif newest[1:]:
+        raise latest.side_by_side(catalog, newest)
     else:
         history, gtids = histories[0], catalog.newest(histories[0])
         time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
     if route := catalog.route(history, gtids, base_id=target.base):
-        return Plan(route=route, time=time, left_out=catalog.newest(history) - gtids)
+        found = list(doubts(catalog, route, time))
+        if not target.base and any(one.is_certain for one in found):
+            raise _doubtful(route, [one.text for one in found])
+        left_out = catalog.newest(history) - gtids
+        return Plan(route=route, time=time, left_out=left_out, doubts=tuple(one.text for one in found))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
         text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
     else:
         text, reason = f"no base backup {target.base} is from before that point".replace("  ", " "), "outside-window"
     raise RefusedError(text, reason=reason, causes=_reach(catalog), hint=_LIST)
+
+
+def _doubtful(route: Route, causes: Sequence[str | Exception]) -> RefusedError:
+    name = route.base.copy[:8]
+    text = f"a restore from the base backup {name} may not give the rows that the cluster had"
+    return RefusedError(text, reason="rows-in-doubt", causes=causes, hint=f"to accept that, add --backup {name}")
 
 
 def _reach(catalog: Catalog) -> list[str]:
@@ -177,6 +201,13 @@ def _proof(route: Route) -> bytes:
     return msgspec.json.encode({"history": route.history, "gtid_executed": str(route.gtids)})
 
 
+class Built(msgspec.Struct, frozen=True):
+    """The route that a restore has taken in the end, and what the operator must know about the result."""
+
+    route: Route
+    notes: tuple[str, ...] = ()
+
+
 def build(
     repository: Repository,
     route: Route,
@@ -184,19 +215,33 @@ def build(
     progress: Progress,
     *,
     options: Sequence[str] = (),
+    falls_back: bool = False,
     then: Callable[[Connection], object] = lambda _: None,
-) -> None:
+) -> Built:
     """Replace all in `aside` with the state of `route`. Its server has shut down afterwards.
 
-    `options`: further ones for mysqld. `then` runs on the proven copy. Raises RaftctlError and OSError."""
-    aside.create()
-    mark(aside, None)
-    require_fit(route, aside.mysqld, aside.directory, options)
-    _unpack(repository, route, aside, progress)
-    progress("starting a server on the copy", None)
-    with _replayed(repository, route, aside, progress, options=options) as conn:
-        then(conn)
-        progress("writing the copy to disk", None)
+    `options`: further ones for mysqld. `falls_back`: take an earlier base backup if this one cannot be read.
+    `then` runs on the proven copy. Raises RaftctlError and OSError."""
+    notes: list[str] = []
+    while True:
+        try:
+            _unpack(repository, route, aside, progress, options)
+            break
+        except RepositoryError as error:
+            if not falls_back or error.reason != "damaged":
+                raise
+            unreadable, route = route.base, _instead_of(repository.catalog(), route, error)
+            notes.append(f"the base backup {unreadable.copy[:8]} cannot be read, so {route.base.copy[:8]} was used")
+    notes += _replay_all(repository, route, aside, progress, options=options, then=then)
+    return Built(route, tuple(notes))
+
+
+def _instead_of(catalog: Catalog, route: Route, error: RepositoryError) -> Route:
+    if (earlier := next(earlier_routes(catalog, route), None)) is None:
+        raise error
+    if found := [one.text for one in doubts(catalog, earlier, route.base.at)]:
+        raise _doubtful(earlier, [error, *found])
+    return earlier
 
 
 def advance(
@@ -211,13 +256,11 @@ def advance(
     if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
         return False
     mark(aside, None)
-    with _replayed(repository, route, aside, progress, built=built) as conn:
-        then(conn)
+    _replay_all(repository, route, aside, progress, built=built, then=then)
     return True
 
 
-@contextlib.contextmanager
-def _replayed(
+def _replay_all(
     repository: Repository,
     route: Route,
     aside: Aside,
@@ -225,41 +268,87 @@ def _replayed(
     *,
     options: Sequence[str] = (),
     built: GTIDSet | None = None,
-) -> Iterator[Connection]:
-    """Replay what the copy lacks of `route`, and yield a session on it. Mark it as proven after its shutdown.
+    then: Callable[[Connection], object],
+) -> list[str]:
+    """Replay what the copy lacks of `route`, and mark it as proven. Return what the operator must know.
 
-    `built`: what the copy has, unless it is the base backup."""
-    start, what = (route.base.gtids, "the base backup") if built is None else (built, "the earlier copy")
-    pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - start)]
-    with aside.running([*route.base.options, *_replay_options(route), *options]) as conn:
-        _require_state(conn, start, what)
-        _replay(repository, pieces, aside, conn, progress)
-        _require_state(conn, route.gtids, "the restored copy")
-        yield conn
+    The server starts again wherever the cluster's settings have changed. `built`: what the copy has, unless it is the
+    base backup."""
+    state, what = (route.base.gtids, "the base backup") if built is None else (built, "the earlier copy")
+    pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - state)]
+    stages = [(name, list(part)) for name, part in itertools.groupby(pieces, lambda one: one.segment.settings)]
+    unsure = set()
+    for name, part in stages or [(route.base.settings, [])]:
+        progress("starting a server on the copy", None)
+        settings, all_options = route.settings.get(name), [*options_at(route, name), *_replay_options(route), *options]
+        with _in_its_zone(aside, settings, all_options) as (conn, is_in_zone):
+            _require_state(conn, state, what)
+            _replay(repository, part, aside, conn, progress)
+            state, what = state | GTIDSet.union_of(piece.gtids for piece in part), "the restored copy"
+            if not is_in_zone and any(piece.segment.statements for piece in part):
+                unsure.add(f"{settings.time_zone} cannot be set here" if settings else "is not recorded")
+            if part[-1:] == pieces[-1:]:
+                _require_state(conn, route.gtids, what)
+                then(conn)
+            progress("writing the copy to disk", None)
     mark(aside, route)
+    risk = "If a replayed ALTER TABLE has converted a TIMESTAMP column, restore on a host with the cluster's zone"
+    return [f"the cluster's time zone {why}. {risk}" for why in sorted(unsure)]
 
 
-def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress) -> None:
+def options_at(route: Route, name: str | None = None) -> list[str]:
+    """Return the options of mysqld under the settings of this name, or else under the last ones of the route."""
+    if name is None:
+        name = route.pieces[-1].segment.settings if route.pieces else route.base.settings
+    later = route.settings[name].options if name in route.settings else ()
+    return list(dict.fromkeys([*route.base.options, *later]))
+
+
+@contextlib.contextmanager
+def _in_its_zone(
+    aside: Aside, settings: ServerSettings | None, options: Sequence[str]
+) -> Iterator[tuple[Connection, bool]]:
+    """Run the copy's mysqld. Yield a session, and whether it converts times as the cluster did."""
+    values = zone_values(aside, settings)
+    for value in values:
+        aside.time_zone = value
+        with aside.running(options) as conn:
+            is_same = settings is not None and copies.zone_offsets(conn) == settings.offsets
+            if is_same or value == values[-1]:
+                yield conn, is_same
+                return
+
+
+def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress, options: Sequence[str]) -> None:
     def tick(done: float) -> None:
         require_room(aside.directory)
         progress("fetching the base backup", done)
 
     @contextlib.contextmanager
     def unpacking() -> Iterator[Stream]:
+        aside.create()
+        mark(aside, None)
         with aside.tar(packs=False) as (_, pipe):
             yield pipe
 
+    aside.create()
+    mark(aside, None)
+    require_fit(route, aside.mysqld, aside.directory, options)
     repository.read_base(route.base, unpacking, tick)
     aside.sync()
+
+
+def free_memory_bytes() -> int:
+    found = re.search(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text())
+    return int(found[1]) << 10 if found else 0
 
 
 def _replay_options(route: Route) -> list[str]:
     """A member's mysqld may run on this host: take a quarter of the memory that is left."""
     if not route.pieces:
         return []
-    free = re.search(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text())
     logs = sum(piece.segment.bytes for piece in route.pieces)
-    pool = max(min(int(free[1]) << 8 if free else 0, route.base.bytes + logs, 64 * logs), 128 << 20)
+    pool = max(min(free_memory_bytes() // 4, route.base.bytes + logs, 64 * logs), 128 << 20)
     return [
         *_REPLAYING,
         f"--innodb-buffer-pool-size={pool}",

@@ -8,11 +8,13 @@ from typing import IO, Final
 
 import msgspec
 
+from raftctl.backup import latest
 from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import Base, Catalog, Piece, Segment, Window
 from raftctl.backup.jobs import Job
 from raftctl.backup.restic import Restic
 from raftctl.backup.site import Site
+from raftctl.cluster.backups import Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has
@@ -35,23 +37,34 @@ class Open(Job[str], frozen=True, kw_only=True):
 
 
 class Listing(msgspec.Struct, frozen=True):
-    """The oldest come first. `archived` is about the current `history`."""
+    """The oldest come first. `archived` and `verified` are about the current `history`.
+
+    `sound`: the copies that were read back, and have not failed since. `beside`: other histories that may be the latest."""
 
     bases: list[Base]
     windows: list[Window]
     history: str = ""
     archived: GTIDSet = GTIDSet()
+    verified: Verified = Verified()
+    sound: tuple[str, ...] = ()
+    beside: tuple[str, ...] = ()
+    has_several_clusters: bool = False
 
 
 class ListBackups(Job[Listing], frozen=True, kw_only=True):
+    """`own`: the history of the cluster that asks, if it is known."""
+
+    own: str = ""
+
     def run(self, site: Site, progress: Progress) -> Listing:
         progress("reading the repository", None)
-        return listing_of(site.repository.catalog())
+        return listing_of(site.repository.catalog(), self.own)
 
 
-def listing_of(catalog: Catalog) -> Listing:
-    if (current := catalog.current()) is None:
+def listing_of(catalog: Catalog, own: str = "") -> Listing:
+    if not (newest := latest.candidates(catalog)):
         return Listing([], [])
+    current = own if own in catalog.histories else newest[0]
     windows = sorted((one for name in catalog.histories for one in catalog.windows(name)), key=lambda one: one.first)
 
     def narrowed(window: Window) -> Window:
@@ -65,7 +78,16 @@ def listing_of(catalog: Catalog) -> Listing:
         return window._replace(first=first, last=last)
 
     shown = [one for one in map(narrowed, windows) if one.first <= one.last]
-    return Listing(catalog.bases(), shown, current.history, catalog.archived(current.history))
+    return Listing(
+        catalog.bases(),
+        shown,
+        current,
+        catalog.archived(current),
+        catalog.verified(current),
+        sound=tuple(base.copy for base in catalog.bases() if catalog.is_verified(base)),
+        beside=tuple(name for name in newest if name not in catalog.of_same_cluster(current)),
+        has_several_clusters=len(catalog.of_same_cluster(current)) < len(catalog.histories),
+    )
 
 
 class Match(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,6 +21,7 @@ from raftctl.backup.programs import Child, in_memory
 from raftctl.backup.site import Site
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.copies import obstacles
 from raftctl.waiting import wait_until
 
 _READ_ONLY: Final = ("--read-only=ON", "--super-read-only=ON", "--event-scheduler=OFF", "--server-id=0")
@@ -95,7 +96,7 @@ class Verify(Job[None], frozen=True, kw_only=True):
                 aside.remove()
 
 
-class RestoreInto(Job[None], frozen=True, kw_only=True):
+class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
     """Build a copy in `directory`, and leave a read-only server on it. A `dry_run` only tells whether that can work.
 
     Until the copy is proven, an error leaves the directory as it was."""
@@ -103,9 +104,10 @@ class RestoreInto(Job[None], frozen=True, kw_only=True):
     route: Route
     directory: str
     options: tuple[str, ...] = ()
+    falls_back: bool = True
     dry_run: bool = False
 
-    def run(self, site: Site, progress: Progress) -> None:
+    def run(self, site: Site, progress: Progress) -> restore.Built:
         aside = Aside(Path(self.directory), _mysqld_of(site))
         if why := _objection(aside, Path(site.settings.work_dir)):
             raise RefusedError(f"cannot restore into {aside.directory}: {why}", reason="bad-directory", hint=_ELSEWHERE)
@@ -118,13 +120,23 @@ class RestoreInto(Job[None], frozen=True, kw_only=True):
             if error.reason != "no-room" or not restore.is_unfinished(aside):  # `build` frees that room, and asks again
                 raise
         if self.dry_run:
-            return
+            return restore.Built(self.route)
+        blocking: list[str] = []
         with _borrowed(aside):
-            restore.build(site.repository, self.route, aside, progress, options=self.options)
+            built = restore.build(
+                site.repository,
+                self.route,
+                aside,
+                progress,
+                options=self.options,
+                falls_back=self.falls_back,
+                then=lambda conn: blocking.extend(obstacles(conn)),
+            )
             restore.mark(aside, None)  # until its server runs, the same command may begin again
         progress("starting the read-only server", None)
-        aside.start_for_good([*self.route.base.options, *self.options, *_READ_ONLY])
+        aside.start_for_good([*restore.options_at(built.route), *self.options, *_READ_ONLY])
         restore.mark(aside, self.route)
+        return restore.Built(built.route, (*built.notes, *blocking))
 
 
 def _objection(aside: Aside, work_dir: Path) -> str:

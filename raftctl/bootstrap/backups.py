@@ -44,6 +44,7 @@ def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> Backu
         password=read_password(backup.password_file, f"backup.password_file ({backup.password_file})"),
         environment={name: variables[name] for name in sorted(variables) if not _NAMED_IN_INVENTORY.fullmatch(name)},
         schedule=backup.schedule,
+        verify_schedule=backup.verify_schedule,
         keep_seconds=backup.keep_seconds,
         archive_interval_seconds=backup.archive_interval_seconds,
     )

@@ -72,7 +72,9 @@ def change_in_turn(
 
 
 def _is_unsettled(status: ClusterStatus) -> bool:
-    return status.health is Health.CRITICAL or status.phase != Phase.STEADY
+    critical = [issue.code for issue in status.issues if issue.code.critical]
+    is_about_backups = critical and not any(code.is_outage for code in critical)
+    return (status.health is Health.CRITICAL and not is_about_backups) or status.phase != Phase.STEADY
 
 
 def _other_program(facts: MemberFacts) -> str:

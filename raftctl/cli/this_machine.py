@@ -20,9 +20,11 @@ from raftctl.inventory.model import ClusterInventory
 from raftctl.operations.backup_places import Places
 
 
-def places_for(options: Selection, on: str | None) -> Places:
+def places_for(options: Selection, on: str | None, source: str | None = None) -> Places:
     """Raises UsageError."""
-    return Places(options, on=on, scratch=functools.cache(scratch_directory), find_mysqld=_mysqld_for)
+    return Places(
+        options, on=on, scratch=functools.cache(scratch_directory), find_mysqld=_mysqld_for, source=source or ""
+    )
 
 
 def scratch_directory() -> Path:

@@ -57,7 +57,7 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
 def forecast_text(status: ClusterStatus) -> str:
     """Say how long a failover would take. "" if that is unknown for another reason than a backlog."""
     seconds = status.failover_forecast_seconds
-    is_open = not any(issue.code.critical for issue in status.issues) and not status.unasked
+    is_open = not any(issue.code.is_outage for issue in status.issues) and not status.unasked
     return f"a failover would take {about(seconds)}" if seconds or (is_open and catch_ups(status)) else ""
 
 
@@ -91,7 +91,7 @@ def acknowledgers_text(status: ClusterStatus) -> str:
 
 def needed_zones(status: ClusterStatus) -> list[str]:
     """Say why zones cannot be lost. Not if an issue does, or there is worse trouble now."""
-    if any(issue.code.critical or issue.code is IssueCode.ZONE_CANNOT_BE_LOST for issue in status.issues):
+    if any(issue.code.is_outage or issue.code is IssueCode.ZONE_CANNOT_BE_LOST for issue in status.issues):
         return []
     return [zone_text(zone) for zone in status.zones if not zone.can_be_lost and not status.unasked]
 
@@ -105,12 +105,17 @@ def backup_text(backup: BackupRow) -> str:
     if backup.foreign_repository:
         return "no backups: the repository has those of an earlier cluster of this name; see `raftctl restore --help`"
     parts = [
-        f"last verified backup {last_backup(backup)}",
+        f"last backup {last_backup(backup)}",
         backup_work(backup),
+        backup.last_backup and verified_text(backup.last_verified, backup.verify_seconds),
         backup.restorable_from and f"restores reach back to {backup.restorable_from}",
         f"archive lag {archive_lag(backup)}" + (f" ({backup.archiver} archives)" if backup.archiver else ""),
     ]
     return ", ".join(filter(None, parts))
+
+
+def verified_text(at: str | None, seconds: float | None) -> str:
+    return f"restore verified {at} in {seconds or 0:.0f} s" if at else "no trial restore yet"
 
 
 def last_backup(backup: BackupRow) -> str:
@@ -125,6 +130,8 @@ def archive_lag(backup: BackupRow) -> str:
 def backup_work(backup: BackupRow) -> str:
     if backup.maintaining:
         return f"{backup.maintaining} maintains the repository"
+    if backup.verifying:
+        return f"{backup.verifying} makes a trial restore now"
     return f"{backup.backing_up} makes one now" if backup.backing_up else ""
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from typing import Final
 
 import msgspec
 
@@ -28,13 +29,59 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Schedule(msgspec.Struct, frozen=True):
-    """A base backup is due every `period_seconds`, counted from `offset_seconds` after 1970 began in UTC."""
+    """Something is due every `period_seconds`, counted from `offset_seconds` after 1970 began in UTC."""
 
     period_seconds: float = 86400.0
     offset_seconds: float = 7200.0
 
     def next_after(self, time: float) -> float:
         return time - (time - self.offset_seconds) % self.period_seconds + self.period_seconds
+
+
+WEEKLY: Final = Schedule(7 * 86400.0, 3 * 86400.0 + 7200.0)  # Sunday at 02:00, together with a daily base backup
+
+
+class Outcome(enum.StrEnum):
+    """How a verification has ended. The repository stores these values."""
+
+    PASSED = "passed"
+    SKIPPED = "skipped"  # it could not run, so it says nothing about the backups
+    DIFFERENT = "different"  # the restored rows are not those of the next base backup
+    FAILED = "failed"  # all could be read, but the replay has stopped, or mysqld does not start
+    DAMAGED = "damaged"  # the repository cannot deliver what it has stored
+    IRREPARABLE = "irreparable"  # not even a new base backup can be read back
+
+    @property
+    def is_failure(self) -> bool:
+        return self not in (Outcome.PASSED, Outcome.SKIPPED)
+
+    @property
+    def is_damage(self) -> bool:
+        return self in (Outcome.DAMAGED, Outcome.IRREPARABLE)
+
+
+class Verified(msgspec.Struct, frozen=True, kw_only=True):
+    """What the verifications have shown so far. `serial` is the number of the last one.
+
+    `passed_at`, `seconds`: when a restore from the repository last worked, and how long it took.
+    `outcome`, `why`: of the last one. Only one that compares rows can turn it back to PASSED.
+    `is_unfinished`: a later one has begun. `due_at`: when a base backup is to start for the next; None for never."""
+
+    serial: int = 0
+    passed_at: float | None = None
+    seconds: float | None = None
+    outcome: Outcome = Outcome.PASSED
+    why: str = ""
+    is_unfinished: bool = False
+    due_at: float | None = None
+
+    def is_due(self, now: float) -> bool:
+        return self.due_at is not None and now >= self.due_at
+
+    @property
+    def is_owed(self) -> bool:
+        """Whether every base backup is followed by a verification, whatever the schedule says."""
+        return self.outcome is not Outcome.PASSED or self.is_unfinished
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,7 +92,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     `last_backup`: when the newest base backup that a restore can use was finished.
     `reaches_back`: every point from this time on can be restored. None if not even the newest can.
     `has_gap`: transactions are missing between the newest base backup and the end of the archive.
-    `needs_base`: a base backup is due whatever the schedule says."""
+    `needs_base`: a base backup is due whatever the schedule says.
+    `history`: the one that the cluster continues. `rebuilt`: that of the newest base backup, None if unknown."""
 
     archived: GTIDSet
     complete_to: float
@@ -53,14 +101,22 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     reaches_back: float | None = None
     has_gap: bool = False
     needs_base: bool = False
+    history: str = ""
+    rebuilt: float | None = None
+    verified: Verified = Verified()
 
     def is_base_due(self, schedule: Schedule, now: float) -> bool:
-        return self.needs_base or self.last_backup is None or now >= schedule.next_after(self.last_backup)
+        is_scheduled = self.last_backup is None or now >= schedule.next_after(self.last_backup)
+        return self.needs_base or is_scheduled or self.verified.is_due(now)
+
+    def misses(self, rebuilt: float) -> bool:
+        """Whether no base backup has the rows that the rebuild of that time may have brought."""
+        return bool(rebuilt) and self.rebuilt not in (None, rebuilt)
 
 
 class Duty(enum.StrEnum):
     ARCHIVE = "archive"
-    BASE = "base"  # a base backup if one is due, and then the repository's maintenance
+    BASE = "base"  # a base backup and a verification if they are due, and then the repository's maintenance
 
 
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +132,7 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     lacks: GTIDSet = GTIDSet()
     is_foreign: bool = False
     is_maintaining: bool = False
+    is_verifying: bool = False
     changed_at: float = 0.0
     ended_at: float = 0.0
 
@@ -104,7 +161,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     `executed`: the primary's transactions; None while no primary takes writes. `kept`: those that no failover can cut.
     `duties`: the jobs that should run here. `may_copy`: a CLONE from this mysqld is in nobody's way.
     `lost`: what no member can archive. `changes` differs when a base backup came or went, or a person waits.
-    `survived`: what the new primary had after each accepted loss of writes, by epoch."""
+    `survived`: what the new primary had after each accepted loss of writes, by epoch.
+    `rebuilt`: when the last `member rebuild` ended, 0 if there was none. It may have spread rows that are in no binary
+    log. `covers_rebuild`: a base backup of this member counts as having them."""
 
     lineage: Lineage
     epoch: int
@@ -117,4 +176,10 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     changes: float = 0.0
     required: GTIDSet = GTIDSet()  # as in the cluster state: at first, what the cluster was founded with
     survived: dict[int, GTIDSet] = {}
+    rebuilt: float = 0.0
+    covers_rebuild: bool = True
     summary: Summary | None = None
+
+    def owes_base(self, summary: Summary) -> bool:
+        """Whether a rebuild calls for a base backup of this member."""
+        return self.covers_rebuild and summary.misses(self.rebuilt)

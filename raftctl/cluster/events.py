@@ -119,6 +119,7 @@ class Event(enum.StrEnum):
     WATCHDOG_RESTARTED = "watchdog-restarted", Severity.WARNING
     WATCHDOG_BACK = "watchdog-back", Severity.INFO
     ARCHIVE_GAP = "archive-gap", Severity.WARNING
+    VERIFICATION_FAILED = "verification-failed", Severity.WARNING
     BINLOGS_HELD = "binlogs-held", Severity.INFO
     BINLOGS_RELEASED = "binlogs-released", Severity.INFO
     BINLOGS_NOT_HELD = "binlogs-not-held", Severity.WARNING

@@ -32,7 +32,8 @@ def backup_settings(top: Fields) -> Backup | None:
         repository=_repository(section),
         password_file=_secret_file(section, "password_file"),
         env_file=_secret_file(section, "env_file"),
-        schedule=_schedule(section),
+        schedule=_schedule(section, "schedule", "daily"),
+        verify_schedule=_verify_schedule(section),
         keep_seconds=section.duration("keep", usual.keep_seconds, low=1.0, examples="36h or 14d"),
         archive_interval_seconds=section.duration("archive_interval", usual.archive_interval_seconds, low=1.0),
         work_dir=section.absolute_path("work_dir", ""),
@@ -67,8 +68,15 @@ def _secret_file(section: Fields, key: str) -> str:
     return section.absolute_path(key, "")
 
 
-def _schedule(section: Fields) -> Schedule:
-    written = section.text("schedule", "daily")
+def _verify_schedule(section: Fields) -> Schedule | None:
+    written = section.raw("verify_schedule")
+    if written is not None and (is_unset(written) or str(written).strip().lower() == "never"):
+        return None
+    return _schedule(section, "verify_schedule", "weekly", also="never, ")
+
+
+def _schedule(section: Fields, key: str, usual: str, *, also: str = "") -> Schedule:
+    written = section.text(key, usual)
     text = " ".join(written.lower().split())
     text = _WORDS.get(text, text)
     time = _TIME.fullmatch(text)
@@ -79,8 +87,8 @@ def _schedule(section: Fields) -> Schedule:
     with contextlib.suppress(ValueError):
         period = parse_duration(text)
     if period < 1:
-        hint = 'write hourly, daily, weekly, a duration such as 6h, or a time in UTC in quotes: "02:30", "Sun 02:30"'
-        section.fault("schedule", f"{written!r} is not a schedule", hint=hint)
+        forms = 'hourly, daily, weekly, a duration such as 6h, or a time in UTC in quotes: "02:30", "Sun 02:30"'
+        section.fault(key, f"{written!r} is not a schedule", hint=f"write {also}{forms}")
     return Schedule(period, Schedule().offset_seconds % period)
 
 
@@ -102,6 +110,7 @@ def written_backup(backup: Backup) -> dict[str, str]:
         "password_file": backup.password_file,
         "env_file": backup.env_file,
         "schedule": format_schedule(backup.schedule),
+        "verify_schedule": format_schedule(backup.verify_schedule) if backup.verify_schedule else "never",
         "keep": _in_days(backup.keep_seconds),
         "archive_interval": format_duration(backup.archive_interval_seconds),
         "work_dir": backup.work_dir,

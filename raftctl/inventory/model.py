@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from raftctl.cluster.backups import Schedule
+from raftctl.cluster.backups import WEEKLY, Schedule
 from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
 from raftctl.cluster.names import join_address as join_address  # noqa: PLC0414 (re-exported)
@@ -134,6 +134,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     password_file: str = ""
     env_file: str = ""
     schedule: Schedule = Schedule()
+    verify_schedule: Schedule | None = WEEKLY
     keep_seconds: float = 14 * 86400.0
     archive_interval_seconds: float = 60.0
     work_dir: str = ""

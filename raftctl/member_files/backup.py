@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from raftctl import __version__
-from raftctl.cluster.backups import Schedule
+from raftctl.cluster.backups import WEEKLY, Schedule
 from raftctl.cluster.codec import first_look
 from raftctl.errors import UsageError
 from raftctl.formats import FORMAT, require_readable
@@ -26,6 +26,7 @@ class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):
     password: Secret
     environment: dict[str, Secret] = {}
     schedule: Schedule = Schedule()
+    verify_schedule: Schedule | None = WEEKLY
     keep_seconds: float = 14 * 86400.0
     archive_interval_seconds: float = 60.0
     work_dir: str = "/var/lib/mysql-files"

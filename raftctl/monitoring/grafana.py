@@ -191,13 +191,15 @@ def _over_time() -> list[Panel]:
 
 def _backups() -> list[Panel]:
     last = f"1000 * {_agreed('raftctl_last_backup_timestamp_seconds')}"
+    verified = f"1000 * {_agreed('raftctl_last_verified_timestamp_seconds')}"
     reach = f"time() - {_agreed('raftctl_restorable_from_timestamp_seconds')}"
     lag = f"{_agreed('raftctl_archive_lag_seconds')} >= 0"
     return [
         Panel("row", "Backups"),
         Panel("timeseries", "Archive lag", 12, {"lag": lag}, "The age of the oldest commit that is not archived.", "s"),
-        Panel("stat", "Last verified backup", 6, {"": last}, unit="dateTimeFromNow", empty="none"),
-        Panel("stat", "A restore reaches back", 6, {"": reach}, unit="s"),
+        Panel("stat", "Last backup", 4, {"": last}, unit="dateTimeFromNow", empty="none"),
+        Panel("stat", "Restore verified", 4, {"": verified}, unit="dateTimeFromNow", empty="never"),
+        Panel("stat", "A restore reaches back", 4, {"": reach}, unit="s"),
     ]
 
 

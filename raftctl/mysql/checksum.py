@@ -13,13 +13,14 @@ import collections
 import dataclasses
 import re
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, AccessDenied
 from raftctl.mysql.table_definitions import PRIMARY, Column, Definition, Index, TableName, quoted, shown
+from raftctl.waiting import WATCHED_SECONDS
 
 Key = tuple[str, ...]  # the values of an index's columns; strings are in hex
 RowId = tuple[Key, str]  # where keys may repeat, the row's hash is part of its identity
@@ -186,6 +187,17 @@ class Reader:
         return int(answer["n"]), None if text is None else str(text)
 
 
+def digest_at_rest(conn: Connection, name: TableName, columns: Sequence[Column]) -> tuple[int, str]:
+    """Like `Reader.digest`, for a whole table on a server that nobody else uses. Run it under `watched`.
+
+    CRC32 notices an accident as well as SHA-2 does, in a fraction of the time. It is linear, so changes in two rows
+    could cancel out in a sum: the second CRC32, of the first one's digits, prevents that."""
+    cells = _joined([f"IFNULL(CONCAT({_exact(column, 'CRC32({})'.format)}), 'N')" for column in columns])
+    source = f"FROM {quoted(name.database)}.{quoted(name.table)}"
+    (row,) = conn.query(f"SELECT COUNT(*) AS n, SUM(CRC32(CRC32({cells}))) AS sum {source}", timeout=WATCHED_SECONDS)
+    return row["n"], str(row["sum"])
+
+
 def _joined(parts: Sequence[str]) -> str:
     return f"CONCAT_WS(',', {', '.join(parts)})" if parts else "''"
 
@@ -194,7 +206,7 @@ def _hashed(expression: str) -> str:
     return f"LEFT(SHA2({expression}, 256), 16)"  # the latest versions of MySQL have neither MD5 nor SHA1
 
 
-def _exact(column: Column) -> str:
+def _exact(column: Column, hashed: Callable[[str], str] = _hashed) -> str:
     """Return an expression that tells all values of the column apart, in short ASCII without `,`, `=` and `;`."""
     name = quoted(column.name)
     if column.kind in ("enum", "set"):
@@ -203,7 +215,7 @@ def _exact(column: Column) -> str:
         return f"CAST({name} AS DOUBLE)"  # as text, a FLOAT has only six digits
     if column.kind in _NUMBERS:
         return f"{name} + 0"
-    return name if column.kind in _TIMES else _hashed(name)
+    return name if column.kind in _TIMES else hashed(name)
 
 
 def _literal(column: Column, value: str) -> str:

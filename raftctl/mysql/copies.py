@@ -5,6 +5,7 @@ All raises MySQLError. https://dev.mysql.com/doc/refman/8.4/en/clone-plugin-loca
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -15,6 +16,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.replication.clone import xid_of
 from raftctl.mysql.table_definitions import quoted
 from raftctl.secret import Secret
 from raftctl.waiting import WATCHED_SECONDS
@@ -23,13 +25,21 @@ RESTORE_USER: Final = "raftctl_restore"  # exists only on a copy, and only while
 CHANNEL: Final = "restore"
 LONG_SECONDS: Final = 48 * 3600.0  # for one statement that reads all the data
 
-# What the data were made with, and what decides the result of a statement that is logged as text.
-_OF_THE_DATA: Final = (
-    *("lower_case_table_names", "innodb_page_size", "innodb_data_file_path", "character_set_server"),
-    *("collation_server", "partial_revokes", "innodb_default_row_format", "innodb_file_per_table"),
-    *("innodb_strict_mode", "default_storage_engine", "ngram_token_size", "innodb_ft_min_token_size"),
-    *("innodb_ft_max_token_size", "innodb_ft_enable_stopword", "restrict_fk_on_non_standard_key"),
-    *("automatic_sp_privileges", "innodb_native_foreign_keys"),
+_OF_THE_FILES: Final = ("lower_case_table_names", "innodb_page_size", "innodb_data_file_path")
+# These decide the result of a statement that is logged as text, and the binary log does not have them.
+_OF_STATEMENTS: Final = (
+    *("character_set_server", "collation_server", "partial_revokes", "innodb_default_row_format"),
+    *("innodb_file_per_table", "innodb_strict_mode", "default_storage_engine", "ngram_token_size"),
+    *("innodb_ft_min_token_size", "innodb_ft_max_token_size", "innodb_ft_enable_stopword"),
+    *("restrict_fk_on_non_standard_key", "automatic_sp_privileges", "innodb_native_foreign_keys"),
+    *("div_precision_increment", "default_week_format", "block_encryption_mode", "group_concat_max_len"),
+)
+# A replay must accept whatever the primary has accepted, also under a setting that one session had for a moment.
+WITHOUT_LIMITS: Final = (
+    *("--log-bin-trust-function-creators=ON", "--partial-revokes=ON", "--innodb-strict-mode=OFF"),
+    *("--loose-restrict-fk-on-non-standard-key=OFF", "--replica-type-conversions=ALL_NON_LOSSY"),
+    *("--max-heap-table-size=16G", "--max-points-in-geometry=1048576", "--max-sp-recursion-depth=255"),
+    *("--cte-max-recursion-depth=4294967295", "--regexp-time-limit=0", "--thread-stack=8M"),
 )
 _OF_THE_HOST: Final = (
     *("basedir", "plugin_dir", "lc_messages_dir", "character_sets_dir", "innodb_use_native_aio", "mecab_rc_file"),
@@ -41,6 +51,10 @@ _TABLES: Final = """
 SELECT TABLE_SCHEMA AS db, TABLE_NAME AS name, ENGINE AS engine FROM information_schema.TABLES
 WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA <> 'performance_schema' AND (TABLE_SCHEMA, ENGINE) <> ('mysql', 'CSV')
 """
+_DISCARDED: Final = "SELECT NAME FROM information_schema.INNODB_TABLESPACES WHERE STATE = 'discarded'"
+_EXPIRED: Final = """SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE account_locked = 'N'
+AND (password_expired = 'Y' OR password_last_changed + INTERVAL NULLIF(password_lifetime, 0) DAY < NOW())"""
+_NAMED: Final = 10
 _APPLIER_ERRORS: Final = """
 SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER
 UNION ALL
@@ -58,9 +72,12 @@ class Keyring(NamedTuple):
 
 
 class Setup(NamedTuple):
-    """The options that another mysqld needs for a copy of this server's `data`, and on its `host`."""
+    """The options that another mysqld needs for a copy of this server's `data`, and on its `host`.
+
+    `statements`: the part of `data` that may change in the life of a data directory."""
 
     data: tuple[str, ...]
+    statements: tuple[str, ...]
     host: tuple[str, ...]
     keyring: Keyring | None
 
@@ -78,18 +95,31 @@ def read_setup(conn: Connection) -> Setup:
     values = variables.pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables")
     # CLONE puts all files into one directory. With the member's paths, the other mysqld would write to its files.
     values["innodb_data_file_path"] = re.sub(r"[^;]*/", "", values["innodb_data_file_path"])
-    data, host = (
-        [f"--loose-{n}={values[n]}" for n in names if values.get(n)] for names in (_OF_THE_DATA, _OF_THE_HOST)
+    files, statements, host = (
+        [f"--loose-{n}={values[n]}" for n in names if values.get(n)]
+        for names in (_OF_THE_FILES, _OF_STATEMENTS, _OF_THE_HOST)
     )
+    # mysqld does not start with a named zone that its tables lack, and they may have been loaded after the base backup.
+    zone = values["time_zone"]
+    (statements if re.fullmatch(r"SYSTEM|[-+].*", zone) else files).append(f"--default-time-zone={zone}")
     plugins = variables.pairs(conn, _PLUGINS)
-    data += [f"--plugin-load-add={name}" for name, kind in plugins.items() if kind in ("FTPARSER", "AUTHENTICATION")]
+    statements += [
+        f"--plugin-load-add={name}" for name, kind in plugins.items() if kind in ("FTPARSER", "AUTHENTICATION")
+    ]
     component = variables.pairs(
         conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status"
     )
     plugin = next((name for name, kind in plugins.items() if kind == "KEYRING"), "")
     file = values.get("keyring_file_data") or component.get("Data_file", "")
     keyring = Keyring(plugin, file, values["datadir"], values["plugin_dir"]) if plugin or component else None
-    return Setup(tuple(data), tuple(host), keyring)
+    return Setup((*files, *statements), tuple(statements), tuple(host), keyring)
+
+
+def zone_offsets(conn: Connection) -> str:
+    """Return a hash of how the system's time zone converts times, in the winters and summers of many years."""
+    days = (f"{year}-{month}-15" for year in range(1971, 2038, 3) for month in (1, 7))
+    converted = ", ".join(f"TO_SECONDS(CONVERT_TZ('{day}', '+00:00', 'SYSTEM'))" for day in days)
+    return str(conn.scalar(f"SELECT CRC32(CONCAT_WS(',', {converted}))"))
 
 
 def encrypts_logs(conn: Connection) -> bool:
@@ -140,6 +170,23 @@ def check_table(conn: Connection, table: Table) -> None:
     texts = [row["Msg_text"] for row in rows]
     if texts[-1] != "OK" and not any("discarded" in text for text in texts):
         raise MySQLError(f"the table {table} is damaged: {'; '.join(texts)}")
+
+
+def obstacles(conn: Connection) -> Iterator[str]:
+    """Describe what in these data will block an application, and what to do about it."""
+    if prepared := [xid_of(row) for row in conn.query("XA RECOVER CONVERT XID")]:
+        yield (
+            f"prepared XA transactions hold their row locks, and their changes are not visible: {_some(prepared)}. "
+            "End each with XA COMMIT or XA ROLLBACK, as its transaction manager has decided"
+        )
+    if discarded := [row["NAME"] for row in conn.query(_DISCARDED, timeout=LONG_SECONDS)]:
+        yield f"tables without a tablespace cannot be used: {_some(discarded)}. Import it, or drop them"
+    if expired := list(variables.column(conn, _EXPIRED)):
+        yield f"the passwords of these accounts have expired: {_some(expired)}. Set new ones with ALTER USER"
+
+
+def _some(names: list[str]) -> str:
+    return "; ".join(names[:_NAMED]) + (f"; and {len(names) - _NAMED} more" if names[_NAMED:] else "")
 
 
 def account_statements(password: Secret) -> str:

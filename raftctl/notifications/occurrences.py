@@ -37,7 +37,7 @@ TRANSIENT_SECONDS: Final = Urgency.TRANSIENT.value
 # A member with one of these is lost. Its other issues follow from that, or cannot be seen.
 AWAY: Final = frozenset(code for code in IssueCode if code.entry.revive)
 RETURNING: Final = AWAY | {code for code in IssueCode if code.entry.on_the_way_back}
-CRITICAL: Final = frozenset(code for code in IssueCode if code.critical)
+CRITICAL: Final = frozenset(code for code in IssueCode if code.is_outage)
 URGENT: Final = frozenset(code for code in IssueCode if code.entry.message_after_seconds == BRIEF_SECONDS)
 
 _ROUTINE: Final = frozenset({Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED})
@@ -58,6 +58,7 @@ _SUMMARIES: Final[Mapping[str, str]] = {
     Event.UNACKNOWLEDGED_REMOVED: "{member}: unacknowledged transactions removed",
     Event.UNACKNOWLEDGED_KEPT: "{member}: unacknowledged transactions kept",
     Event.ARCHIVE_GAP: "the archive of the binary logs has a gap",
+    Event.VERIFICATION_FAILED: "a trial restore of the backups has failed",
     Event.HOOK: "{member}: a hook has failed",
     Event.NOTIFY_FAILED: "{member} cannot deliver notifications",
 }

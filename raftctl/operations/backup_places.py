@@ -10,8 +10,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from raftctl.backup.aside import Mysqld, Progress
-from raftctl.backup.jobs import Hurry, Job, explained
+from raftctl.backup.catalog import Verification
+from raftctl.backup.jobs import Hurry, Job, StoreVerification, explained
 from raftctl.backup.restore import Target
 from raftctl.backup.site import Site
 from raftctl.bootstrap.backups import settings_for
@@ -23,7 +26,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.errors import RaftctlError, RefusedError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.operations.backup_jobs import run_on_member
-from raftctl.planner.backup_duties import base_candidates, base_member, newest_summary
+from raftctl.planner.backup_duties import base_candidates, base_member, committed, newest_summary
 from raftctl.waiting import Deadline
 
 R = TypeVar("R")
@@ -47,13 +50,20 @@ class Seen(NamedTuple):
     state: ClusterState
     reports: dict[str, MemberReport]
 
+    @property
+    def archiver(self) -> str:
+        jobs = {name: report.backup.archive for name, report in self.reports.items() if report.backup}
+        return next((name for name, job in jobs.items() if job.runs and not job.error), self.state.last_primary)
+
 
 def name_of(place: Place) -> str:
     return place.name if place else "this machine"
 
 
 class Places:
-    """`on`: the only member to use. `scratch` and `find_mysqld` are for this machine. Calls raise RaftctlError."""
+    """`on`: the only member to use. `scratch` and `find_mysqld` are for this machine. Calls raise RaftctlError.
+
+    `source`: another cluster in the repository, whose backups the jobs are to read."""
 
     def __init__(
         self,
@@ -62,6 +72,7 @@ class Places:
         on: str | None,
         scratch: Callable[[], Path],
         find_mysqld: Callable[[ClusterInventory], Mysqld],
+        source: str = "",
     ) -> None:
         self.inventory = inventory = managed_cluster(options)
         self._settings = settings_for(inventory, None)
@@ -76,12 +87,14 @@ class Places:
         self._unfit: dict[str, RaftctlError] = {}
         self._reported = Deadline(REPORT_SECONDS)
         self._is_silent = False
+        self.source = "" if source == inventory.name else source
 
     # --- jobs ------------------------------------------------------------------------------------------
 
     def run(self, place: Place, job: Job[R], progress: Progress) -> R:
         settings = settings_for(self.inventory, place) if place else self._settings
         assert settings is not None
+        settings = replace(settings, cluster=self.source or settings.cluster)
         if place is not None:
             return run_on_member(place, settings, job, progress)
         with explained():
@@ -175,13 +188,23 @@ class Places:
         self._is_silent = True
         return None
 
+    def own_history(self) -> str:
+        """Return the history that the cluster continues, "" if it has none or does not answer."""
+        seen = None if self.source else self.look()
+        return summary.history if seen and (summary := newest_summary(seen.reports)) else ""
+
+    def report(self, result: Verification, progress: Progress) -> None:
+        """Tell the cluster how a restore of its own history has ended. After a failure, it makes a new base backup."""
+        if result.history == self.own_history() and (seen := self.look()):
+            self.run(self.inventory.host(seen.archiver), StoreVerification(result=result), progress)
+
     def wait_for_archive(self, target: Target, progress: Progress) -> bool:
         """Wait until the archive has reached `target`, or the start of this command. False if that is not certain."""
         deadline = Deadline(self._options.timeout or self._interval_seconds + ROUND_SECONDS)
-        committed, has_hurried = None, False
+        wanted, has_hurried = None, False
         for _ in deadline.tries(_POLL_SECONDS):
             is_fresh = self._reported.has_passed
-            if (seen := self.look()) is None:
+            if self.source or (seen := self.look()) is None:
                 return False
             jobs = [report.backup.archive for report in seen.reports.values() if report.backup]
             if any(job.is_foreign for job in jobs) or all(job.error for job in jobs):
@@ -191,17 +214,17 @@ class Places:
                 return True
             if summary and target.time is not None and target.time <= summary.complete_to:
                 return True
-            if primary is None or primary.observation is None or primary.backup is None:
-                return False
-            if target.time is not None and target.time > primary.backup.now + REPORT_SECONDS:
+            executed = primary.observation.gtid_executed if primary and primary.observation else committed(*seen)
+            now = max(report.backup.now for report in seen.reports.values() if report.backup)
+            if executed is None or (target.time is not None and target.time > now + REPORT_SECONDS):
                 return False
             if target.time is None and is_fresh:
-                committed = committed or primary.observation.gtid_executed
-                if summary and committed <= summary.archived:
+                wanted = wanted or executed
+                if summary and wanted <= summary.archived:
                     return True
-            if is_fresh and not has_hurried and (target.time or 0.0) <= primary.backup.now:
+            if is_fresh and not has_hurried and (target.time or 0.0) <= now:
                 has_hurried = True
                 progress("waiting for the archive", None)
                 with contextlib.suppress(RaftctlError):  # its next round comes anyway
-                    self.run(self.inventory.host(seen.state.primary), Hurry(), progress)
+                    self.run(self.inventory.host(seen.archiver), Hurry(), progress)
         return False

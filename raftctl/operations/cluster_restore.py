@@ -84,7 +84,7 @@ class ClusterRestore:
         self.progress, self._timeout = progress, timeout or TIMEOUT_SECONDS
         self._secrets = load_secrets(cluster.credentials / "secrets.json")
         self._command = rules.command_for(target)
-        self._is_latest = target.time is None and not target.before and not target.history
+        self._is_latest = target.time is None and not (target.before or target.history or target.cluster)
         self._is_foreign = self._is_open = False
         self.warnings: list[str] = []
         progress("asking every host", None)
@@ -210,6 +210,8 @@ class ClusterRestore:
         host = self._cluster.host(member or self.primary)
         if (settings := settings_for(self._cluster, host)) is None:
             raise UsageError(f"{self._cluster.name} has no backups", hint="set backup.repository in the inventory")
+        if self._target.cluster and isinstance(job, PlanRestore | jobs.Build):  # these only read the repository
+            settings = replace(settings, cluster=self._target.cluster)
         return run_on_member(host, settings, job, self.progress)
 
     def _order(self, gtids: GTIDSet) -> Order:
@@ -236,13 +238,19 @@ class ClusterRestore:
         ):
             text, hint = "the hosts differ in raftctl's version or passwords", "run `raftctl bootstrap`"
             raise RefusedError(text, reason="hosts-differ", hint=hint)
-        self.plan = self._run(PlanRestore(target=self._target), rules.choose_primary(state, self._seen))
+        reader = rules.choose_primary(state, self._seen)
+        archive = self._run(jobs.JudgeArchive(order=self._order(self._written.gtids)), reader)
+        self._target = replace(self._target, own=archive.history)
+        self.plan = self._run(PlanRestore(target=self._target), reader)
+        if self._target.history == archive.history and self._target.time is None and not self._target.before:
+            self._is_latest |= bool(archive.history)
         primary, branch = self._choose_primary(), rules.branch_prefix(self._command) + random.token_hex(4)
         self._mark = Mark(command=self._command, incarnation=state.incarnation, branch=branch, primary=primary)
         self._run(jobs.CheckFit(route=self.plan.route))
-        archive = self._run(jobs.JudgeArchive(order=self._order(self._written.gtids)))
         self._is_foreign = archive.is_foreign
-        self.warnings += rules.losses(state, self.plan, self._written, archive, is_latest=self._is_latest)
+        self.warnings += rules.losses(
+            state, self.plan, self._written, archive, is_latest=self._is_latest, source=self._target.cluster
+        )
         self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
 
     def _resume(self, mark: Mark) -> None:
@@ -258,13 +266,18 @@ class ClusterRestore:
     # --- while there is a way back ---------------------------------------------------------------------
 
     def _build(self) -> None:
-        self._run(jobs.Build(plan=self.plan))
+        self._build_copy(is_rehearsed=False)
         if self._written.is_all and not self._is_foreign:
             # Neither a backlog nor a repository that refuses writes is to show only when the cluster has stopped.
             self._archive_on([self.primary, *sorted(self._seen.keys() - {self.primary})], jobs.Archive())
             self._move_on()
         else:
             self._run(jobs.TryWriting())
+
+    def _build_copy(self, *, is_rehearsed: bool) -> None:
+        built = self._run(jobs.Build(plan=self.plan, is_rehearsed=is_rehearsed, falls_back=not self._target.base))
+        self.plan = replace(self.plan, route=built.route)
+        self._mark = replace(self._mark, notes=(*self._mark.notes, *built.notes))
 
     def _say_held(self, error: BaseException) -> None:
         if files := [f"{name}:{self._hosts[name].directory}/{HOLD.name}" for name in sorted(self._holds)]:
@@ -280,7 +293,7 @@ class ClusterRestore:
             before = self.plan.route
             self.plan = self._run(PlanRestore(target=replace(self._target, base=before.base.copy)))
             if (self.plan.route.history, self.plan.route.gtids) != (before.history, before.gtids):
-                self._run(jobs.Build(plan=self.plan, is_rehearsed=True))
+                self._build_copy(is_rehearsed=True)
 
     def _store(self, mark: Mark) -> None:
         self._mark = mark
@@ -332,7 +345,7 @@ class ClusterRestore:
         except RefusedError as error:
             if is_strict:
                 raise
-            self._mark = replace(self._mark, notes=(str(error),))
+            self._mark = replace(self._mark, notes=(*self._mark.notes, str(error)))
         self._move_on()
         secured = self.plan.route.gtids if self._is_latest else now.gtids
         if is_strict and (left := (now.gtids | rules.written(self._state, self._observe()).gtids) - secured):
@@ -373,8 +386,7 @@ class ClusterRestore:
 
     def _build_again(self) -> None:
         """The copy may be gone, or its host. No rehearsal can protect data that are given up already."""
-        has_begun = self._hosts[self.primary].has_given_up()
-        self._run(jobs.Build(plan=self.plan, is_rehearsed=has_begun))
+        self._build_copy(is_rehearsed=self._hosts[self.primary].has_given_up())
 
     def _install(self) -> None:
         primary, route = self._hosts[self.primary], self.plan.route
@@ -388,7 +400,7 @@ class ClusterRestore:
         if installed.server_uuid == self._seen[self.primary].server_uuid:
             raise HostError(f"{self.primary} has kept its server UUID", hint=f"see `raftctl logs {self.primary}`")
         primary.write(scheduled_events.FILE.name, to_json(installed.events.known))
-        notes = list(self._mark.notes)
+        notes = [*self._mark.notes, *installed.obstacles]
         if names := ", ".join(installed.events.undecided):
             notes.append(f"these events may have been disabled, or have run: {names}. Enable those that must run")
         try:

@@ -24,6 +24,7 @@ def command_for(target: Target) -> str:
     words = ["--latest"] if target.time is None else ["--to-time", timestamp(target.time)]
     words = ["--before-gtid", str(target.before)] if target.before else words
     words += ["--history", target.history] * bool(target.history) + ["--backup", target.base] * bool(target.base)
+    words += ["--from", target.cluster] * bool(target.cluster)
     return shlex.join(["raftctl", "restore", *words])
 
 
@@ -114,8 +115,10 @@ def still_applies(state: ClusterState, seen: Seen) -> bool:
     return any((one.channel and one.channel.applier_running) or (one.group and one.group.members) for one in behind)
 
 
-def losses(state: ClusterState, plan: Plan, now: Written, archive: Standing, *, is_latest: bool) -> Iterator[str]:
-    """Say what the restore gives up."""
+def losses(
+    state: ClusterState, plan: Plan, now: Written, archive: Standing, *, is_latest: bool, source: str = ""
+) -> Iterator[str]:
+    """Say what the restore gives up. `source`: the other cluster from whose backups it takes the data."""
     yield from plan.warnings
     if archive.is_foreign:
         yield (
@@ -125,8 +128,16 @@ def losses(state: ClusterState, plan: Plan, now: Written, archive: Standing, *, 
     elif not now.is_all:
         yield "the primary's data cannot be read, so acknowledged writes that are not archived may be lost for good"
     if archive.has_gap:
-        yield "no backup leads to the present data, so they are lost for good. `raftctl backup create` would keep them"
-    if not is_latest:
+        yield (
+            "no backup reaches the current data, so they cannot be recovered after this restore. To keep them, run "
+            "`raftctl backup create` first"
+        )
+    if source:
+        yield (
+            f"all data of {state.cluster} are replaced by those of {source}, also accounts and passwords. The "
+            f"scheduled events of {source} will run here too"
+        )
+    elif not is_latest:
         later = plan.left_out if archive.is_foreign else plan.left_out | (now.gtids - plan.route.gtids)
         yield (
             f"all writes after {timestamp(plan.time)} are given up, also changes of accounts: {later.count()} "

@@ -1,7 +1,9 @@
 """Decide who archives the binary log, who makes base backups, and which transactions these may hold (rule R19).
 
-The primary archives: its binary log is what the cluster has committed. While it cannot, one replica after the other
-tries. Each member decides from the Raft log and the reports that it gets. They need not agree: the archive is indexed
+The primary archives: its binary log is what the cluster has committed. While it cannot, or its controller is
+down, one replica after the other tries.
+
+Each member decides from the Raft log and the reports that it gets. They need not agree: the archive is indexed
 by GTID, so two archivers only store some transactions twice."""
 
 from __future__ import annotations
@@ -18,6 +20,8 @@ from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
 Reports = Mapping[str, MemberReport]  # only of the members that answer
 
+REBUILT_SECONDS: Final = 300.0  # for a rebuilt member to begin the base backup, before another one does
+_DEAF_SECONDS: Final = 10.0
 _NEEDS_NO_DONOR: Final = (MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.DOWN)
 
 
@@ -39,9 +43,18 @@ def _survived(state: ClusterState) -> dict[int, GTIDSet]:
     return found
 
 
+def last_rebuild(state: ClusterState) -> tuple[str, float]:
+    """Return the member and the time of the last rebuild that a person asked for: ("", 0) if there was none."""
+    ends = (one for one in reversed(state.history) if one.kind == Event.COMPLETE_REBUILD)
+    return next(((one.member, one.at_ms / 1000) for one in ends), ("", 0.0))
+
+
 def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
-    executed = _executed(state, reports)
+    executed, (rebuilt, rebuilt_at) = committed(state, reports), last_rebuild(state)
     archivers = _with_backups([state.primary, *whole_replicas(state, reports)], reports)
+    if state.primary not in reports:
+        archivers = _with_backups(list(_following(state, reports)), reports)
+    now = told.now if me in reports and (told := reports[me].backup) else 0.0
     duties = {Duty.BASE} if base_member(state, reports) == me else set()
     for name, told in archivers.items():
         if name == me:
@@ -62,6 +75,8 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
         required=state.required_gtids,
         survived=_survived(state),
+        rebuilt=rebuilt_at,
+        covers_rebuild=rebuilt in (me, state.primary) or abs(now - rebuilt_at) > REBUILT_SECONDS,
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),
     )
@@ -87,7 +102,11 @@ def base_member(state: ClusterState, reports: Reports) -> str:
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
     """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
-    replicas = whole_replicas(state, reports)
+    replicas, (rebuilt, at), summary = whole_replicas(state, reports), last_rebuild(state), newest_summary(reports)
+    if rebuilt in replicas:  # it alone may have rows that the primary got without the binary log
+        is_peer = state.members[rebuilt].role is state.members[replicas[0]].role
+        if is_peer or (summary and summary.misses(at)):
+            replicas.sort(key=lambda name: name != rebuilt)
     is_settled = all(report.mysql is None or report.mysql.state in _NEEDS_NO_DONOR for report in reports.values())
     if replicas or not is_settled or state.rebuilds or state.joining or _executed(state, reports) is None:
         return replicas
@@ -114,6 +133,36 @@ def whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
     others = [one for one in others if one.name not in state.drains and not state.is_to_go(one.name)]
     others.sort(key=lambda one: (one.role is MemberRole.ASYNC, -one.priority, one.name), reverse=True)
     return [one.name for one in others if is_whole(reports[one.name])]
+
+
+def committed(state: ClusterState, reports: Reports) -> GTIDSet | None:
+    """Return the primary's transactions, None while no primary takes writes.
+
+    Its mysqld works on without its controller (rule R14). Then the replicas tell what they have received from it."""
+    if state.primary in reports:
+        return _executed(state, reports)
+    following = _following(state, reports)
+    return GTIDSet.union_of(following.values()) if following else None
+
+
+def _following(state: ClusterState, reports: Reports) -> dict[str, GTIDSet]:
+    """Return the replicas of the sync set that hear the primary's mysqld, and what they have got from it."""
+    found = {}
+    for name in whole_replicas(state, reports) if state.phase is Phase.STEADY else ():
+        if name not in state.sync_set or (seen := reports[name].observation) is None:
+            continue
+        if seen.group and seen.group.has_majority and seen.group.primary:
+            hears = True
+        else:
+            channel, source = seen.channel, state.members[state.primary].mysql
+            hears = channel is not None and channel.source == source and channel.hears(_DEAF_SECONDS)
+        if hears and state.required_gtids <= seen.holds:  # nobody can judge now whether its own ones are errant
+            found[name] = seen.holds - (seen.holds.restrict(seen.server_uuid) - state.required_gtids - _known(reports))
+    return found
+
+
+def _known(reports: Reports) -> GTIDSet:
+    return summary.archived if (summary := newest_summary(reports)) else GTIDSet()
 
 
 def _executed(state: ClusterState, reports: Reports) -> GTIDSet | None:

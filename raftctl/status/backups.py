@@ -9,11 +9,11 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from raftctl.cluster.backups import Summary
+from raftctl.cluster.backups import Outcome, Summary, Verified
 from raftctl.cluster.events import Event
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.backup_duties import base_member, newest_summary
+from raftctl.planner.backup_duties import base_member, committed, last_rebuild, newest_summary
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import BackupRow, Issue, IssueCode
 
@@ -51,6 +51,7 @@ class _Backups:
         self._archiver = next((n for n, one in self._told.items() if one.archive.runs and not one.archive.error), None)
         self._main = self._told[self._archiver or next(iter(self._told))]
         self._now, self._summary = self._main.now, newest_summary(self._reports)
+        self._committed = committed(state, self._reports)
         self._since = self._now - max(one.now - one.since for one in self._told.values())
 
     def row(self) -> BackupRow:
@@ -58,6 +59,7 @@ class _Backups:
         is_foreign = any(one.archive.is_foreign for _, one in told)
         summary = None if is_foreign else self._summary
         first = math.ceil(summary.reaches_back) if summary and summary.reaches_back else None
+        verified = summary.verified if summary else Verified()
         return BackupRow(
             last_backup=_utc(summary.last_backup) if summary and summary.last_backup else None,
             archive_lag_seconds=self._lag_seconds(summary) if summary else None,
@@ -68,11 +70,15 @@ class _Backups:
             backing_up=next((name for name, one in told if one.base.runs and not one.base.is_maintaining), None),
             maintaining=next((name for name, one in told if one.base.runs and one.base.is_maintaining), None),
             foreign_repository=is_foreign,
+            last_verified=_utc(verified.passed_at) if verified.passed_at else None,
+            verify_seconds=verified.seconds,
+            verifying=next((name for name, one in told if one.base.runs and one.base.is_verifying), None),
         )
 
     def _lag_seconds(self, summary: Summary) -> float:
-        """If the primary does not answer, assume that it has commits which are not archived."""
-        if self._primary and self._primary.gtid_executed <= summary.archived:
+        """If nobody knows what the primary has, assume that it has commits which are not archived."""
+        executed = self._primary.gtid_executed if self._primary else self._committed
+        if executed is not None and executed <= summary.archived:
             return 0.0
         return round(max(self._now - max(summary.complete_to, self._main.caught_up_at), 0.0), 3)
 
@@ -87,6 +93,8 @@ class _Backups:
         if summary and summary.has_gap:
             text = "the archive has a gap: no restore reaches the present until there is a new base backup"
             yield Issue(IssueCode.ARCHIVE_GAP, None, text)
+        if summary:
+            yield from self._doubts(summary, row)
         if self._is_stalled(row):  # the other jobs then fail too, usually for the same reason
             what = f"is stalled at {_utc(summary.complete_to)}" if summary else "is stalled"
             why = "the repository is slow or does not answer" if row.archiver else "no member archives"
@@ -98,6 +106,23 @@ class _Backups:
         if errors := self._errors(of_maintenance=True):
             yield Issue(IssueCode.BACKUP_MAINTENANCE_FAILING, None, f"the repository's maintenance {errors[-1]}")
 
+    def _doubts(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:
+        verified, (rebuilt, at) = summary.verified, last_rebuild(self._state)
+        if summary.misses(at):
+            text = (
+                f"{rebuilt} was rebuilt, and no base backup has yet the rows that it may have got without a binary log"
+            )
+            yield Issue(IssueCode.BACKUP_OUTDATED, None, text)
+        if verified.outcome is Outcome.IRREPARABLE:
+            yield Issue(IssueCode.REPOSITORY_DAMAGED, None, f"a new base backup cannot be read back: {verified.why}")
+        elif verified.outcome.is_failure:
+            yield Issue(IssueCode.VERIFICATION_FAILED, None, f"a trial restore has failed: {verified.why}")
+        elif verified.outcome is Outcome.SKIPPED or (
+            verified.is_unfinished and not (row.backing_up or row.maintaining)
+        ):
+            why = verified.why or "its job has ended without a result"
+            yield Issue(IssueCode.VERIFICATION_SKIPPED, None, f"the backups could not be verified: {why}")
+
     def _is_stalled(self, row: BackupRow) -> bool:
         limit = 2 * self._main.interval_seconds + SLACK_SECONDS + (MAINTENANCE_SECONDS if row.maintaining else 0.0)
         maintained = max(one.base.changed_at + self._now - one.now for one in self._told.values())
@@ -107,14 +132,15 @@ class _Backups:
         if self._summary and change and change[0] - worked > limit:
             return True  # it was so before the primary changed
         # Nobody archives without a primary, and that is another problem.
-        return bool(self._primary and self._primary.writable) and self._now - max([worked, *change]) > limit
+        takes_writes = self._primary.writable if self._primary else self._committed is not None
+        return takes_writes and self._now - max([worked, *change]) > limit
 
     def _why_overdue(self, summary: Summary, row: BackupRow) -> str:
         schedule, last = self._main.schedule, summary.last_backup
-        if not summary.is_base_due(schedule, self._now):
+        if not (summary.is_base_due(schedule, self._now) or summary.misses(last_rebuild(self._state)[1])):
             return ""
         if len(errors := self._errors(of_maintenance=False)) > 1:
-            return f"it {errors[-1]}"
+            return f"it {errors[-1]}" + ("; a verification waits for it" if summary.verified.is_due(self._now) else "")
         late = self._now - (schedule.next_after(last) if last else self._since)
         if late > NO_MEMBER_SECONDS and not base_member(self._state, self._reports):
             return "no member is fit to make it"

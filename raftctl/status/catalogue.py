@@ -121,6 +121,11 @@ class IssueCode(enum.StrEnum):
     def critical(self) -> bool:
         return self.entry.is_critical
 
+    @property
+    def is_outage(self) -> bool:
+        """Whether it is critical for the running cluster, and not only for its backups."""
+        return self.critical and self.entry.concerns_availability
+
     # Writes do not work, or are not safe
     NO_QUORUM = Entry(
         "no-quorum",
@@ -656,6 +661,42 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.BACKUP,),
         advice="run `raftctl backup create`: it makes one now, or says why it cannot",
         begun="a base backup is overdue",
+    )
+    BACKUP_OUTDATED = Entry(
+        "backup-outdated",
+        meaning="a member was rebuilt after the newest base backup. That may have spread rows which are in no binary "
+        "log, so no restore would have them",
+        topics=(Topic.BACKUP,),
+        advice="a new base backup follows by itself",
+        urgency=Urgency.NEVER,
+        alert_after="6h",
+    )
+    VERIFICATION_FAILED = Entry(
+        "verification-failed",
+        meaning="the last trial restore has failed, or gave other rows than the next base backup has. It ends when a "
+        "later one passes",
+        topics=(Topic.BACKUP,),
+        advice="raftctl repairs the repository, makes a new base backup, and tries again. If rows differ, run "
+        "`raftctl checksum`, and look for sessions with `sql_log_bin = 0`",
+        urgency=Urgency.NEVER,
+    )
+    VERIFICATION_SKIPPED = Entry(
+        "verification-skipped",
+        meaning="a scheduled trial restore could not run or finish, for example without room or memory. It is tried "
+        "again with each base backup",
+        topics=(Topic.BACKUP,),
+        advice="remove the cause, and run `raftctl backup create --verify`",
+        begun="the backups could not be verified",
+    )
+    REPOSITORY_DAMAGED = Entry(
+        "repository-damaged",
+        meaning="not even a new base backup can be read back, and the hosts cannot repair the repository. Probably "
+        "nothing can be restored",
+        severity=Severity.CRITICAL,
+        topics=(Topic.BACKUP,),
+        advice="run `raftctl backup expire --repair` with restic 0.17 or later, or choose another backup.repository. "
+        "Then run `raftctl backup create`",
+        begun="the backup repository is damaged",
     )
     BACKUP_MAINTENANCE_FAILING = Entry(
         "backup-maintenance-failing",

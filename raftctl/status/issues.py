@@ -407,7 +407,7 @@ def _held_back(evidence: Evidence) -> tuple[Issue, ...]:
 
 
 def single_points(causes: Mapping[str, str], others: tuple[Issue, ...]) -> tuple[Issue, ...]:
-    if any(issue.code.critical for issue in others):
+    if any(issue.code.is_outage for issue in others):
         return ()  # the present trouble comes first
     return tuple(
         Issue(IssueCode.SINGLE_POINT_OF_FAILURE, name, f"if {name} is lost, writes stop: {cause}")
@@ -429,7 +429,7 @@ def needed_zones(evidence: Evidence, zones: tuple[ZoneTolerance, ...], others: t
     if state is None or state.settings.durability != ZONE_DURABILITY or state.phase is not Phase.STEADY:
         return ()
     is_unseen = any(name in evidence.heard and name not in evidence.facts for name in state.voting_members)
-    if is_unseen or any(issue.code.critical for issue in others):
+    if is_unseen or any(issue.code.is_outage for issue in others):
         return ()
     if not is_zoned(state):
         text = (

@@ -232,12 +232,14 @@ class VipRow(msgspec.Struct, frozen=True):
 class BackupRow(msgspec.Struct, frozen=True):
     """The backups, as the archiver has last seen the repository. Points in time are in RFC 3339.
 
-    `last_backup`: when the newest verified base backup was finished.
+    `last_backup`: when the newest base backup was finished.
+    `last_verified`, `verify_seconds`: when a trial restore last worked, and how long it took.
     `archive_lag_seconds`: the age of the oldest commit that is not archived, 0 if all are.
     `restorable_from`, `restorable_to`: a restore reaches every point between them. None without a base backup, and
     after a gap until the next one.
     `archiver`: the member that archives now. `error`: why a member's last attempt to archive has failed.
     `backing_up`, `maintaining`: the member that makes a base backup now, and the one that maintains the repository.
+    `verifying`: the member that makes a trial restore now.
     `foreign_repository`: it has the backups of an earlier cluster of this name, so nothing is written to it."""
 
     last_backup: str | None = None
@@ -249,6 +251,9 @@ class BackupRow(msgspec.Struct, frozen=True):
     backing_up: str | None = None
     maintaining: str | None = None
     foreign_repository: bool = False
+    last_verified: str | None = None
+    verify_seconds: float | None = None
+    verifying: str | None = None
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):

@@ -142,21 +142,26 @@ def _zones(status: ClusterStatus) -> Figure:
     return Figure("Zones it can lose", value, note, Tone.WARNING if warns else Tone.PLAIN)
 
 
+_UNVERIFIED = (IssueCode.VERIFICATION_FAILED, IssueCode.VERIFICATION_SKIPPED, IssueCode.REPOSITORY_DAMAGED)
+
+
 def _backups(status: ClusterStatus) -> list[Figure]:
     if (backup := status.backup) is None:
         return []
     if backup.foreign_repository:
         return [Figure("Last backup", "none", "the repository is an earlier cluster's", Tone.WARNING)]
 
-    def tone(code: IssueCode) -> Tone:
-        return Tone.WARNING if any(issue.code is code for issue in status.issues) else Tone.PLAIN
+    def tone(*codes: IssueCode) -> Tone:
+        return Tone.WARNING if any(issue.code in codes for issue in status.issues) else Tone.PLAIN
 
     last, first = backup.last_backup, backup.restorable_from
+    verified, took = backup.last_verified, f"in {backup.verify_seconds:.0f} s" if backup.verify_seconds else ""
     archiver = f"{backup.archiver or 'nobody'} archives"
     return [
         Figure("Last backup", last_backup(backup), backup_work(backup), tone(IssueCode.BACKUP_OVERDUE), bool(last)),
         Figure("Archive lag", archive_lag(backup), archiver, tone(IssueCode.ARCHIVE_STALLED)),
         Figure("Restorable from", first or "-", "", tone(IssueCode.ARCHIVE_GAP), bool(first)),
+        Figure("Restore verified", verified or "never", took, tone(*_UNVERIFIED), bool(verified)),
     ]
 
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from raftctl.backup import base, restore
 from raftctl.backup.archiver import Archiver
 from raftctl.backup.site import Site
-from raftctl.cluster.backups import Lineage, Order, Summary
+from raftctl.cluster.backups import Lineage, Order, Summary, Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.member_files.backup import BackupSettings
 from raftctl.sandbox.restic import find_or_fetch_restic
@@ -19,6 +19,7 @@ from raftctl.secret import Secret
 from tests.support.mysql_members import MySQLMember, executed
 
 PASSWORD = "the repository's $password"
+KNOWS_ALL = Verified(serial=1 << 30)  # no archiver runs, so no job may wait for one
 
 
 def settings_in(directory: Path) -> BackupSettings:
@@ -54,6 +55,20 @@ def repository_away(stage):
         place.with_name("away").rename(place)
 
 
+def packs(repository: Path) -> set[Path]:
+    return {path for path in repository.glob("data/*/*") if len(path.name) == 64}
+
+
+def flip_bits(among: set[Path]) -> None:
+    """Damage the largest of these packs in many places, but not its table of contents."""
+    pack = max(among, key=lambda path: path.stat().st_size)
+    data = bytearray(pack.read_bytes())
+    for part in range(1, 40):
+        data[len(data) * part // 50] ^= 1
+    pack.chmod(0o600)
+    pack.write_bytes(data)
+
+
 def silent(*_):
     pass
 
@@ -68,6 +83,7 @@ class BackedUp:
     withheld: GTIDSet = dataclasses.field(default_factory=GTIDSet)
     lineage: Lineage = dataclasses.field(default_factory=lambda: Lineage(cluster_id="one", founded=1))
     epoch: int = 1
+    rebuilt: float = 0.0
 
     def __post_init__(self):
         name = self.member.name
@@ -93,7 +109,8 @@ class BackedUp:
             executed=gtids,
             kept=gtids - self.withheld,
             may_copy=True,
-            summary=Summary(archived=gtids, complete_to=time.time(), last_backup=time.time()),
+            summary=Summary(archived=gtids, complete_to=time.time(), last_backup=time.time(), verified=KNOWS_ALL),
+            rebuilt=self.rebuilt,
         )
 
     def with_primary(self, _seconds) -> Order:
@@ -122,14 +139,29 @@ class BackedUp:
         self.archiver.reload()
         return made
 
+    def verify(self, progress=silent):
+        """Make a base backup, and return the result of its verification."""
+        self.archive()
+        return base.back_up(self.site, self, progress, verifies=True)[1]
+
+    def verified(self) -> Verified:
+        return self.repository.catalog().verified(self.archiver.history.history)
+
     def plan(self, **target) -> restore.Plan:
         return restore.plan_restore(self.repository, restore.Target(**target))
 
     def restored(self, read, progress=silent, **target):
-        """Restore aside, and return `read(connection)`."""
+        """Restore aside, and return `read(connection)`. `built` then tells how that went."""
         aside, found = self.site.aside("test"), []
         with contextlib.ExitStack() as stack:
             stack.callback(aside.remove)
             route = self.plan(**target).route
-            restore.build(self.repository, route, aside, progress, then=lambda conn: found.append(read(conn)))
+            self.built = restore.build(
+                self.repository,
+                route,
+                aside,
+                progress,
+                falls_back="base" not in target,
+                then=lambda conn: found.append(read(conn)),
+            )
         return found[0]

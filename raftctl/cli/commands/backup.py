@@ -13,7 +13,7 @@ from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.times import parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
-from raftctl.errors import UsageError
+from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 app = App(help="Make, list, search and test backups.\n\nExample: raftctl backup list")
 
@@ -42,6 +42,10 @@ On = Annotated[
     typer.Option("--on", metavar="NAME", parser=_not_empty, autocompletion=members, help="Work on this member's host."),
 ]
 History = Annotated[str | None, text_option("--history", "ID", "Use this history of `backup list`.")]
+Source = Annotated[str | None, text_option("--from", "CLUSTER", "Read the backups of this other cluster.")]
+Verifies = Annotated[
+    bool, typer.Option("--verify", help="Then restore the previous one up to it, and compare the rows.")
+]
 BaseId = Annotated[str | None, text_option("--backup", "ID", "Begin with this base backup [default: the nearest].")]
 MysqldOptions = Annotated[
     list[str] | None,
@@ -60,10 +64,12 @@ Last = Annotated[int | None, typer.Option("--last", "-n", metavar="N", min=1, he
 
 @app.command()
 @with_options
-def create(options: Options, on: On = None, dry_run: DryRun = False, _yes: NeverAsks = False) -> None:
+def create(
+    options: Options, on: On = None, verifies: Verifies = False, dry_run: DryRun = False, _yes: NeverAsks = False
+) -> None:
     """Make a base backup now.
 
-    Copies a replica, starts a server on the copy, checks its tables, and stores it. Returns when that is done.
+    Copies a replica, starts a server on the copy, checks its tables, stores it, and reads it back.
 
     Example: raftctl backup create
     """
@@ -75,23 +81,34 @@ def create(options: Options, on: On = None, dry_run: DryRun = False, _yes: Never
     with shown(lines=False) as progress:
         host = places.for_a_base(progress)
     if dry_run:
-        show_plan([f"copy the data of {host.name}", "check the copy's tables", "store the copy"], options.output)
+        steps = [f"copy the data of {host.name}", "check the copy's tables", "store the copy, and read it back"]
+        show_plan(
+            steps + ["restore the previous base backup up to it, and compare the rows"] * verifies, options.output
+        )
         return
     with shown() as progress:
         progress(f"backing up {host.name}")
-        made = places.run(host, Create(), progress)
+        made = places.run(host, Create(verifies=verifies), progress)
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
     text = (
         f"the base backup {views.id_of(base)} of {base.member} is verified and stored ({views.size_text(base.bytes)})"
     )
-    result([text], views.base_value(base) | {"warnings": warnings}, options.output)
+    if (trial := made.verification) and trial.why:
+        if verifies:
+            what = f"{text}, but the trial restore has not passed"
+            raise RefusedError(what, reason=trial.outcome, causes=[trial.why], hint="see `raftctl status`")
+        warnings.append(f"the trial restore has not passed: {trial.why}")
+        warn(warnings[-1])
+    elif trial:
+        text += f"; a trial restore gave the same rows in {trial.seconds:.0f} s"
+    result([text], views.base_value(base, is_verified=base.is_read_back) | {"warnings": warnings}, options.output)
 
 
 @app.command("list")
 @with_options
-def list_backups(options: Options, on: On = None) -> None:
+def list_backups(options: Options, on: On = None, source: Source = None) -> None:
     """Show the base backups, and which times can be restored.
 
     Needs only the inventory, the repository and its password.
@@ -102,10 +119,12 @@ def list_backups(options: Options, on: On = None) -> None:
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
 
-    places = places_for(options, on)
+    places = places_for(options, on, source)
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress)
         listing = places.run(place, ListBackups(), progress)
+        if listing.has_several_clusters and (own := places.own_history()):
+            listing = places.run(place, ListBackups(own=own), progress)
     views.say_where(places, place)
     views.show_listing(listing, options)
 
@@ -167,6 +186,7 @@ def find(
 def verify(
     options: Options,
     on: On = None,
+    history: History = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
     dry_run: DryRun = False,
@@ -174,35 +194,56 @@ def verify(
 ) -> None:
     """Test a restore of the newest point.
 
-    Restores it on a server aside, checks all tables, and removes it again. Prefers a replica's host.
+    Restores it on a server aside, checks all tables, and removes it again. Prefers a replica's host. After a failure, the
+    cluster warns, repairs the repository, and makes a new base backup.
 
     Example: raftctl backup verify
     """
     from msgspec.structs import replace
 
+    from raftctl.backup.catalog import Verification
     from raftctl.backup.jobs import PlanRestore
     from raftctl.backup.restore import Target
     from raftctl.backup.search import Open
     from raftctl.backup.side_server import Verify
+    from raftctl.backup.verification import outcome_of, reason_of
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
+    from raftctl.cluster.backups import Outcome
     from raftctl.operations.backup_places import name_of
 
     places, began = places_for(options, on), time.monotonic()
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress, replicas_first=True)
-        plan = places.run(place, PlanRestore(target=Target(base=backup or "")), progress)
+        target = Target(history=history or places.own_history(), base=backup or "")
+        plan = places.run(place, PlanRestore(target=target), progress)
         job = Verify(route=plan.route, options=tuple(mysqld_options or ()))
         trial, holder = replace(job, dry_run=True), plan.route.base.key_holder
         place, _ = places.first(trial, progress, replicas_first=True, unless=("no-room", "busy"), prefer=holder)
-    for text in views.what_it_lacks(plan.route.base):
+    for text in (*views.what_it_lacks(plan.route.base), *plan.doubts):
         warn(text)
     if dry_run:
         show_plan([*views.plan_lines(plan, name_of(place)), "check all tables, and remove the copy"], options.output)
         return
+
+    def report(outcome: Outcome, why: str = "") -> float:
+        route, seconds = plan.route, round(time.monotonic() - began, 3)
+        found = Verification(history=route.history, at=0.0, outcome=outcome, why=why, base=route.base.copy)
+        try:
+            places.report(replace(found, seconds=seconds, member=place.name if place else ""), progress)
+        except RaftctlError as error:
+            warn(f"the cluster has not learned the result: {error}")
+        return seconds
+
     with shown() as progress:
         progress(f"restoring on {name_of(place)}")
-        places.run(place, job, progress)
-    seconds = time.monotonic() - began
+        try:
+            places.run(place, job, progress)
+        except RaftctlError as error:
+            outcome = outcome_of(error)
+            if outcome.is_damage or (outcome.is_failure and not mysqld_options):
+                report(outcome, reason_of(error))
+            raise
+        seconds = report(Outcome.PASSED)
     text = f"restored the state of {views.describe_point(plan)} on {name_of(place)} in {seconds:.0f} s; it is sound"
-    result([text], views.plan_value(plan, place) | {"verified": True, "seconds": round(seconds, 3)}, options.output)
+    result([text], views.plan_value(plan, place) | {"verified": True, "seconds": seconds}, options.output)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.app import Output
-from raftctl.cli.commands.backup import BaseId, History, MysqldOptions, On, text_option
+from raftctl.cli.commands.backup import BaseId, History, MysqldOptions, On, Source, text_option
 from raftctl.cli.confirmation import DryRun, Yes, approved, say_plan, show_plan, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.times import local_time, parse_time
@@ -41,6 +41,7 @@ def restore(
     latest: Latest = False,
     into: Into = None,
     on: On = None,
+    source: Source = None,
     history: History = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
@@ -54,6 +55,8 @@ def restore(
 
     Example: raftctl restore --to-time '2030-12-31 14:59' --into /var/tmp/old
     """
+    from msgspec.structs import replace
+
     from raftctl.backup.restore import Target
     from raftctl.cli.this_machine import places_for
 
@@ -68,7 +71,8 @@ def restore(
         history=history or "",
         base=backup or "",
     )
-    places = places_for(options, on)
+    places = places_for(options, on, source)
+    target = replace(target, cluster=places.source)
     if into:
         _beside(options, places, target, into, tuple(mysqld_options or ()), dry_run=dry_run)
     else:
@@ -112,7 +116,7 @@ def _whole_cluster(options: Options, places: Places, target: Target, *, dry_run:
         warn(text)
     text = f"{cluster.name} has the data of {views.describe_point(whole.plan)}; {whole.primary} is its primary"
     value = views.plan_value(whole.plan, cluster.host(whole.primary)) | {"primary": whole.primary}
-    render.result([text], value, options.output)
+    render.result([text], value | {"warnings": [*whole.plan.warnings, *whole.notes]}, options.output)
 
 
 def _beside(
@@ -134,8 +138,8 @@ def _beside(
     with shown() as progress:
         place, _ = places.first(Open(), progress)
         is_complete = places.wait_for_archive(target, progress)
-        plan = places.run(place, PlanRestore(target=target), progress)
-        job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options)
+        plan = places.run(place, PlanRestore(target=replace(target, own=places.own_history())), progress)
+        job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options, falls_back=not target.base)
         place, _ = places.first(replace(job, dry_run=True), progress, prefer=plan.route.base.key_holder)
     views.say_where(places, place)
     if place and place.connection is ConnectionType.SSH and not into.startswith("/"):
@@ -150,7 +154,10 @@ def _beside(
     if dry_run:
         return
     with shown() as progress:
-        places.run(place, job, progress)
+        built = places.run(place, job, progress)
+    for text in built.notes:
+        warn(text)
+    plan = replace(plan, route=built.route, doubts=(*plan.doubts, *built.notes))
     _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
 
 

@@ -16,7 +16,7 @@ from raftctl.cli.this_machine import client_command
 from raftctl.cli.times import local_time
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column
-from raftctl.client.wording import count
+from raftctl.client.wording import count, verified_text
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
 from raftctl.mysql.binlog.statement_effects import format_table
 from raftctl.mysql.binlog.statements import Name
@@ -25,7 +25,7 @@ from raftctl.operations.backup_places import Place, Places
 
 _BASES: Final = (
     *(Column("BACKUP"), Column("FINISHED"), Column("MEMBER", 1), Column("SIZE", 2, right=True)),
-    *(Column("MYSQL", 4), Column("HISTORY", 3)),
+    *(Column("MYSQL", 4), Column("HISTORY", 3), Column("VERIFIED")),
 )
 _WINDOWS: Final = (Column("RESTORABLE FROM"), Column("TO"), Column("HISTORY"))
 _MATCHES: Final = (Column("TIME"), Column("GTID"), Column("SIZE", 1, right=True), Column("SUMMARY", wraps=True))
@@ -62,10 +62,9 @@ def id_of(base: Base) -> str:
     return base.copy[:8]
 
 
-def base_value(base: Base) -> dict[str, Any]:
-    """Only a verified copy becomes a base backup."""
+def base_value(base: Base, *, is_verified: bool) -> dict[str, Any]:
     value = {"id": id_of(base), "finished": timestamp(base.finished), "member": base.member, "gtid_set": base.gtids}
-    return value | {"bytes": base.bytes, "verified": True, "history": base.history, "mysql": base.mysql}
+    return value | {"bytes": base.bytes, "verified": is_verified, "history": base.history, "mysql": base.mysql}
 
 
 def what_it_lacks(base: Base) -> Iterator[str]:
@@ -76,15 +75,19 @@ def what_it_lacks(base: Base) -> Iterator[str]:
 
 
 def show_listing(listing: Listing, options: Options) -> None:
+    verified = listing.verified
     if options.output is not Output.TABLE:
         value = {
-            "backups": [base_value(base) for base in listing.bases],
+            "backups": [base_value(base, is_verified=base.copy in listing.sound) for base in listing.bases],
             "windows": [
                 {"from": timestamp(one.first), "to": timestamp(one.last), "history": one.history}
                 for one in listing.windows
             ],
             "archived_gtid_set": listing.archived,
             "history": listing.history or None,
+            "last_verified": timestamp(verified.passed_at) if verified.passed_at else None,
+            "verify_seconds": verified.seconds,
+            "verify_error": verified.why or None,
         }
         render.emit(value, options.output)
         return
@@ -92,14 +95,27 @@ def show_listing(listing: Listing, options: Options) -> None:
         render.line("the repository has no base backup of this cluster yet; `raftctl backup create` makes one")
         return
     bases = [
-        (id_of(one), local_time(one.finished, "seconds"), one.member, size_text(one.bytes), one.mysql, one.history)
+        (
+            id_of(one),
+            local_time(one.finished, "seconds"),
+            one.member,
+            size_text(one.bytes),
+            one.mysql,
+            one.history,
+            "yes" if one.copy in listing.sound else "no",
+        )
         for one in listing.bases
     ]
     _table(_BASES, bases, options)
     render.line("")
     _table(_WINDOWS, [(local_time(one.first), local_time(one.last), one.history) for one in listing.windows], options)
+    passed = local_time(verified.passed_at, "seconds") if verified.passed_at else None
+    render.line(f"\n{verified_text(passed, verified.seconds)}")
+    if verified.why:
+        render.line(f"the last trial restore has not passed: {verified.why}", "yellow")
     if any(one.history != listing.history for one in listing.windows):
-        render.line(f"\nthe current history is {listing.history}")
+        beside = f"; another cluster of this name has {', '.join(listing.beside)}" if listing.beside else ""
+        render.line(f"the current history is {listing.history}{beside}")
 
 
 # --- searches -----------------------------------------------------------------------------------------
@@ -165,7 +181,7 @@ def plan_lines(plan: Plan, where: str, *, before: str = "") -> list[str]:
 
 def plan_value(plan: Plan, place: Place) -> dict[str, Any]:
     route = plan.route
-    value = {"time": timestamp(plan.time), "gtid_set": route.gtids, "history": route.history}
+    value = {"time": timestamp(plan.time), "gtid_set": route.gtids, "history": route.history, "warnings": plan.warnings}
     return value | {"backup": id_of(route.base), "member": place.name if place else None}
 
 

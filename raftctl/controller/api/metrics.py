@@ -277,11 +277,16 @@ def _of_backups(sample: Sample) -> Iterator[Metric]:
     text = "Age of the oldest commit that is not archived, NaN if unknown; only with backups"
     yield _gauge("raftctl_archive_lag_seconds", text, lag)
     for name, text, at in (
-        ("last_backup", "When the last verified base backup was finished; absent without one", backup.last_backup),
+        ("last_backup", "When the last base backup was finished; absent without one", backup.last_backup),
+        ("last_verified", "When a trial restore of the backups last worked; absent before that", backup.last_verified),
         ("restorable_from", "How far back a restore reaches; absent while there is a gap", backup.restorable_from),
     ):
         if at:
             yield _gauge(f"raftctl_{name}_timestamp_seconds", text, dt.datetime.fromisoformat(at).timestamp())
+    if backup.verify_seconds is not None:
+        yield _gauge(
+            "raftctl_verify_seconds", "How long the last trial restore that worked took", backup.verify_seconds
+        )
 
 
 def _of_controller(sample: Sample) -> Iterator[Metric]:

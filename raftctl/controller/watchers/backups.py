@@ -116,7 +116,7 @@ class BackupWatch(Watcher):
                 self._ended(job, f"the {duty} job does not answer; see `journalctl -u raftctl-{duty}`")
             if job.status.runs:
                 continue
-            if duty not in order.duties or not self._is_due(duty, now):
+            if duty not in order.duties or not self._is_due(duty, order, now):
                 job.wanted_since = None
                 if duty is Duty.ARCHIVE and order.executed is not None:
                     job.status = JobStatus()
@@ -125,14 +125,15 @@ class BackupWatch(Watcher):
             if now - job.wanted_since >= SETTLE_SECONDS and job.pauses.is_due(now):
                 await self._start(duty, job)
 
-    def _is_due(self, duty: Duty, now: float) -> bool:
+    def _is_due(self, duty: Duty, order: Order, now: float) -> bool:
         if duty is Duty.ARCHIVE:
             return True
         if self.summary is None or self.settings is None:
             return False
         job = self._jobs[duty]
         needs_maintenance = now - job.heard_at > MAINTENANCE_SECONDS or job.status.is_maintaining
-        return needs_maintenance or self.summary.is_base_due(self.settings.schedule, time.time())
+        is_due = self.summary.is_base_due(self.settings.schedule, time.time()) or order.owes_base(self.summary)
+        return needs_maintenance or is_due
 
     async def _start(self, duty: Duty, job: _Job) -> None:
         job.status, job.heard_at = replace(job.status, runs=True), self._context.clock()
@@ -204,6 +205,9 @@ class BackupWatch(Watcher):
                 self._context.history.add(
                     Event.ARCHIVE_GAP, "the archive lacks transactions; a new base backup follows"
                 )
+            verified = summary.verified
+            if self.summary and verified.outcome.is_failure and verified.why != self.summary.verified.why:
+                self._context.history.add(Event.VERIFICATION_FAILED, verified.why)
             self._told = summary
             self._learn(summary)
             job.pauses.reset()

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import re
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import changing_accounts
-from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.client import Connection, Row, connect
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, NotVerified
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.fencing import end_client_sessions
@@ -183,9 +184,16 @@ def discard_prepared_xa(conn: Connection) -> int:
     conn.execute("SET SESSION sql_log_bin = 0")
     clearance = clear(NOTHING)  # that of the running CLONE covers them
     for row in prepared:
-        xid, length = bytes.fromhex(row["data"].removeprefix("0x")), row["gtrid_length"]
-        erase(conn, clearance, f"XA ROLLBACK X'{xid[:length].hex()}', X'{xid[length:].hex()}', {row['formatID']:d}")
+        erase(conn, clearance, f"XA ROLLBACK {xid_of(row)}")
     return len(prepared)
+
+
+def xid_of(row: Row) -> str:
+    """Write a row of `XA RECOVER CONVERT XID` as XA statements take it. Plain text stays readable."""
+    xid, length = bytes.fromhex(row["data"].removeprefix("0x")), row["gtrid_length"]
+    parts = xid[:length], xid[length:]
+    texts = (f"'{part.decode()}'" if re.fullmatch(rb"[-\w.:]*", part) else f"X'{part.hex()}'" for part in parts)
+    return f"{', '.join(texts)}, {row['formatID']:d}"
 
 
 def was_refused(conn: Connection) -> bool:

@@ -73,9 +73,10 @@ def test_no_gap_across_a_failover_a_dead_archiver_and_a_rebuilt_primary(stage, t
             switch = ("switchover", "--to", old, "--yes")
             wait_until(lambda: stage.raftctl(*switch).returncode == 0, what="the switchover", timeout=120)
         assert writer.wait_for(20, 90)
-    catalog, windows = wait_until_restorable(stage, tmp_path)
-    assert (len(catalog.histories), len(catalog.bases()), len(windows)) == (1, 1, 1)
     stage.verify(writer)
+    catalog, windows = wait_until_restorable(stage, tmp_path)
+    assert (len(catalog.histories), len(windows)) == (1, 1)
+    assert [bool(base.rebuilt) for base in catalog.bases()] == [False, True]
 
     into = stage.sandbox.directory.parent / "into"
     done = stage.raftctl("restore", "--latest", "--into", str(into), "--yes", timeout=300)
@@ -88,6 +89,19 @@ def test_no_gap_across_a_failover_a_dead_archiver_and_a_rebuilt_primary(stage, t
         os.kill(int((into / "mysqld.pid").read_text()), signal.SIGKILL)
 
 
+def test_archive_goes_on_while_any_one_controller_is_down(stage, tmp_path):
+    primary = stage.healthy_primary()
+    histories = wait_until_restorable(stage, tmp_path)[0].histories.keys()
+    for name in (primary, next(name for name in stage.sandbox.layout.names if name != primary)):
+        stage.sandbox.kill(name, Target.CONTROLLER)
+        stage.wait(lambda now, name=name: now.backup.archiver not in (None, name), "another member archives")
+        assert stage.takes_a_write(primary)
+        catalog, windows = wait_until_restorable(stage, tmp_path)
+        assert (stage.status().primary, catalog.histories.keys(), len(windows)) == (primary, histories, 1)
+        stage.sandbox.start(name, Target.CONTROLLER)
+        stage.wait_healthy()
+
+
 @pytest.mark.only_engine("semi-sync")
 def test_gap_is_reported_and_a_base_backup_follows(stage, tmp_path):
     def is_purged(host):
@@ -96,7 +110,7 @@ def test_gap_is_reported_and_a_base_backup_follows(stage, tmp_path):
             conn.execute("PURGE BINARY LOGS TO %s", (conn.query("SHOW BINARY LOGS")[-1]["Log_name"],))
             return variables.gtid_purged(conn) == variables.gtid_executed(conn)
 
-    primary = stage.healthy_primary()
+    primary, bases = stage.healthy_primary(), wait_until_restorable(stage, tmp_path)[0].bases()
     with repository_away(stage):
         with stage.writing():
             pass
@@ -106,7 +120,7 @@ def test_gap_is_reported_and_a_base_backup_follows(stage, tmp_path):
     wait_until_restorable(stage, tmp_path)
     stage.wait_healthy()
     listed = json.loads(stage.raftctl("backup", "list", "-o", "json").stdout)
-    assert (len(listed["backups"]), len(listed["windows"])) == (2, 2)
+    assert (len(listed["backups"]), len(listed["windows"])) == (len(bases) + 1, 2)
 
 
 @pytest.mark.only_engine("semi-sync")

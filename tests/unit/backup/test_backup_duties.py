@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Lineage, Schedule
+from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Lineage, Schedule, Summary
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import Fitness, MySQLState
 from raftctl.cluster.state import HistoryEntry, Phase
@@ -31,6 +31,27 @@ def who(duty, **changes):
 
 def job(**status):
     return {"backup": replace(ON, **status)}
+
+
+def hearing(name, seconds=0.1, **observed):
+    mysql = replica_mysqld(name=name)
+    seen = replace(mysql.observation, channel=replace(mysql.observation.channel, heard_seconds=seconds), **observed)
+    return {"mysql": replace(mysql, observation=seen)}
+
+
+def test_replica_archives_what_it_gets_from_a_primary_without_a_controller():
+    errant = hearing("db3", gtid_executed=gtids(100) | gtids(1, server="db3"))
+    assert who(Duty.ARCHIVE, db1=None, db2=hearing("db2"), db3=hearing("db3", 60.0)) == ["db2"]
+    assert orders(db1=None, db3=errant)["db3"].kept == gtids(100)
+
+
+def test_base_backup_after_a_rebuild_is_one_of_the_rebuilt_member():
+    entry = HistoryEntry(index=9, at_ms=5000, kind=Event.COMPLETE_REBUILD, epoch=1, by="db1", member="db2")
+    state, summary = replace(STATE, history=(entry,)), Summary(archived=gtids(0), complete_to=0.0, rebuilt=0.0)
+    assert who(Duty.BASE, state=state) == ["db2"]
+    assert [name for name, order in orders(state).items() if order.owes_base(summary)] == ["db2"]
+    assert orders(state, db2=None, db3=job(now=3600.0))["db3"].owes_base(summary)
+    assert not orders(state)["db2"].owes_base(replace(summary, rebuilt=5.0))
 
 
 def test_one_more_member_archives_for_each_that_fails():
@@ -78,7 +99,9 @@ def test_only_what_the_primary_has_committed_and_a_replica_holds_is_kept():
 @pytest.mark.parametrize(
     "changes",
     [
-        {"db1": None},
+        {"db1": None, "db2": hearing("db2", 60.0), "db3": hearing("db3", 60.0)},
+        {"db1": None, "db2": hearing("db2"), "state": replace(STATE, phase=Phase.FAILOVER)},
+        {"db1": None, "db2": hearing("db2"), "state": replace(STATE, required_gtids=gtids(101))},
         {"db1": {"mysql": replace(primary_mysqld(), state=MySQLState.DOWN)}},
         {"db1": {"epoch": STATE.epoch - 1}},
         {"state": replace(STATE, phase=Phase.PROMOTING)},

@@ -100,7 +100,7 @@ def test_a_mysqld_that_is_down_is_an_obstacle():
     ]
 
 
-@pytest.mark.parametrize("code", [code for code in IssueCode if code.critical or code in planning.CATCHING_UP])
+@pytest.mark.parametrize("code", [code for code in IssueCode if code.is_outage or code in planning.CATCHING_UP])
 def test_critical_issues_and_members_that_catch_up_are_obstacles(code):
     assert planning.obstacles(with_issue(code, "db2"), ["db2"])
 

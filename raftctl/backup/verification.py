@@ -1,0 +1,164 @@
+"""Prove the backups by restoring them (rule R19).
+
+The previous base backup, read from the repository, plus the archive up to a new base backup, must have the rows of that
+new one. Only the digests of its tables are kept meanwhile, so the two copies take turns on the disk."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.backup import restore
+from raftctl.backup.aside import Aside, Progress
+from raftctl.backup.catalog import Base, Catalog, Route, Verification
+from raftctl.backup.doubts import doubts, earlier_routes
+from raftctl.backup.link import Link
+from raftctl.backup.repository import Repository
+from raftctl.backup.site import Site
+from raftctl.cluster.backups import Outcome
+from raftctl.errors import MySQLError, RaftctlError, RefusedError
+from raftctl.mysql import copies
+from raftctl.mysql.binlog.events import MalformedEvent
+from raftctl.mysql.checksum import digest_at_rest
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, definition
+from raftctl.waiting import Deadline, Patience, wait_until
+
+Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
+
+MEMORY_BYTES: Final = 1 << 30  # for a small mysqld and restic
+MEMORY_RESERVE_BYTES: Final = 128 << 20
+ARCHIVE_SECONDS: Final = Patience(600.0)
+SEEN_SECONDS: Final = 30.0
+_NAMED_TABLES: Final = 10
+_NO_TABLESPACE: Final = 1814  # ER_TABLESPACE_DISCARDED
+_OUTCOMES: Final = {
+    "damaged": Outcome.DAMAGED,
+    **dict.fromkeys(("not-proven", "archive-gap", "job-failed"), Outcome.FAILED),
+}
+
+
+def digests_of(aside: Aside, conn: Connection, progress: Progress) -> Digests:
+    """Leave out the system's tables, in which members differ, and those that CLONE copies without rows."""
+    tables = [one for one in copies.tables(conn) if one.engine == "InnoDB" and one.db not in SYSTEM_SCHEMAS]
+    found: Digests = {}
+    for number, name in enumerate(TableName(one.db, one.name) for one in tables):
+        progress("reading the rows", number / len(tables))
+        try:
+            with aside.watching(conn, f"reading {name}"):
+                if described := definition(conn, name):
+                    found[name] = digest_at_rest(conn, name, described.columns)
+        except MySQLError as error:
+            if error.code != _NO_TABLESPACE:
+                raise
+    return found
+
+
+def differences(restored: Digests, expected: Digests) -> Iterator[str]:
+    for name in sorted(restored.keys() | expected.keys()):
+        if name not in restored or name not in expected:
+            yield f"{name} is {'missing' if name in expected else 'left over'}"
+        elif restored[name][0] != expected[name][0]:
+            yield f"{name} has {restored[name][0]} rows instead of {expected[name][0]}"
+        elif restored[name] != expected[name]:
+            yield f"{name} has other values"
+
+
+def route_to(catalog: Catalog, base: Base) -> Route:
+    """Return the way from the previous base backup to this one. If that is known to fail, restore this one itself."""
+    itself = catalog.route(base.history, base.gtids, base_id=base.copy) or Route(base.history, base.gtids, base, ())
+    if (route := next(earlier_routes(catalog, itself), None)) is None or any(doubts(catalog, route, base.at)):
+        return itself
+    is_sound = catalog.last_outcome(route.base) in (None, Outcome.PASSED)
+    opens = ServerVersion.parse(base.mysql).can_open(ServerVersion.parse(route.base.mysql))
+    return route if is_sound and opens and route.base.key_holder in ("", base.member) else itself
+
+
+def outcome_of(error: Exception) -> Outcome:
+    """Tell a fault of the backups from one of the machine that has tried them."""
+    if isinstance(error, RefusedError):
+        return _OUTCOMES.get(error.reason, Outcome.SKIPPED)
+    return Outcome.SKIPPED if isinstance(error, OSError) else Outcome.FAILED
+
+
+def reason_of(error: Exception) -> str:
+    return "".join(letter if letter.isprintable() else " " for letter in str(error)[:600])
+
+
+def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Progress) -> Verification:
+    """`base` was just made of this member. Raises RaftctlError only if the result cannot be stored."""
+    aside, began = site.aside("base"), time.monotonic()
+    result = Verification(history=base.history, at=0.0, outcome=Outcome.PASSED, member=base.member, compared_at=base.at)
+    restored: Digests = {}
+    link.tell(is_verifying=True)
+    try:
+        route = route_to(_archived_up_to(site, link, base), base)
+        result, began = replace(result, base=route.base.copy), time.monotonic()
+        _require_memory(MEMORY_BYTES)
+        guarded = _giving_way(link, progress)
+        restore.build(
+            site.repository, route, aside, guarded, then=lambda conn: restored.update(digests_of(aside, conn, guarded))
+        )
+        if found := list(differences(restored, expected)):
+            more = f", and {len(found) - _NAMED_TABLES} more tables differ" if found[_NAMED_TABLES:] else ""
+            why = f"compared with {base.member}, the restored {', '.join(found[:_NAMED_TABLES])}{more}"
+            result = replace(result, outcome=Outcome.DIFFERENT, why=why)
+    except (RaftctlError, OSError, MalformedEvent) as error:
+        result = replace(result, outcome=outcome_of(error), why=reason_of(error))
+    finally:
+        aside.remove()
+    result = publish(site, link, replace(result, at=round(time.time(), 6), seconds=round(time.monotonic() - began, 3)))
+    link.tell(is_verifying=False)
+    return result
+
+
+def _archived_up_to(site: Site, link: Link, base: Base) -> Catalog:
+    for deadline in Deadline(ARCHIVE_SECONDS).tries(1.0):
+        if (order := link.ask()) and order.summary:
+            if base.gtids <= order.summary.archived:
+                return site.repository.catalog()
+            deadline.note(order.summary.archived.count())
+    raise RefusedError("the archive has not reached the new base backup", reason="stalled")
+
+
+def _require_memory(needed: int) -> None:
+    if (free := restore.free_memory_bytes()) < needed:
+        text = f"the host has {free >> 20} MiB of memory available, and a verification needs {MEMORY_BYTES >> 20}"
+        raise RefusedError(text, reason="no-memory")
+
+
+def _giving_way(link: Link, progress: Progress) -> Progress:
+    """Return a progress that ends the work once the member needs its host's memory, or has become the primary."""
+    due = Deadline(0.0)
+
+    def report(phase: str, done: float | None) -> None:
+        progress(phase, done)
+        if due.has_passed:
+            due.restart(1.0)
+            _require_memory(MEMORY_RESERVE_BYTES)
+            if (order := link.ask()) and order.is_primary and not order.may_copy:
+                raise RefusedError("its member has become the primary", reason="interrupted")
+
+    return report
+
+
+def store(repository: Repository, result: Verification) -> Verification:
+    """Give the result the next serial. Raises RaftctlError."""
+    return repository.put(replace(result, serial=repository.catalog().verified(result.history).serial + 1))
+
+
+def publish(site: Site, link: Link, result: Verification) -> Verification:
+    """Store the result, and wait until `status` shows it."""
+
+    def is_known() -> bool:
+        order = link.ask()
+        return order is not None and order.summary is not None and order.summary.verified.serial >= stored.serial
+
+    stored = store(site.repository, result)
+    link.tell(changed_at=time.time())
+    wait_until(is_known, timeout=SEEN_SECONDS)
+    return stored

@@ -1,0 +1,109 @@
+"""When the backups are verified, what follows from the result, and how `status` tells it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.backup.catalog import ServerSettings, Verification
+from raftctl.backup.doubts import doubts
+from raftctl.backup.tags import from_tags, tags_of
+from raftctl.backup.verification import route_to
+from raftctl.cluster.backups import Outcome, Schedule
+from tests.support.builders.backup_life import DAY, Life
+from tests.support.builders.member_facts import gtids
+
+WEEK = Schedule(7 * DAY, 0.0)
+MYSQL = {"mysql": "8.4.2", "member": "db2"}
+
+
+@pytest.fixture
+def life():
+    made = Life()
+    made.back_up(**MYSQL)
+    made.write(10)
+    return made
+
+
+def verified(life):
+    return life.catalog.verified(life.name, WEEK)
+
+
+def begin(life):
+    life.write()
+    return life.back_up(verification=verified(life).serial + 1, **MYSQL)
+
+
+def verify(life, outcome, *, by_hand=False):
+    start, at = life.catalog.bases()[-1], 0.0 if by_hand else begin(life).at
+    found = Verification(history=life.name, at=life.now, outcome=outcome, base=start.copy, compared_at=at)
+    life.put(replace(found, serial=verified(life).serial + 1))
+    return verified(life)
+
+
+def test_schedule_counts_from_the_last_comparison(life):
+    assert (verified(life).due_at, life.catalog.verified(life.name, None).due_at) == (7 * DAY, None)
+    life.write(seconds=8 * DAY)
+    assert verify(life, Outcome.PASSED, by_hand=True).due_at == 7 * DAY
+    assert verify(life, Outcome.PASSED).due_at == 14 * DAY
+
+
+@pytest.mark.parametrize("outcome", [one for one in Outcome if one.is_failure])
+def test_failure_starts_one_base_backup_and_lasts_until_rows_were_compared(life, outcome):
+    assert verify(life, outcome).is_due(life.now)
+    assert not verify(life, outcome).is_due(life.now)
+    assert verify(life, outcome, by_hand=True).is_due(life.now)
+    assert verify(life, Outcome.PASSED, by_hand=True).outcome is outcome
+    assert not verify(life, Outcome.PASSED).is_owed
+
+
+def test_verification_that_is_killed_or_skipped_starts_no_further_base_backup(life):
+    life.write(seconds=8 * DAY)
+    verify(life, Outcome.FAILED)
+    begin(life)
+    for found in (verified(life), verify(life, Outcome.SKIPPED)):
+        assert (found.is_due(life.now), found.is_owed) == (False, True)
+
+
+def test_base_is_verified_from_its_reading_back_until_a_restore_of_it_fails(life):
+    old, new = life.catalog.bases()[0], life.back_up(is_read_back=True)
+    assert [life.catalog.is_verified(one) for one in (old, new)] == [False, True]
+    verify(life, Outcome.DAMAGED, by_hand=True)
+    assert not life.catalog.is_verified(new)
+
+
+@pytest.mark.parametrize("earlier", [{"needs_keys": True, "member": "db3"}, {"mysql": "9.7.0"}, {}])
+def test_previous_base_is_restored_if_this_member_can_open_it(life, earlier):
+    previous, new = life.back_up(**MYSQL | earlier), begin(life)
+    assert route_to(life.catalog, new).base == (new if earlier else previous)
+
+
+def test_difference_is_certain_only_from_the_compared_base_on(life):
+    first = life.catalog.bases()[0]
+    verify(life, Outcome.DIFFERENT)
+
+    def certainty(count, time, base_id=""):
+        route = life.catalog.route(life.name, gtids(count), base_id=base_id)
+        return [one.is_certain for one in doubts(life.catalog, route, time)]
+
+    assert (certainty(5, 100.0), certainty(11, life.now, first.copy), certainty(11, life.now)) == ([False], [True], [])
+
+
+def test_nothing_expires_while_the_repository_is_damaged_and_the_last_result_never(life):
+    verify(life, Outcome.DAMAGED)
+    life.write(seconds=30 * DAY)
+    assert life.catalog.expired(life.name, now=life.now, keep_seconds=DAY) == []
+    passed = verify(life, Outcome.PASSED)
+    life.write(seconds=2 * DAY)
+    life.forget(*life.catalog.expired(life.name, now=life.now, keep_seconds=DAY))
+    assert (verified(life), len(life.catalog.verifications(life.name))) == (passed, 1)
+
+
+def test_backups_without_recorded_settings_get_the_first_known_zone(life):
+    settings = life.put(ServerSettings(name="s", options=("--a=1", "--b=2,3"), time_zone="Asia/Shanghai"))
+    life.put(replace(life.write(), settings="s"))
+    assert life.catalog.route(life.name, gtids(5)).settings == {"": replace(settings, options=())}
+    verify(life, Outcome.DIFFERENT)
+    assert [
+        from_tags(one.snapshot, tags_of(replace(one, snapshot=""))) for one in life.catalog.stored
+    ] == life.catalog.stored
