@@ -16,6 +16,7 @@ from typing import IO, Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
+from raftctl.backup import server_settings
 from raftctl.backup.catalog import Catalog, ForeignRepository, History, Segment
 from raftctl.backup.expiry import is_overdue
 from raftctl.backup.link import Link
@@ -72,7 +73,8 @@ class Archiver:
 
     def reload(self) -> None:
         self.catalog = self._repository.catalog()
-        if self._may_forget.has_passed and len(superseded := self.catalog.superseded()) >= SUPERSEDED_MAX:
+        superseded = self.catalog.superseded(self.history.history) if self.history else []
+        if len(superseded) >= SUPERSEDED_MAX and self._may_forget.has_passed:
             try:
                 self._repository.forget(superseded, patience_seconds=0.0)
             except RepositoryError as error:  # if it lasts, expiry becomes overdue
@@ -85,12 +87,14 @@ class Archiver:
         of raising LacksLogs. Raises RaftctlError and OSError."""
         history = self.history = self._history_for(order, at or time.time())
         archived = self.catalog.archived(history.history)
+        settings = server_settings.record(self._site, self.catalog).name
         with self._site.connect() as conn:
             executed, lacks = variables.gtid_executed(conn), (variables.gtid_purged(conn) & order.kept) - archived
         while True:
             if not (skips or lacks <= order.lost):
                 raise LacksLogs(lacks)
-            segment, wanted = self._segment_after(history, archived | lacks), (order.kept & executed) - archived - lacks
+            segment = self._segment_after(history, archived | lacks, settings)
+            wanted = (order.kept & executed) - archived - lacks
             copied = self._copy((archived | lacks) & executed, wanted) if wanted else Copied()
             if copied.is_full or copied.gtids == wanted:
                 break
@@ -106,6 +110,7 @@ class Archiver:
             last=min(copied.time, time.time() + _KEPT_SECONDS) or segment.last,
             bytes=self._file.tell(),
             statements=segment.statements + copied.statements,
+            rebuilt=order.rebuilt or segment.rebuilt,
         )
         self._store(segment)
         return not copied.is_full
@@ -119,12 +124,12 @@ class Archiver:
             self.catalog.add(history := self._repository.put(history))
         return history
 
-    def _segment_after(self, history: History, archived: GTIDSet) -> Segment:
-        """Return the open segment if it ends with `archived`, or else a new one."""
+    def _segment_after(self, history: History, archived: GTIDSet, settings: str) -> Segment:
+        """Return the open segment if it ends with `archived` and has these settings, or else a new one."""
         segment, before = self._segment, archived - history.gtids
         if segment is None or (segment.history, segment.before | segment.gtids) != (history.history, before):
             self._position = None, None
-        elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed:
+        elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed and segment.settings == settings:
             return segment
         self._file.seek(0)
         self._file.truncate()
@@ -137,6 +142,8 @@ class Archiver:
             position=archived.count(),
             before=before,
             to=to,
+            settings=settings,
+            keep=self._site.settings.keep_seconds,
         )
 
     def _copy(self, known: GTIDSet, wanted: GTIDSet) -> Copied:
@@ -208,8 +215,9 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
             continue
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
+        summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule)
         overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, time.time())
-        link.summary = replace(archiver.catalog.summary(archiver.history.history), is_expiry_overdue=overdue)
+        link.summary = replace(summary, is_expiry_overdue=overdue)
         link.tell(error="", lacks=GTIDSet(), is_foreign=False)
         yield
         took = time.monotonic() - began

@@ -9,6 +9,8 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import IO, Final
 
+from msgspec.structs import replace
+
 from raftctl.backup.catalog import AnyStored, Base, Catalog, Segment
 from raftctl.member_files.backup import BackupSettings
 
@@ -33,6 +35,20 @@ def removable(
     young = (one for one in expired if isinstance(one, Segment) and date_of(one) >= cutoff)
     replaced = [one for one in young if one.sha256 and one.serial < catalog.grown(one).serial]
     return [one for one in expired if date_of(one) < cutoff], replaced
+
+
+def removable_of_all(catalog: Catalog, settings: BackupSettings, now: float) -> tuple[list[AnyStored], list[Segment]]:
+    """If several clusters have this name, the inventory may be a drill's. Then each also keeps what it asked for."""
+    clusters = sorted({tuple(catalog.of_same_cluster(name)) for name in catalog.histories})
+    old: dict[str, AnyStored] = {}
+    replaced: dict[str, Segment] = {}
+    for current in filter(None, map(catalog.current, clusters)):
+        asked = [one.keep for one in catalog.segments(current.history)[-1:] if len(clusters) > 1]
+        its = replace(settings, keep_seconds=max([settings.keep_seconds, *asked]))
+        its_old, its_replaced = removable(catalog, current.history, its, now)
+        old |= {one.snapshot: one for one in its_old}
+        replaced |= {one.snapshot: one for one in its_replaced}
+    return list(old.values()), [one for one in replaced.values() if one.snapshot not in old]
 
 
 def contains(newest: Segment, content: IO[bytes], earlier: Iterable[Segment]) -> Iterator[Segment]:

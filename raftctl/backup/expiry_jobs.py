@@ -12,7 +12,7 @@ import msgspec
 
 from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import AnyStored, Segment
-from raftctl.backup.expiry import contains, date_of, removable
+from raftctl.backup.expiry import contains, date_of, removable_of_all
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import require_room
 from raftctl.backup.repository import LOCK_SECONDS
@@ -34,10 +34,10 @@ class PlanExpiry(Job[Expiry], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> Expiry:
         progress("reading the repository", None)
         catalog, now = site.repository.catalog(), time.time()
-        if (history := catalog.current()) is None:
+        if not catalog.histories:
             text = f"the repository has no backups of {site.settings.cluster}"
             raise RefusedError(text, reason="no-archive", hint="check the repository's address")
-        unwanted, replaced = removable(catalog, history.history, site.settings, now)
+        unwanted, replaced = removable_of_all(catalog, site.settings, now)
         suspects = {one.snapshot for one in catalog.stored if date_of(one) > now + _CLOCK_SECONDS}
         by_name = collections.defaultdict(list)
         for one in replaced:

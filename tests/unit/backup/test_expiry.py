@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Base, Copy
-from raftctl.backup.expiry import is_overdue, removable
+from raftctl.backup.catalog import Base, Copy, History
+from raftctl.backup.expiry import is_overdue, removable, removable_of_all
 from raftctl.bootstrap.backups import with_own_access
 from raftctl.bootstrap.checks.backup_checks import check_programs
 from raftctl.bootstrap.checks.backup_facts import BackupFacts
-from raftctl.bootstrap.checks.finding import passed, warning
+from raftctl.bootstrap.checks.finding import Severity
 from raftctl.errors import UsageError
 from raftctl.member_files.backup import BackupSettings
 from raftctl.secret import Secret
@@ -43,6 +43,13 @@ def test_no_forged_snapshot_displaces_what_a_restore_needs(days_ago):
     assert all(one in expired for one in old)
 
 
+def test_the_inventory_of_a_drill_does_not_shorten_what_production_keeps():
+    life, brief = life_of(9), replace(SETTINGS, keep_seconds=DAY)
+    assert removable_of_all(life.catalog, brief, life.now)[0]
+    life.put(History(history="drill", cluster_id="spare", founded=2, began=life.now - DAY, parent=life.name))
+    assert removable_of_all(life.catalog, brief, life.now) == ([], [])
+
+
 def test_expiry_is_overdue_after_days_and_until_it_runs():
     lives = [life_of(18), life := life_of(19)]
     assert [is_overdue(one.catalog, one.name, SETTINGS, one.now) for one in lives] == [False, True]
@@ -65,8 +72,8 @@ def test_a_password_does_not_belong_on_the_command_line():
 
 @pytest.mark.parametrize(
     ("address", "version", "verdict"),
-    [("s3:host/b", (0, 16, 5), warning), ("s3:host/b", (0, 17, 0), passed), ("/r", (0, 14, 0), passed)],
+    [("s3:host/b", (0, 16, 5), "warn"), ("s3:host/b", (0, 17, 0), "pass"), ("/r", (0, 14, 0), "pass")],
 )
 def test_doctor_warns_of_an_old_restic_with_a_remote_repository(address, version, verdict):
     (found,) = check_programs("db1", BackupFacts(replace(SETTINGS, repository=Secret(address)), version))
-    assert bool(found.fix) is (verdict is warning)
+    assert found.severity is Severity(verdict)
