@@ -59,7 +59,8 @@ def contains(newest: Segment, content: IO[bytes], earlier: Iterable[Segment]) ->
             digest.update(data)
             position += len(data)
         if (
-            (one.sha256, one.history, one.before) == (digest.hexdigest(), newest.history, newest.before)
+            one.sha256 == digest.hexdigest()
+            and (one.history, one.before, one.settings) == (newest.history, newest.before, newest.settings)
             and one.gtids <= newest.gtids
             and one.bytes <= newest.bytes
             and date_of(one) <= date_of(newest)

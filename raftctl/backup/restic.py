@@ -109,7 +109,7 @@ class Restic:
         """`errors`: restic's standard error. `stalled`: why it was ended, if it was."""
         known = (found for words, found in _REASONS.items() if re.search(words, errors))
         is_damaged = _DAMAGE.search(errors) or _reads_in_vain(errors)
-        reason, hint = next(known, _DAMAGED if is_damaged else _STALLED if stalled else _OTHERWISE)
+        reason, hint = next(known, _STALLED if stalled else _DAMAGED if is_damaged else _OTHERWISE)
         causes = [*filter(None, [stalled]), *_complaints(self._masked(errors))] or [f"restic's exit status is {status}"]
         where = masked_url(self._settings.repository.reveal())
         return RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)

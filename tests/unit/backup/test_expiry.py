@@ -75,5 +75,7 @@ def test_a_password_does_not_belong_on_the_command_line():
     [("s3:host/b", (0, 16, 5), "warn"), ("s3:host/b", (0, 17, 0), "pass"), ("/r", (0, 14, 0), "pass")],
 )
 def test_doctor_warns_of_an_old_restic_with_a_remote_repository(address, version, verdict):
-    (found,) = check_programs("db1", BackupFacts(replace(SETTINGS, repository=Secret(address)), version))
+    (found,) = check_programs(
+        "db1", BackupFacts(settings=replace(SETTINGS, repository=Secret(address)), restic=version)
+    )
     assert found.severity is Severity(verdict)
