@@ -39,7 +39,8 @@ class Open(Job[str], frozen=True, kw_only=True):
 class Listing(msgspec.Struct, frozen=True):
     """The oldest come first. `archived` and `verified` are about the current `history`.
 
-    `sound`: the copies that were read back, and have not failed since. `beside`: other histories that may be the latest."""
+    `sound`: the copies that were read back, and have not failed since.
+    `beside`: other histories that may be the latest."""
 
     bases: list[Base]
     windows: list[Window]

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
+import os
+import signal
+import tempfile
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,6 +18,7 @@ from raftctl.backup.site import Site
 from raftctl.cluster.backups import Lineage, Order, Summary, Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.member_files.backup import BackupSettings
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.restic import find_or_fetch_restic
 from raftctl.secret import Secret
 from tests.support.mysql_members import MySQLMember, executed
@@ -53,6 +58,48 @@ def repository_away(stage):
         yield
     finally:
         place.with_name("away").rename(place)
+
+
+def as_root(stage, member):
+    endpoint = dataclasses.replace(stage.own_endpoint(member), user="root", password=Secret(""))
+    return connect(endpoint, connect_timeout=30.0, timeout=30.0)
+
+
+def write(stage, *statements) -> GTIDSet:
+    primary = stage.status().primary
+    before = stage.executed(primary)
+    with as_root(stage, primary) as conn:
+        for statement in statements:
+            conn.execute(statement)
+    return stage.executed(primary) - before
+
+
+def answer(stage, *arguments):
+    """Run a command that must succeed, and return its JSON."""
+    done = stage.raftctl(*arguments, "-o", "json", timeout=600)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def wait_idle(stage):
+    def is_idle(now):
+        row = now.backup
+        return row and row.last_backup and not (row.backing_up or row.maintaining or now.issues)
+
+    return stage.wait(is_idle, "a base backup exists, and no other is due", timeout=400)
+
+
+def restored_into(stage, sql, *target):
+    """Restore beside the cluster, and return the values that `sql` selects there."""
+    with tempfile.TemporaryDirectory(dir=stage.sandbox.directory.parent, ignore_cleanup_errors=True) as into:
+        socket = answer(stage, "restore", *target, "--into", into)["socket"]
+        try:
+            with connect(
+                Endpoint(user="root", password=Secret(""), unix_socket=socket), connect_timeout=30, timeout=30
+            ) as conn:
+                return {value for row in conn.query(sql) for value in row.values()}
+        finally:
+            os.kill(int(Path(into, "mysqld.pid").read_text()), signal.SIGKILL)
 
 
 def packs(repository: Path) -> set[Path]:

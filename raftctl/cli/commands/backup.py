@@ -224,8 +224,8 @@ def verify(
 ) -> None:
     """Test a restore of the newest point.
 
-    Restores it on a server aside, checks all tables, and removes it again. Prefers a replica's host. After a failure, the
-    cluster warns, repairs the repository, and makes a new base backup.
+    Restores it on a server aside, checks all tables, and removes it again. Prefers a replica's host. After a failure,
+    the cluster warns, repairs the repository, and makes a new base backup.
 
     Example: raftctl backup verify
     """

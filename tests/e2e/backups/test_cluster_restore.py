@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import os
 import shutil
@@ -17,11 +16,9 @@ import pytest
 from raftctl.backup.catalog import timestamp
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
-from raftctl.secret import Secret
 from raftctl.status.model import IssueCode
-from tests.support.backups import repository_away, sandbox_settings
+from tests.support.backups import as_root, repository_away, sandbox_settings, write
 from tests.support.program import start_program
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
@@ -51,20 +48,6 @@ def fill(stage):
     write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", EVENT.format("early", ""), EVENT.format("off", "DISABLE"))
     run(stage, "backup", "create", "--yes")
     write(stage, EVENT.format("late", ""), "INSERT INTO app.t VALUES (1)")
-
-
-def as_root(stage, member):
-    endpoint = dataclasses.replace(stage.own_endpoint(member), user="root", password=Secret(""))
-    return connect(endpoint, connect_timeout=30.0, timeout=30.0)
-
-
-def write(stage, *statements) -> GTIDSet:
-    primary = stage.status().primary
-    before = stage.executed(primary)
-    with as_root(stage, primary) as conn:
-        for statement in statements:
-            conn.execute(statement)
-    return stage.executed(primary) - before
 
 
 def column(stage, member, sql):

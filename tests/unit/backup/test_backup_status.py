@@ -13,7 +13,7 @@ from rich.console import Console
 from raftctl.bootstrap.formation import wait_until_healthy
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import draw
-from raftctl.cluster.backups import JobStatus
+from raftctl.cluster.backups import JobStatus, Outcome, Verified
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
@@ -41,6 +41,7 @@ FINE = {
     "a long interval": {"summary": STALLED, "interval_seconds": 600},
     "maintenance": {"summary": STALLED, "db3": {"base": MAINTAINS}},
     "just after it": {"summary": STALLED, "db3": {"base": JobStatus(changed_at=NOW - 3)}},
+    "a verification runs": {"summary": summary(verified=Verified(is_unfinished=True)), "db3": {"base": RUNS}},
     "just turned on": {"summary": None, "since": NOW - 5},
     "the first backup is about to begin": {"summary": FIRST},
     "the first backup takes days": {"summary": FIRST, "db3": {"base": RUNS}},
@@ -62,6 +63,10 @@ TROUBLED = [
     ("backup-overdue", {"summary": summary(last_backup=NOW - 2 * DAY), "db3": {"base": RUNS}}),
     ("backup-maintenance-failing", {"db3": {"failed": (NOT_MAINTAINED,)}}),
     ("backup-maintenance-failing", {"summary": summary(is_expiry_overdue=True)}),
+    ("backup-overdue", {"summary": summary(verified=Verified(due_at=NOW)), "db3": {"failed": (FAILED, FAILED)}}),
+    ("verification-failed", {"summary": summary(verified=Verified(outcome=Outcome.DIFFERENT)), "db3": {"base": RUNS}}),
+    ("verification-skipped", {"summary": summary(verified=Verified(outcome=Outcome.SKIPPED))}),
+    ("verification-skipped", {"summary": summary(verified=Verified(is_unfinished=True))}),
     ("foreign-repository", FOREIGN | {"since": NOW - 610}),
 ]
 
@@ -75,24 +80,27 @@ def codes(now):
 
 
 def test_json_text_page_and_metrics_have_the_same_values():
-    now, last, first = seen(), "2027-01-15T07:00:00Z", "2027-01-01T08:00:00Z"
+    known = summary(verified=Verified(passed_at=NOW - DAY, seconds=42.0))
+    now, last, first = seen(summary=known), "2027-01-15T07:00:00Z", "2027-01-01T08:00:00Z"
     assert {name: value for name, value in msgspec.json.decode(to_json(now))["backup"].items() if value} == {
         "last_backup": last,
         "archive_lag_seconds": 20.0,
         "restorable_from": first,
         "restorable_to": "2027-01-15T07:59:40Z",
         "archiver": "db1",
+        "last_verified": "2027-01-14T08:00:00Z",
+        "verify_seconds": 42.0,
     }
     console = Console(width=200)
     with console.capture() as captured:
         console.print(draw([now], 200))
-    values = [one.value for one in figures(now)[-3:]]
-    assert values == [last, "20 s", first]
+    values = [one.value for one in figures(now)[-4:]]
+    assert values == [last, "20 s", first, "2027-01-14T08:00:00Z"]
     for text in (captured.get(), judge(now, Topic.ALL).text, judge(now, Topic.BACKUP).text):
         assert all(value in text for value in values)
-    metrics = {one.name: one.value for one in series_of(sample_of("db2", with_backups(f.healthy())))}
-    names = ("last_backup_timestamp", "archive_lag", "restorable_from_timestamp")
-    assert [metrics[f"raftctl_{name}_seconds"] for name in names] == [NOW - HOUR, 20, NOW - 14 * DAY]
+    metrics = {one.name: one.value for one in series_of(sample_of("db2", with_backups(f.healthy(), summary=known)))}
+    names = ("last_backup_timestamp", "archive_lag", "restorable_from_timestamp", "last_verified_timestamp", "verify")
+    assert [metrics[f"raftctl_{name}_seconds"] for name in names] == [NOW - HOUR, 20, NOW - 14 * DAY, NOW - DAY, 42]
 
 
 def test_without_backups_only_their_own_check_warns():
@@ -123,6 +131,12 @@ def test_one_cause_is_one_warning_that_holds_nothing_up(code, changes):
     assert obstacles(now, ["db3"]) == []
     api = SimpleNamespace(fetch_all=lambda *_: answers)
     assert wait_until_healthy(api, f.cluster_state().members, timeout=0, progress=print).issues == now.issues
+
+
+def test_repository_that_restores_nothing_is_critical_and_holds_nothing_up():
+    now = seen(summary=summary(verified=Verified(outcome=Outcome.IRREPARABLE)))
+    assert [judge(now, topic).level for topic in (Topic.ALL, Topic.AVAILABILITY)] == [Level.CRITICAL, Level.OK]
+    assert (codes(now), obstacles(now, ["db3"])) == (["repository-damaged"], [])
 
 
 def test_the_topic_availability_has_all_the_rest():

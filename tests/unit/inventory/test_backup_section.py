@@ -131,3 +131,10 @@ def test_config_set_names_bootstrap(tmp_path):
     with pytest.raises(UsageError) as raised:
         changed_settings(tmp_path / "i.yaml", "orders", cluster().settings, {"backup.keep": "7d"})
     assert "`raftctl bootstrap`" in raised.value.hint
+
+
+def test_verify_schedule_is_a_schedule_or_never(tmp_path):
+    assert read(tmp_path, verify_schedule="6h").verify_schedule == cluster(schedule="6h").backup.schedule
+    assert {cluster(verify_schedule=word).backup.verify_schedule for word in ("never", "Never", "off")} == {None}
+    with pytest.raises(UsageError, match="verify_schedule"):
+        cluster(verify_schedule="seldom")

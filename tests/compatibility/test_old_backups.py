@@ -1,0 +1,36 @@
+"""The repository of release 1.2.0 restores and goes on, and that release can still read it."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.compatibility.test_migrate_sandbox import made_by, up
+from tests.support.backups import answer, restored_into, sandbox_settings, wait_idle, write
+from tests.support.releases import Release
+from tests.support.stage import CALM
+
+pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
+
+IDS = "SELECT id FROM app.t"
+
+
+def test_backups_of_1_2_0_restore_whole_and_go_on(tmp_path):
+    release = Release("1.2.0", tmp_path)
+    settings = (f"--set={one}" for one in (*CALM, *sandbox_settings(tmp_path)))
+    with made_by(release, "--nodes", "2", "--witnesses", "1", *settings) as stage:
+        wait_idle(stage)
+        write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (1)")
+        mistake = write(stage, "DELETE FROM app.t")
+        assert restored_into(stage, IDS, "--before-gtid", str(mistake)) == {1}
+        (old,) = answer(stage, "backup", "list")["backups"]
+        assert not old["verified"]
+
+        up(stage)
+        write(stage, "INSERT INTO app.t VALUES (2)")
+        answer(stage, "backup", "create", "--verify")
+        listed = answer(stage, "backup", "list")
+        assert (listed["backups"][0], len(listed["windows"])) == (old | {"verified": True}, 1)
+        planning = "restore", "--latest", "--into", str(stage.sandbox.directory.parent / "old"), "--dry-run"
+        assert json.loads(release.run("-i", str(stage.sandbox.inventory), *planning, "-o", "json"))["plan"]
