@@ -138,6 +138,8 @@ def method(part: str, choices: Choices) -> str:
         lengths = ("minutes", "work")
     if part in (parts.PACKAGE, parts.SLOW_PRIMARY):
         lengths = ()
+    if part == parts.VERIFICATION:
+        lengths = ("gigabytes",)
     if part == parts.BACKUPS:
         lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]
@@ -170,7 +172,9 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
     if os.geteuid() != 0:
         raise SystemExit("the clusters need network namespaces: run this as root")
     loaded = [
-        part for part in chosen if part in (parts.THROUGHPUT, parts.BACKUPS, parts.PRODUCTION, parts.SLOW_PRIMARY)
+        part
+        for part in chosen
+        if part in (parts.THROUGHPUT, parts.BACKUPS, parts.VERIFICATION, parts.PRODUCTION, parts.SLOW_PRIMARY)
     ]
     if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")

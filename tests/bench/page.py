@@ -44,6 +44,7 @@ APART: Final = {
     "bare-switchover": {names.RAFTCTL: ("switchover",), names.SCRIPT: ("switchover",)},
     "new-login": {names.WITH_VIP: (f"killed {names.SEARCHING}",)},
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
+    "verification": {names.RAFTCTL: ("tps base", "tps verification")},
     "package": {names.RAFTCTL: ("check package", "check wheel", "controller_mb package", "controller_mb wheel")},
     "production": {
         names.RAFTCTL: (*_UNDER_LOAD, "none_behind", "one_behind", "all_behind", "all_slow"),
@@ -147,6 +148,7 @@ BLOCKS: Final = {
     "replica-loss": Block(("replica-loss",), tables.replica_loss),
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
+    "verification": Block(("verification",), tables.verification),
 }
 
 

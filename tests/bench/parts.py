@@ -23,7 +23,7 @@ from tests.bench import (
     throughput,
     zones,
 )
-from tests.bench.backups import on_clusters, on_one_server
+from tests.bench.backups import on_clusters, on_one_server, verification
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import START, System
 from tests.bench.production import course
@@ -52,6 +52,7 @@ ZONES: Final = "zones"
 PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 PRODUCTION: Final = "production"  # its clusters serve all rounds
+VERIFICATION: Final = "verification"
 BUSY: Final = "busy"
 SLOW_PRIMARY: Final = "slow-primary"
 _WITH_DEFAULTS: Final = {BUSY: busy_or_slow.busy, SLOW_PRIMARY: busy_or_slow.slow_primary}  # on their own clusters
@@ -91,6 +92,7 @@ PARTS: Final = {
     BUSY: Part(_ENGINES),
     SLOW_PRIMARY: Part(_ENGINES),
     BACKUPS: Part((names.RAFTCTL,)),
+    VERIFICATION: Part((names.RAFTCTL,)),
 }
 
 
@@ -117,6 +119,10 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
+    if VERIFICATION in results:
+        yield from guarded(
+            [VERIFICATION], ((VERIFICATION, names.RAFTCTL, one) for one in verification.measure(choices))
+        )
     if PRODUCTION in results:
         yield from guarded([PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems, choices)))
     for part, name in itertools.product(_WITH_DEFAULTS, _ENGINES):

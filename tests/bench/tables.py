@@ -249,6 +249,23 @@ def backups(runs: Sequence[Run]) -> str:
     return _with_targets(rows)
 
 
+def verification(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    rows = (
+        ("a verification, with its base backup (s)", "seconds", "`backup verify` and a base backup", "≤ 1.5"),
+        ("its room in `backup.work_dir` (MB)", "room", "a base backup", "one copy"),
+        ("sysbench meanwhile (transactions/s)", "tps", "during a base backup", "≥ 0.9"),
+    )
+    return _with_targets(
+        [
+            _row(
+                title, run.of(f"{key} verification", names.RAFTCTL), against, run.of(f"{key} base", names.RAFTCTL), aim
+            )
+            for title, key, against, aim in rows
+        ]
+    )
+
+
 def package(runs: Sequence[Run]) -> str:
     (run,) = runs
     titles = {"check": "`check` from the package (s)", "controller_mb": "a controller from the package (MB)"}

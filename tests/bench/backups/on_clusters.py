@@ -25,11 +25,11 @@ LOAD: Final = Cell("oltp_write_only", "local", 16)
 
 
 @contextlib.contextmanager
-def _backed_up(interval_seconds: int) -> Iterator[tuple[System, Path]]:
+def backed_up(interval_seconds: int, **shape: int) -> Iterator[tuple[System, Path]]:
     """Yield a cluster whose first base backup is done, and its repository."""
     with (
         tempfile.TemporaryDirectory() as directory,
-        managed(*sandbox_settings(Path(directory), interval=f"{interval_seconds}s")) as system,
+        managed(*sandbox_settings(Path(directory), interval=f"{interval_seconds}s"), **shape) as system,
     ):
         assert system.stage
         system.stage.wait(
@@ -45,7 +45,7 @@ def archive(choices: Choices) -> Iterator[Samples]:
     seconds = choices.archive_seconds
     with slow_disk() as disk, contextlib.ExitStack() as stack:
         without = Contender(stack.enter_context(managed()), disk)
-        system, repository = stack.enter_context(_backed_up(seconds))
+        system, repository = stack.enter_context(backed_up(seconds))
         host, archiving = system.sandbox.host(system.primary), Contender(system, disk)
 
         def off() -> Samples:
@@ -79,7 +79,7 @@ def _cpu_seconds(pid: int) -> float:
 def outage(choices: Choices) -> Iterator[Samples]:
     with managed() as system:
         yield {"killed off": outages.killed(system, choices)["killed"]}
-    with _backed_up(5) as (system, repository):
+    with backed_up(5) as (system, repository):
         for _ in range(choices.faults):
             old = system.primary
             with hanging(repository) as somebody_waits:

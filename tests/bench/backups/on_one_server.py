@@ -36,7 +36,7 @@ from tests.support.mysqld import mysqld_maker
 ROW_BYTES: Final = 240  # of sysbench's, with the index
 DOUBLINGS: Final = 10  # of two snapshots. 14 days have so many segments with 10 GB of binary logs a day
 _DURABLE: Final = ("--innodb-flush-log-at-trx-commit=1", "--innodb-doublewrite=ON")
-_MORE_ROWS: Final = """
+MORE_ROWS: Final = """
 INSERT INTO {table} SELECT id + {rows}, id + {rows}, HEX(RANDOM_BYTES(59)), HEX(RANDOM_BYTES(29)) FROM t.numbers"""
 
 
@@ -73,7 +73,7 @@ def _fill(member: MySQLMember, rows: int, gigabytes: float) -> int:
         with member.root() as conn:
             conn.execute("SET sql_log_bin = 0, transaction_isolation = 'READ-COMMITTED'")
             for at in steps:
-                conn.execute(_MORE_ROWS.format(table=f"{DATABASE}.sbtest{number + 1}", rows=at))
+                conn.execute(MORE_ROWS.format(table=f"{DATABASE}.sbtest{number + 1}", rows=at))
 
     with member.root() as root, ThreadPoolExecutor() as pool:
         root.execute("ALTER INSTANCE DISABLE INNODB REDO_LOG")
