@@ -92,6 +92,7 @@ def test_no_gap_across_a_failover_a_dead_archiver_and_a_rebuilt_primary(stage, t
 def test_archive_goes_on_while_any_one_controller_is_down(stage, tmp_path):
     primary = stage.healthy_primary()
     histories = wait_until_restorable(stage, tmp_path)[0].histories.keys()
+    assert stage.raftctl("pause", "--yes").returncode == 0  # else the primary would be replaced
     for name in (primary, next(name for name in stage.sandbox.layout.names if name != primary)):
         stage.sandbox.kill(name, Target.CONTROLLER)
         stage.wait(lambda now, name=name: now.backup.archiver not in (None, name), "another member archives")
@@ -99,7 +100,8 @@ def test_archive_goes_on_while_any_one_controller_is_down(stage, tmp_path):
         catalog, windows = wait_until_restorable(stage, tmp_path)
         assert (stage.status().primary, catalog.histories.keys(), len(windows)) == (primary, histories, 1)
         stage.sandbox.start(name, Target.CONTROLLER)
-        stage.wait_healthy()
+        stage.wait(lambda now: now.backup.archiver == primary and now.quorum.reachable == 3, "the primary archives")
+    assert stage.raftctl("resume", "--yes").returncode == 0
 
 
 @pytest.mark.only_engine("semi-sync")
