@@ -203,6 +203,7 @@ def archive_continuously(site: Site, link: Link, is_outdated: Callable[[], bool]
 def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool]) -> Iterator[None]:
     """Yield after each round. Rounds begin early enough that a commit is in the repository within the interval."""
     due, last, interval = Deadline(0.0), None, site.settings.archive_interval_seconds
+    judged, overdue = None, False
     for number in itertools.count():
         if (order := _on_duty(link, due, last)) is None:
             return
@@ -216,7 +217,9 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
         summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule)
-        overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, time.time())
+        if archiver.catalog is not judged:  # it was loaded anew
+            judged = archiver.catalog
+            overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, time.time())
         link.summary = replace(summary, is_expiry_overdue=overdue)
         link.tell(error="", lacks=GTIDSet(), is_foreign=False)
         yield

@@ -56,16 +56,22 @@ def back_up(site: Site, link: Link, progress: Progress, *, verifies: bool = Fals
         except RepositoryError as error:  # the new base backup may need nothing of what is damaged
             logger.warning("%s", error)
     digests: verification.Digests = {}
-    base = make_base(site, link, history, progress, digests=digests)
+    base = make_base(site, link, history, progress, digests=digests, is_repaired=verified.outcome.is_damage)
     return base, verification.verify(site, link, base, digests, progress)
 
 
 def make_base(
-    site: Site, link: Link, history: str, progress: Progress, *, digests: verification.Digests | None = None
+    site: Site,
+    link: Link,
+    history: str,
+    progress: Progress,
+    *,
+    digests: verification.Digests | None = None,
+    is_repaired: bool = False,
 ) -> Base:
     """The backup has all that was committed before this call. Raises RaftctlError and OSError.
 
-    If a verification is to follow, `digests` gets those of its tables."""
+    If a verification is to follow, `digests` gets those of its tables. `is_repaired`: a repair has just been tried."""
     order, aside = link.with_primary(PRIMARY_SECONDS), site.aside("base")
     settings = server_settings.record(site, site.repository.catalog())
     tidy(site)
@@ -99,7 +105,7 @@ def make_base(
             )
             if digests is not None:
                 digests.update(verification.digests_of(aside, conn, progress))
-        base = _store_or_repair(site, link, aside, base, progress)
+        base = _store_or_repair(site, link, aside, base, progress, is_repaired=is_repaired)
     except RepositoryError:
         with contextlib.suppress(RaftctlError):  # it may be full
             maintain(site, link, progress, only_for_a_base=True)
@@ -115,7 +121,9 @@ def make_base(
     return base
 
 
-def _store_or_repair(site: Site, link: Link, aside: Aside, base: Base, progress: Progress) -> Base:
+def _store_or_repair(
+    site: Site, link: Link, aside: Aside, base: Base, progress: Progress, *, is_repaired: bool
+) -> Base:
     """After damage, repair the repository, and store the copy again while it still exists."""
 
     def report(outcome: Outcome, error: RepositoryError, *, compared_at: float = 0.0) -> None:
@@ -126,6 +134,9 @@ def _store_or_repair(site: Site, link: Link, aside: Aside, base: Base, progress:
         return _store(site, aside, base, progress)
     except RepositoryError as error:
         if error.reason != "damaged":
+            raise
+        if is_repaired:
+            report(Outcome.IRREPARABLE, error, compared_at=base.at)
             raise
         report(Outcome.DAMAGED, error)
     try:

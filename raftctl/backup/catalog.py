@@ -203,6 +203,8 @@ class Catalog:
         self.histories: dict[str, History] = {}
         self.settings: dict[str, ServerSettings] = {}
         self._segments: dict[str, Segment] = {}
+        self._bases: list[Base] = []
+        self._copies: set[str] = set()
         for one in stored:
             self.add(one)
 
@@ -216,14 +218,17 @@ class Catalog:
             self._segments[one.name] = one
         elif isinstance(one, ServerSettings):
             self.settings[one.name] = one
+        elif isinstance(one, Base):
+            self._bases.append(one)
+        elif isinstance(one, Copy):
+            self._copies.add(one.snapshot)
 
     # --- one history -----------------------------------------------------------------------------------
 
     def bases(self, history: str | None = None) -> list[Base]:
         """Return the base backups that were made in this history, or in any. The oldest comes first."""
-        copies = {one.snapshot for one in self.stored if isinstance(one, Copy)}
-        found = [one for one in self.stored if isinstance(one, Base) and history in (None, one.history)]
-        return sorted((one for one in found if one.copy in copies), key=lambda one: one.at)
+        found = (one for one in self._bases if history in (None, one.history) and one.copy in self._copies)
+        return sorted(found, key=lambda one: one.at)
 
     def segments(self, history: str) -> list[Segment]:
         """Return the history's own segments, in the order in which to replay them. Clocks do not decide that."""
@@ -352,8 +357,10 @@ class Catalog:
         tried = [one.at for one in bases if one.verification] + [one.compared_at for one in done if one.compared_at]
         since = max(tried, default=min(self.histories[name].began for name in own))
         due_at = schedule.next_after(since) if schedule else None
-        last = troubles[-1] if troubles else None
-        if last and last.outcome.is_failure and not is_unfinished and (len(troubles) == 1 or not last.compared_at):
+        failures = [one for one in troubles if one.outcome.is_failure]
+        last = (failures or troubles)[-1] if troubles else None
+        is_retried = is_unfinished or failures[-1:] != troubles[-1:]
+        if failures and not is_retried and (len(failures) == 1 or not failures[-1].compared_at):
             due_at = 0.0
         return Verified(
             serial=serial,

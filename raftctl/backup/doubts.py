@@ -24,10 +24,10 @@ def doubts(catalog: Catalog, route: Route, time: float) -> Iterator[Doubt]:
             yield Doubt(text, is_certain=time >= one.compared_at)
     rebuilds = {one.rebuilt for one in catalog.bases(route.history)}
     rebuilds |= {one.rebuilt for one in catalog.segments(route.history)}
-    if later := [at for at in rebuilds if max(base.at, began) < at <= time]:
+    if later := [at for at in rebuilds if max(base.rebuilt, began) < at <= time]:
         yield Doubt(
-            f"a member was rebuilt at {timestamp(max(later))}, after the base backup. If that was to spread rows that "
-            "were written without the binary log, they are missing"
+            f"a member was rebuilt at {timestamp(max(later))}. If that was to spread rows that were written without "
+            "the binary log, the base backup lacks them"
         )
 
 

@@ -20,10 +20,12 @@ import msgspec
 from raftctl import __version__
 from raftctl.backup import base, maintenance
 from raftctl.backup.archiver import archive_continuously
+from raftctl.backup.catalog import Verification
 from raftctl.backup.jobs import Job, explained
 from raftctl.backup.link import Link
 from raftctl.backup.site import Site
-from raftctl.cluster.backups import Duty
+from raftctl.backup.verification import publish, reason_of
+from raftctl.cluster.backups import Duty, Outcome
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.member_files.backup import load_settings, parse_settings
@@ -87,13 +89,20 @@ def do_duty(config_file: Path, duty: Duty) -> None:
         os.nice(_NICE)
         catalog, history = maintenance.own_history(site, link)
         summary, order = catalog.summary(history, settings.verify_schedule), link.ask()
+        made = result = None
         if summary.is_base_due(settings.schedule, time.time()) or (order and order.owes_base(summary)):
             made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(time.time()))
             logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
             if result:
                 logger.info("the verification has ended after %.0f s: %s", result.seconds, result.why or result.outcome)
-        if catalog.bases():
-            maintenance.maintain(site, link, lambda *_: None)
+        try:
+            if catalog.bases():
+                maintenance.maintain(site, link, lambda *_: None)
+        except RefusedError as error:
+            if error.reason == "damaged" and made and not result:  # so at most one repair follows each scheduled backup
+                found = Verification(history=history, at=time.time(), outcome=Outcome.DAMAGED, why=reason_of(error))
+                publish(site, link, found)
+            raise
 
 
 def tidy(config_file: Path) -> None:

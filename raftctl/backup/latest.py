@@ -18,9 +18,11 @@ def candidates(catalog: Catalog, own: str = "") -> list[str]:
     mine = lives.keys() & catalog.of_same_cluster(own)
 
     def is_over(name: str) -> bool:
-        ended, others = lives[name][1], [life for other, life in lives.items() if other != name]
-        has_data = any(map(catalog.segments, catalog.of_same_cluster(name)))
-        return any(first > ended or last > ended + USUAL_KEEP_SECONDS * has_data for first, last in others)
+        """Long silence ends a copy. It ends the original only for the cluster that has taken its place."""
+        ended, has_data = lives[name][1], any(map(catalog.segments, catalog.of_same_cluster(name)))
+        outliving = [other for other, (_, last) in lives.items() if last > ended + USUAL_KEEP_SECONDS * has_data]
+        is_outlived = any(other in mine or name not in catalog.sources(other) or not has_data for other in outliving)
+        return is_outlived or any(first > ended for first, _ in lives.values())
 
     related = catalog.sources(own) if mine else lives.keys()
     return sorted((it for it in lives if it in mine or (it in related and not is_over(it))), key=lives.__getitem__)

@@ -17,6 +17,7 @@ from urllib.parse import quote
 import msgspec
 
 from raftctl.backoff import Backoff
+from raftctl.backup import latest
 from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment, ServerSettings, Verification
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
 from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError, Restic
@@ -191,7 +192,13 @@ class Repository:
         trees = tuple(re.findall(rf"error for tree (\w+):\n.*{_UNINDEXED}", self._check(lambda: None)))
         output = self.restic.run("read", "--no-lock", "snapshots", "--json")
         broken = {one.id for one in from_json(output, list[_Snapshot]) if one.tree.startswith(trees)}
-        whole_at = max((base.at for base in catalog.bases() if base.copy not in broken), default=0.0)
+        whole = [base for base in catalog.bases() if base.copy not in broken]
+        clusters = map(
+            catalog.of_same_cluster, latest.candidates(catalog)
+        )  # a drill's base does not replace production's
+        whole_at = min(
+            (max((it.at for it in whole if it.history in own), default=0.0) for own in clusters), default=0.0
+        )
         lost: list[AnyStored] = []
         for one in (one for one in catalog.stored if one.snapshot in broken):
             if not isinstance(one, Copy | Segment):  # its tags say all

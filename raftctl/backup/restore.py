@@ -55,6 +55,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     own: str = ""
     cluster: str = ""
 
+    @property
+    def is_present(self) -> bool:
+        return self.time is None and not self.before
+
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """`time`: when the cluster had that state. `left_out`: what its history has archived after it.
@@ -87,6 +91,8 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         history, gtids, time = _before(repository, catalog, histories, target.before)
     elif target.time is not None:
         (history, gtids), time = _at(repository, catalog, histories, target.time), target.time
+        if newest[1:] and history not in catalog.sources(newest[0]):
+            raise latest.side_by_side(catalog, newest)
     elif not catalog.is_whole:
         text, hint = "a snapshot cannot be read, so the newest state is unknown", "see `restic check`, or use --to-time"
         raise RefusedError(text, reason="repository", causes=_reach(catalog), hint=hint)
@@ -97,8 +103,10 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
     if route := catalog.route(history, gtids, base_id=target.base):
         found = list(doubts(catalog, route, time))
-        if not target.base and any(one.is_certain for one in found):
-            raise _doubtful(route, [one.text for one in found])
+        can_do_better = target.is_present and history == target.own  # the cluster still has the rows
+        if not target.base and any(one.is_certain or can_do_better for one in found):
+            better = "run `raftctl backup create` first. " * can_do_better
+            raise _doubtful(route, [one.text for one in found], better)
         left_out = catalog.newest(history) - gtids
         return Plan(route=route, time=time, left_out=left_out, doubts=tuple(one.text for one in found))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
@@ -108,10 +116,10 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
     raise RefusedError(text, reason=reason, causes=_reach(catalog), hint=_LIST)
 
 
-def _doubtful(route: Route, causes: Sequence[str | Exception]) -> RefusedError:
+def _doubtful(route: Route, causes: Sequence[str | Exception], better: str = "") -> RefusedError:
     name = route.base.copy[:8]
     text = f"a restore from the base backup {name} may not give the rows that the cluster had"
-    return RefusedError(text, reason="rows-in-doubt", causes=causes, hint=f"to accept that, add --backup {name}")
+    return RefusedError(text, reason="rows-in-doubt", causes=causes, hint=f"{better}--backup {name} accepts the risk")
 
 
 def _reach(catalog: Catalog) -> list[str]:

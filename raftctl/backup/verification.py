@@ -35,6 +35,7 @@ MEMORY_RESERVE_BYTES: Final = 128 << 20
 ARCHIVE_SECONDS: Final = Patience(600.0)
 SEEN_SECONDS: Final = 30.0
 _NAMED_TABLES: Final = 10
+_UNREAD: Final = -1  # instead of the number of rows
 _NO_TABLESPACE: Final = 1814  # ER_TABLESPACE_DISCARDED
 _OUTCOMES: Final = {
     "damaged": Outcome.DAMAGED,
@@ -53,8 +54,10 @@ def digests_of(aside: Aside, conn: Connection, progress: Progress) -> Digests:
                 if described := definition(conn, name):
                     found[name] = digest_at_rest(conn, name, described.columns)
         except MySQLError as error:
-            if error.code != _NO_TABLESPACE:
+            if not conn.is_open:
                 raise
+            if error.code != _NO_TABLESPACE:
+                found[name] = _UNREAD, reason_of(error)  # this must not cost the base backup
     return found
 
 
@@ -103,6 +106,10 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
         restore.build(
             site.repository, route, aside, guarded, then=lambda conn: restored.update(digests_of(aside, conn, guarded))
         )
+        unread = {name: why for name, (rows, why) in expected.items() if rows == _UNREAD}
+        for name, why in unread.items():
+            restored[name] = expected[name]
+            result = replace(result, outcome=Outcome.SKIPPED, why=f"cannot read {name}: {why}")
         if found := list(differences(restored, expected)):
             more = f", and {len(found) - _NAMED_TABLES} more tables differ" if found[_NAMED_TABLES:] else ""
             why = f"compared with {base.member}, the restored {', '.join(found[:_NAMED_TABLES])}{more}"

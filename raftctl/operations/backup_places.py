@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from raftctl.backup.aside import Mysqld, Progress
-from raftctl.backup.catalog import Verification
+from raftctl.backup.catalog import Route, Verification
 from raftctl.backup.jobs import Hurry, Job, StoreVerification, explained
 from raftctl.backup.restore import Target
 from raftctl.backup.site import Site
@@ -21,18 +21,20 @@ from raftctl.bootstrap.backups import settings_for, with_own_access
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.lookup import managed_cluster
 from raftctl.client.selection import Selection
+from raftctl.cluster.backups import Outcome
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RaftctlError, RefusedError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.operations.backup_jobs import run_on_member
-from raftctl.planner.backup_duties import base_candidates, base_member, committed, newest_summary
+from raftctl.planner.backup_duties import base_candidates, base_member, committed, last_rebuild, newest_summary
 from raftctl.waiting import Deadline
 
 R = TypeVar("R")
 Place = InventoryHost | None  # None is this machine
 
 CANDIDATE_SECONDS: Final = 30.0
+BASE_SECONDS: Final = 180.0
 ROUND_SECONDS: Final = 30.0  # how much longer than its interval the archive may take
 REPORT_SECONDS: Final = 1.5  # until a commit shows in the primary's report
 _ASK_SECONDS: Final = 10.0
@@ -198,10 +200,22 @@ class Places:
         seen = None if self.source else self.look()
         return summary.history if seen and (summary := newest_summary(seen.reports)) else ""
 
-    def report(self, result: Verification, progress: Progress) -> None:
+    def report(self, route: Route, outcome: Outcome, why: str = "", *, seconds: float = 0.0) -> None:
         """Tell the cluster how a restore of its own history has ended. After a failure, it makes a new base backup."""
-        if result.history == self.own_history() and (seen := self.look()):
-            self.run(self.inventory.host(seen.archiver), StoreVerification(result=result), progress)
+        if route.history == self.own_history() and (seen := self.look()):
+            result = Verification(
+                history=route.history, at=0.0, outcome=outcome, why=why, seconds=seconds, base=route.base.copy
+            )
+            self.run(self.inventory.host(seen.archiver), StoreVerification(result=result), lambda *_: None)
+
+    def wait_for_base(self, progress: Progress) -> None:
+        """Give the base backup that follows a rebuild a moment. Without it, a restore of the present is refused."""
+        for _ in Deadline(self._options.timeout or BASE_SECONDS).tries(1.0):
+            if self.source or (seen := self.look()) is None or committed(*seen) is None:
+                return
+            if not ((summary := newest_summary(seen.reports)) and summary.misses(last_rebuild(seen.state)[1])):
+                return
+            progress("waiting: for the base backup that follows the last rebuild", None)
 
     def wait_for_archive(self, target: Target, progress: Progress) -> bool:
         """Wait until the archive has reached `target`, or the start of this command. False if that is not certain."""

@@ -84,7 +84,7 @@ class ClusterRestore:
         self.progress, self._timeout = progress, timeout or TIMEOUT_SECONDS
         self._secrets = load_secrets(cluster.credentials / "secrets.json")
         self._command = rules.command_for(target)
-        self._is_latest = target.time is None and not (target.before or target.history or target.cluster)
+        self._is_latest = target.is_present and not (target.history or target.cluster)
         self._is_foreign = self._is_open = False
         self.warnings: list[str] = []
         progress("asking every host", None)
@@ -242,8 +242,7 @@ class ClusterRestore:
         archive = self._run(jobs.JudgeArchive(order=self._order(self._written.gtids)), reader)
         self._target = replace(self._target, own=archive.history)
         self.plan = self._run(PlanRestore(target=self._target), reader)
-        if self._target.history == archive.history and self._target.time is None and not self._target.before:
-            self._is_latest |= bool(archive.history)
+        self._is_latest |= self._target.is_present and self.plan.route.history == archive.history
         primary, branch = self._choose_primary(), rules.branch_prefix(self._command) + random.token_hex(4)
         self._mark = Mark(command=self._command, incarnation=state.incarnation, branch=branch, primary=primary)
         self._run(jobs.CheckFit(route=self.plan.route))

@@ -20,7 +20,7 @@ from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
 Reports = Mapping[str, MemberReport]  # only of the members that answer
 
-REBUILT_SECONDS: Final = 300.0  # for a rebuilt member to begin the base backup, before another one does
+REBUILT_SECONDS: Final = 300.0  # for a rebuilt member to replicate again, before another one makes the base backup
 _DEAF_SECONDS: Final = 10.0
 _NEEDS_NO_DONOR: Final = (MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.DOWN)
 
@@ -55,6 +55,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
     if state.primary not in reports:
         archivers = _with_backups(list(_following(state, reports)), reports)
     now = told.now if me in reports and (told := reports[me].backup) else 0.0
+    is_rebuilt_unfit = rebuilt not in whole_replicas(state, reports) and abs(now - rebuilt_at) > REBUILT_SECONDS
     duties = {Duty.BASE} if base_member(state, reports) == me else set()
     for name, told in archivers.items():
         if name == me:
@@ -76,7 +77,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         required=state.required_gtids,
         survived=_survived(state),
         rebuilt=rebuilt_at,
-        covers_rebuild=rebuilt in (me, state.primary) or abs(now - rebuilt_at) > REBUILT_SECONDS,
+        covers_rebuild=rebuilt in (me, state.primary) or is_rebuilt_unfit,
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),
     )
@@ -95,6 +96,14 @@ def base_member(state: ClusterState, reports: Reports) -> str:
         if told.base.runs:
             return name
     candidates = _with_backups(base_candidates(state, reports), reports)
+    (rebuilt, at), summary = last_rebuild(state), newest_summary(reports)
+    if (
+        (its := candidates.get(rebuilt))
+        and summary
+        and summary.misses(at)
+        and not summary.is_base_due(its.schedule, its.now)
+    ):
+        return rebuilt  # also after a failure: no other one would do
     failed_at = {name: told.base.ended_at if told.base.error else -1.0 for name, told in candidates.items()}
     donors = {name for name in candidates if (seen := reports[name].observation) and seen.donates}
     return min(failed_at, key=lambda name: (name in donors, failed_at[name]), default="")

@@ -13,7 +13,7 @@ from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.times import parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
-from raftctl.errors import RaftctlError, RefusedError, UsageError
+from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 
 app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 
@@ -231,7 +231,6 @@ def verify(
     """
     from msgspec.structs import replace
 
-    from raftctl.backup.catalog import Verification
     from raftctl.backup.jobs import PlanRestore
     from raftctl.backup.restore import Target
     from raftctl.backup.search import Open
@@ -257,10 +256,9 @@ def verify(
         return
 
     def report(outcome: Outcome, why: str = "") -> float:
-        route, seconds = plan.route, round(time.monotonic() - began, 3)
-        found = Verification(history=route.history, at=0.0, outcome=outcome, why=why, base=route.base.copy)
+        seconds = round(time.monotonic() - began, 3)
         try:
-            places.report(replace(found, seconds=seconds, member=place.name if place else ""), progress)
+            places.report(plan.route, outcome, why, seconds=seconds)
         except RaftctlError as error:
             warn(f"the cluster has not learned the result: {error}")
         return seconds
@@ -270,8 +268,8 @@ def verify(
         try:
             places.run(place, job, progress)
         except RaftctlError as error:
-            outcome = outcome_of(error)
-            if outcome.is_damage or (outcome.is_failure and not mysqld_options):
+            outcome, is_own_fault = outcome_of(error), mysqld_options or isinstance(error, HostError)
+            if outcome.is_damage or (outcome.is_failure and not is_own_fault):
                 report(outcome, reason_of(error))
             raise
         seconds = report(Outcome.PASSED)

@@ -15,7 +15,7 @@ from raftctl.cli.options import Options, with_options
 from raftctl.cli.times import local_time, parse_time
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
-from raftctl.errors import RaftctlError, UsageError
+from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.backup.restore import Plan, Target
@@ -73,6 +73,9 @@ def restore(
     )
     places = places_for(options, on, source)
     target = replace(target, cluster=places.source)
+    if latest and not backup:
+        with shown(lines=False) as progress:
+            places.wait_for_base(progress)
     if into:
         _beside(options, places, target, into, tuple(mysqld_options or ()), dry_run=dry_run)
     else:
@@ -101,7 +104,7 @@ def _whole_cluster(options: Options, places: Places, target: Target, *, dry_run:
     cluster = places.inventory
     with operation(cluster, "restore", dry_run=dry_run) as runner:
         with shown() as progress:
-            if target.time is not None or target.before:
+            if not target.is_present:
                 places.wait_for_archive(target, progress)
             whole = ClusterRestore(cluster, target, by=requester(), progress=report, timeout=options.timeout)
             steps = whole.steps()
@@ -144,7 +147,7 @@ def _beside(
     views.say_where(places, place)
     if place and place.connection is ConnectionType.SSH and not into.startswith("/"):
         raise UsageError(f"--into {into} would be on {place.name}", hint="give an absolute path of that host")
-    if not is_complete and target.time is None and not target.before:
+    if not is_complete and target.is_present:
         warn(f"the archive reaches to {local_time(plan.time)}; the copy lacks what was written later")
     for text in plan.warnings:
         warn(text)
@@ -153,12 +156,27 @@ def _beside(
     (show_plan if dry_run else say_plan)(lines, options.output)
     if dry_run:
         return
-    with shown() as progress:
-        built = places.run(place, job, progress)
+    try:
+        with shown() as progress:
+            built = places.run(place, job, progress)
+    except RefusedError as error:
+        if error.reason in ("damaged", "rows-in-doubt"):
+            _report_damage(places, plan)
+        raise
+    if built.route.base.copy != plan.route.base.copy:
+        _report_damage(places, plan)
     for text in built.notes:
         warn(text)
     plan = replace(plan, route=built.route, doubts=(*plan.doubts, *built.notes))
     _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
+
+
+def _report_damage(places: Places, plan: Plan) -> None:
+    from raftctl.cluster.backups import Outcome
+
+    with contextlib.suppress(RaftctlError):  # the result of the restore matters more
+        why = f"`raftctl restore` could not read the base backup {plan.route.base.copy[:8]}, or the archive after it"
+        places.report(plan.route, Outcome.DAMAGED, why)
 
 
 def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name | None:

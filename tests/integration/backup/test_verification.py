@@ -79,6 +79,8 @@ def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_rep
     one.rebuilt = time.time()
     one.archive()
     assert len(one.plan().doubts) == 1
+    with pytest.raises(RefusedError, match=first.copy[:8]):
+        one.plan(own=first.history)
     damaged_base(one)
     with pytest.raises(RefusedError) as refused:
         one.restored(count)

@@ -51,6 +51,8 @@ def test_base_backup_after_a_rebuild_is_one_of_the_rebuilt_member():
     assert who(Duty.BASE, state=state) == ["db2"]
     assert [name for name, order in orders(state).items() if order.owes_base(summary)] == ["db2"]
     assert orders(state, db2=None, db3=job(now=3600.0))["db3"].owes_base(summary)
+    assert not orders(state, db3=job(now=3600.0))["db3"].owes_base(summary)
+    assert who(Duty.BASE, state=state, db2=job(base=FAILS, summary=replace(summary, last_backup=1.0))) == ["db2"]
     assert not orders(state)["db2"].owes_base(replace(summary, rebuilt=5.0))
 
 

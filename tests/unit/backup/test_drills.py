@@ -62,6 +62,12 @@ def test_beside_a_drill_only_production_itself_knows_what_is_meant(life, copy, s
     assert [latest(life, history=name) for name in (copy, life.name)] == [copy, life.name]
 
 
+def test_copy_that_outlives_production_is_not_taken_for_it(life, copy):
+    life.write()
+    goes_on(life, copy, 100 * DAY)
+    assert (latest(life), latest(life, time=life.now + 20), latest(life, own=copy)) == ("ambiguous", "ambiguous", copy)
+
+
 def test_production_forgets_a_drill_of_long_ago(life, copy):
     life.write(seconds=15 * DAY)
     assert (latest(life), expired_by(life, life.name)) == (life.name, {copy})

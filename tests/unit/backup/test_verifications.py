@@ -62,7 +62,7 @@ def test_verification_that_is_killed_or_skipped_starts_no_further_base_backup(li
     verify(life, Outcome.FAILED)
     begin(life)
     for found in (verified(life), verify(life, Outcome.SKIPPED)):
-        assert (found.is_due(life.now), found.is_owed) == (False, True)
+        assert (found.is_due(life.now), found.outcome) == (False, Outcome.FAILED)
 
 
 def test_base_is_verified_from_its_reading_back_until_a_restore_of_it_fails(life):
