@@ -34,11 +34,12 @@ def replica_of(stage):
 
 
 def test_failed_verify_is_a_warning_until_the_repository_is_repaired_and_has_a_new_base(stage):
+    (damaged,) = answer(stage, "backup", "list")["backups"]
     flip_bits(packs(Path(stage.cluster.inventory.backup.repository.reveal())))
     assert [stage.raftctl(*words).returncode for words in (("backup", "verify"), ("check",))] == [1, 1]
     assert IssueCode.VERIFICATION_FAILED in codes(stage)
     shown, listed = wait_idle(stage).backup, answer(stage, "backup", "list")
-    assert [one["verified"] for one in listed["backups"]] == [False, True]
+    assert [one["id"] == damaged["id"] for one in listed["backups"] if one["verified"]] == [False]
     assert (listed["last_verified"][:19], listed["verify_seconds"]) == (shown.last_verified[:19], shown.verify_seconds)
     assert Event.VERIFICATION_FAILED in {entry.kind for entry in stage.history()}
 
