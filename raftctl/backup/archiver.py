@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import itertools
 import logging
 import secrets
@@ -15,7 +16,9 @@ from typing import IO, Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
+from raftctl.backup import server_settings
 from raftctl.backup.catalog import Catalog, ForeignRepository, History, Segment
+from raftctl.backup.expiry import is_overdue
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
@@ -36,6 +39,7 @@ SEGMENT_SECONDS: Final = 6 * 3600.0
 ROUND_BYTES: Final = 256 << 20
 RELOAD_ROUNDS: Final = 10  # somebody may have deleted snapshots
 SUPERSEDED_MAX: Final = 60
+APPEND_ONLY_SECONDS: Final = 86400.0  # until it tries again to delete, after the repository has refused that
 GIVE_UP_SECONDS: Final = 300.0  # for a member that has the missing binary logs to archive them
 _KEPT_SECONDS: Final = 2.0  # until the reports have caught up with a commit
 _IDLE_SECONDS: Final = 3.0
@@ -60,6 +64,7 @@ class Archiver:
         self._segment: Segment | None = None
         self._file: IO[bytes] = tempfile.TemporaryFile(dir=site.scratch, buffering=1 << 20)  # noqa: SIM115
         self._closes = Deadline(0.0)
+        self._may_forget = Deadline(0.0)
         self._position: tuple[object, Position | None] = None, None  # valid for one mysqld process
 
     def close(self) -> None:
@@ -68,9 +73,12 @@ class Archiver:
 
     def reload(self) -> None:
         self.catalog = self._repository.catalog()
-        if len(superseded := self.catalog.superseded()) >= SUPERSEDED_MAX:
-            with contextlib.suppress(RepositoryError):  # it is locked, or forbids deleting
+        superseded = self.catalog.superseded(self.history.history) if self.history else []
+        if len(superseded) >= SUPERSEDED_MAX and self._may_forget.has_passed:
+            try:
                 self._repository.forget(superseded, patience_seconds=0.0)
+            except RepositoryError as error:  # if it lasts, expiry becomes overdue
+                self._may_forget.restart(APPEND_ONLY_SECONDS if error.reason == "append-only" else 0.0)
 
     def archive(self, order: Order, *, at: float | None, skips: bool = False) -> bool:
         """Store the next part of `order.kept`. Return whether that was all that this member has of it.
@@ -79,12 +87,14 @@ class Archiver:
         of raising LacksLogs. Raises RaftctlError and OSError."""
         history = self.history = self._history_for(order, at or time.time())
         archived = self.catalog.archived(history.history)
+        settings = server_settings.record(self._site, self.catalog).name
         with self._site.connect() as conn:
             executed, lacks = variables.gtid_executed(conn), (variables.gtid_purged(conn) & order.kept) - archived
         while True:
             if not (skips or lacks <= order.lost):
                 raise LacksLogs(lacks)
-            segment, wanted = self._segment_after(history, archived | lacks), (order.kept & executed) - archived - lacks
+            segment = self._segment_after(history, archived | lacks, settings)
+            wanted = (order.kept & executed) - archived - lacks
             copied = self._copy((archived | lacks) & executed, wanted) if wanted else Copied()
             if copied.is_full or copied.gtids == wanted:
                 break
@@ -100,6 +110,7 @@ class Archiver:
             last=min(copied.time, time.time() + _KEPT_SECONDS) or segment.last,
             bytes=self._file.tell(),
             statements=segment.statements + copied.statements,
+            rebuilt=order.rebuilt or segment.rebuilt,
         )
         self._store(segment)
         return not copied.is_full
@@ -113,12 +124,12 @@ class Archiver:
             self.catalog.add(history := self._repository.put(history))
         return history
 
-    def _segment_after(self, history: History, archived: GTIDSet) -> Segment:
-        """Return the open segment if it ends with `archived`, or else a new one."""
+    def _segment_after(self, history: History, archived: GTIDSet, settings: str) -> Segment:
+        """Return the open segment if it ends with `archived` and has these settings, or else a new one."""
         segment, before = self._segment, archived - history.gtids
         if segment is None or (segment.history, segment.before | segment.gtids) != (history.history, before):
             self._position = None, None
-        elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed:
+        elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed and segment.settings == settings:
             return segment
         self._file.seek(0)
         self._file.truncate()
@@ -131,6 +142,8 @@ class Archiver:
             position=archived.count(),
             before=before,
             to=to,
+            settings=settings,
+            keep=self._site.settings.keep_seconds,
         )
 
     def _copy(self, known: GTIDSet, wanted: GTIDSet) -> Copied:
@@ -157,7 +170,9 @@ class Archiver:
     def _store(self, segment: Segment) -> None:
         """Also without new transactions: that proves the repository, and moves the end of what can be restored."""
         self._file.flush()
-        with open(f"/proc/self/fd/{self._file.fileno()}", "rb") as content:  # noqa: PTH123 (with an offset of its own)
+        with open(f"/proc/self/fd/{self._file.fileno()}", "rb", 0) as content:  # noqa: PTH123 (with an offset of its own)
+            segment = replace(segment, sha256=hashlib.file_digest(content, "sha256").hexdigest())
+            content.seek(0)
             self._segment = self._repository.put(segment, content if segment.bytes else None)
         self.catalog.add(self._segment)
 
@@ -188,6 +203,7 @@ def archive_continuously(site: Site, link: Link, is_outdated: Callable[[], bool]
 def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool]) -> Iterator[None]:
     """Yield after each round. Rounds begin early enough that a commit is in the repository within the interval."""
     due, last, interval = Deadline(0.0), None, site.settings.archive_interval_seconds
+    judged, overdue = None, False
     for number in itertools.count():
         if (order := _on_duty(link, due, last)) is None:
             return
@@ -200,7 +216,11 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
             continue
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
-        link.summary = archiver.catalog.summary(archiver.history.history)
+        summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule)
+        if archiver.catalog is not judged:  # it was loaded anew
+            judged = archiver.catalog
+            overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, time.time())
+        link.summary = replace(summary, is_expiry_overdue=overdue)
         link.tell(error="", lacks=GTIDSet(), is_foreign=False)
         yield
         took = time.monotonic() - began

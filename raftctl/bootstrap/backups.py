@@ -6,12 +6,14 @@ import functools
 import re
 import shutil
 import sys
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
 from raftctl.bootstrap.install.system import HostFile
 from raftctl.cluster.backups import Duty
+from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.reach import reach
 from raftctl.inventory.fields import fault
@@ -19,6 +21,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.secret_files import read_password, read_variables
 from raftctl.member_files.backup import BackupSettings, dump_settings
 from raftctl.member_files.layout import HostLayout
+from raftctl.secret import Secret, url_password
 
 RESTIC_MIN: Final = (0, 14)
 _FETCH_SECONDS: Final = 2400.0
@@ -44,6 +47,7 @@ def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> Backu
         password=read_password(backup.password_file, f"backup.password_file ({backup.password_file})"),
         environment={name: variables[name] for name in sorted(variables) if not _NAMED_IN_INVENTORY.fullmatch(name)},
         schedule=backup.schedule,
+        verify_schedule=backup.verify_schedule,
         keep_seconds=backup.keep_seconds,
         archive_interval_seconds=backup.archive_interval_seconds,
     )
@@ -55,17 +59,23 @@ def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> Backu
     return replace(settings, work_dir=work_dir or settings.work_dir, restic=restic or settings.restic)
 
 
+def with_own_access(settings: BackupSettings, repository: str | None, env_file: str | None) -> BackupSettings:
+    """Put the administrator's address and variables in place of those that the hosts have. Raises UsageError."""
+    if repository and repository.startswith("rest:") and url_password(repository):
+        hint = "write the address into the --env-file, as RESTIC_REPOSITORY"
+        raise UsageError("--repository has a password, which other users of this machine can see", hint=hint)
+    variables = read_variables(env_file, f"--env-file ({env_file})") if env_file else {}
+    address = repository or variables.get("RESTIC_REPOSITORY", settings.repository).reveal()
+    own = {name: value for name, value in variables.items() if not _NAMED_IN_INVENTORY.fullmatch(name)}
+    address = address if ":" in address else str(Path(address).absolute())
+    return replace(settings, repository=Secret(address), environment=settings.environment | own)
+
+
 @functools.cache
 def _restic_of_sandboxes() -> str:
     """Nobody installs packages on a sandbox's host, so the sandbox's own program provides restic."""
     program = [sys.executable, "-P", "-m", "raftctl.sandbox.restic"]
     return LocalHost("sandbox").run(program, timeout=_FETCH_SECONDS).stdout.decode().strip()
-
-
-def restic_version(output: str) -> tuple[int, ...]:
-    """Return the numbers in the output of `restic version`; none if another program has answered."""
-    found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
-    return tuple(map(int, found.groups())) if found else ()
 
 
 def backup_files(cluster: ClusterInventory, host: InventoryHost) -> list[HostFile]:

@@ -1,4 +1,4 @@
-"""`raftctl backup`: make, list, search and test backups."""
+"""`raftctl backup`: make, list, search, test and expire backups."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Annotated
 import typer
 
 from raftctl.cli.app import App, Output
-from raftctl.cli.confirmation import DryRun, show_plan, warn
+from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.times import parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
-from raftctl.errors import UsageError
+from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 
-app = App(help="Make, list, search and test backups.\n\nExample: raftctl backup list")
+app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 
 LAST_IN_A_TABLE, LAST_AS_DATA = 200, 50_000
 
@@ -42,6 +42,10 @@ On = Annotated[
     typer.Option("--on", metavar="NAME", parser=_not_empty, autocompletion=members, help="Work on this member's host."),
 ]
 History = Annotated[str | None, text_option("--history", "ID", "Use this history of `backup list`.")]
+Source = Annotated[str | None, text_option("--from", "CLUSTER", "Read the backups of this other cluster.")]
+Verifies = Annotated[
+    bool, typer.Option("--verify", help="Then restore the previous one up to it, and compare the rows.")
+]
 BaseId = Annotated[str | None, text_option("--backup", "ID", "Begin with this base backup [default: the nearest].")]
 MysqldOptions = Annotated[
     list[str] | None,
@@ -54,16 +58,23 @@ Table = Annotated[str | None, text_option("--table", "DB.TABLE", "Only what chan
 Since = Annotated[str | None, text_option("--since", "TIME", "From this time on, or for example 2h for two hours ago.")]
 Until = Annotated[str | None, text_option("--until", "TIME", "Up to this time.")]
 Ddl = Annotated[bool, typer.Option("--ddl", help="Only CREATE, ALTER, DROP, RENAME, TRUNCATE, GRANT and REVOKE.")]
+Address = Annotated[str | None, text_option("--repository", "ADDRESS", "An address that allows deleting.")]
+EnvFile = Annotated[
+    str | None, text_option("--env-file", "FILE", "Your own variables for restic: keys, or RESTIC_REPOSITORY.")
+]
+Repair = Annotated[bool, typer.Option("--repair", help="First read the whole repository, and repair it.")]
 _LAST = f"Only the newest N [default: {LAST_IN_A_TABLE}; {LAST_AS_DATA} in JSON and YAML]."
 Last = Annotated[int | None, typer.Option("--last", "-n", metavar="N", min=1, help=_LAST)]
 
 
 @app.command()
 @with_options
-def create(options: Options, on: On = None, dry_run: DryRun = False, _yes: NeverAsks = False) -> None:
+def create(
+    options: Options, on: On = None, verifies: Verifies = False, dry_run: DryRun = False, _yes: NeverAsks = False
+) -> None:
     """Make a base backup now.
 
-    Copies a replica, starts a server on the copy, checks its tables, and stores it. Returns when that is done.
+    Copies a replica, starts a server on the copy, checks its tables, stores it, and reads it back.
 
     Example: raftctl backup create
     """
@@ -75,23 +86,59 @@ def create(options: Options, on: On = None, dry_run: DryRun = False, _yes: Never
     with shown(lines=False) as progress:
         host = places.for_a_base(progress)
     if dry_run:
-        show_plan([f"copy the data of {host.name}", "check the copy's tables", "store the copy"], options.output)
+        steps = [f"copy the data of {host.name}", "check the copy's tables", "store the copy, and read it back"]
+        show_plan(
+            steps + ["restore the previous base backup up to it, and compare the rows"] * verifies, options.output
+        )
         return
     with shown() as progress:
         progress(f"backing up {host.name}")
-        made = places.run(host, Create(), progress)
+        made = places.run(host, Create(verifies=verifies), progress)
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
     text = (
         f"the base backup {views.id_of(base)} of {base.member} is verified and stored ({views.size_text(base.bytes)})"
     )
-    result([text], views.base_value(base) | {"warnings": warnings}, options.output)
+    if (trial := made.verification) and trial.why:
+        if verifies:
+            what = f"{text}, but the trial restore has not passed"
+            raise RefusedError(what, reason=trial.outcome, causes=[trial.why], hint="see `raftctl status`")
+        warnings.append(f"the trial restore has not passed: {trial.why}")
+        warn(warnings[-1])
+    elif trial:
+        text += f"; a trial restore gave the same rows in {trial.seconds:.0f} s"
+    result([text], views.base_value(base, is_verified=base.is_read_back) | {"warnings": warnings}, options.output)
+
+
+@app.command()
+@with_options
+def expire(
+    options: Options,
+    repository: Address = None,
+    env_file: EnvFile = None,
+    repair: Repair = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
+    """Remove expired backups, from this machine.
+
+    Run it daily if the hosts may only append to the repository. It goes by this machine's clock and inventory, and
+    contacts no host.
+
+    Example: raftctl backup expire --env-file admin.env --yes
+    """
+    from raftctl.cli.commands.backup_expire import expire_from_here
+    from raftctl.cli.this_machine import places_for
+
+    places = places_for(options, None)
+    places.use_own_access(repository, env_file)
+    expire_from_here(places, options.output, repair=repair, dry_run=dry_run, yes=yes)
 
 
 @app.command("list")
 @with_options
-def list_backups(options: Options, on: On = None) -> None:
+def list_backups(options: Options, on: On = None, source: Source = None) -> None:
     """Show the base backups, and which times can be restored.
 
     Needs only the inventory, the repository and its password.
@@ -102,10 +149,12 @@ def list_backups(options: Options, on: On = None) -> None:
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
 
-    places = places_for(options, on)
+    places = places_for(options, on, source)
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress)
         listing = places.run(place, ListBackups(), progress)
+        if listing.has_several_clusters and (own := places.own_history()):
+            listing = places.run(place, ListBackups(own=own), progress)
     views.say_where(places, place)
     views.show_listing(listing, options)
 
@@ -167,6 +216,7 @@ def find(
 def verify(
     options: Options,
     on: On = None,
+    history: History = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
     dry_run: DryRun = False,
@@ -174,7 +224,8 @@ def verify(
 ) -> None:
     """Test a restore of the newest point.
 
-    Restores it on a server aside, checks all tables, and removes it again. Prefers a replica's host.
+    Restores it on a server aside, checks all tables, and removes it again. Prefers a replica's host. After a failure,
+    the cluster warns, repairs the repository, and makes a new base backup.
 
     Example: raftctl backup verify
     """
@@ -184,25 +235,43 @@ def verify(
     from raftctl.backup.restore import Target
     from raftctl.backup.search import Open
     from raftctl.backup.side_server import Verify
+    from raftctl.backup.verification import outcome_of, reason_of
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
+    from raftctl.cluster.backups import Outcome
     from raftctl.operations.backup_places import name_of
 
     places, began = places_for(options, on), time.monotonic()
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress, replicas_first=True)
-        plan = places.run(place, PlanRestore(target=Target(base=backup or "")), progress)
+        target = Target(history=history or places.own_history(), base=backup or "")
+        plan = places.run(place, PlanRestore(target=target), progress)
         job = Verify(route=plan.route, options=tuple(mysqld_options or ()))
         trial, holder = replace(job, dry_run=True), plan.route.base.key_holder
         place, _ = places.first(trial, progress, replicas_first=True, unless=("no-room", "busy"), prefer=holder)
-    for text in views.what_it_lacks(plan.route.base):
+    for text in (*views.what_it_lacks(plan.route.base), *plan.doubts):
         warn(text)
     if dry_run:
         show_plan([*views.plan_lines(plan, name_of(place)), "check all tables, and remove the copy"], options.output)
         return
+
+    def report(outcome: Outcome, why: str = "") -> float:
+        seconds = round(time.monotonic() - began, 3)
+        try:
+            places.report(plan.route, outcome, why, seconds=seconds)
+        except RaftctlError as error:
+            warn(f"the cluster has not learned the result: {error}")
+        return seconds
+
     with shown() as progress:
         progress(f"restoring on {name_of(place)}")
-        places.run(place, job, progress)
-    seconds = time.monotonic() - began
+        try:
+            places.run(place, job, progress)
+        except RaftctlError as error:
+            outcome, is_own_fault = outcome_of(error), mysqld_options or isinstance(error, HostError)
+            if outcome.is_damage or (outcome.is_failure and not is_own_fault):
+                report(outcome, reason_of(error))
+            raise
+        seconds = report(Outcome.PASSED)
     text = f"restored the state of {views.describe_point(plan)} on {name_of(place)} in {seconds:.0f} s; it is sound"
-    result([text], views.plan_value(plan, place) | {"verified": True, "seconds": round(seconds, 3)}, options.output)
+    result([text], views.plan_value(plan, place) | {"verified": True, "seconds": seconds}, options.output)

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.app import Output
-from raftctl.cli.commands.backup import BaseId, History, MysqldOptions, On, text_option
+from raftctl.cli.commands.backup import BaseId, History, MysqldOptions, On, Source, text_option
 from raftctl.cli.confirmation import DryRun, Yes, approved, say_plan, show_plan, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.times import local_time, parse_time
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
-from raftctl.errors import RaftctlError, UsageError
+from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.backup.restore import Plan, Target
@@ -41,6 +41,7 @@ def restore(
     latest: Latest = False,
     into: Into = None,
     on: On = None,
+    source: Source = None,
     history: History = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
@@ -54,6 +55,8 @@ def restore(
 
     Example: raftctl restore --to-time '2030-12-31 14:59' --into /var/tmp/old
     """
+    from msgspec.structs import replace
+
     from raftctl.backup.restore import Target
     from raftctl.cli.this_machine import places_for
 
@@ -68,7 +71,11 @@ def restore(
         history=history or "",
         base=backup or "",
     )
-    places = places_for(options, on)
+    places = places_for(options, on, source)
+    target = replace(target, cluster=places.source)
+    if latest and not backup:
+        with shown(lines=False) as progress:
+            places.wait_for_base(progress)
     if into:
         _beside(options, places, target, into, tuple(mysqld_options or ()), dry_run=dry_run)
     else:
@@ -97,7 +104,7 @@ def _whole_cluster(options: Options, places: Places, target: Target, *, dry_run:
     cluster = places.inventory
     with operation(cluster, "restore", dry_run=dry_run) as runner:
         with shown() as progress:
-            if target.time is not None or target.before:
+            if not target.is_present:
                 places.wait_for_archive(target, progress)
             whole = ClusterRestore(cluster, target, by=requester(), progress=report, timeout=options.timeout)
             steps = whole.steps()
@@ -112,7 +119,7 @@ def _whole_cluster(options: Options, places: Places, target: Target, *, dry_run:
         warn(text)
     text = f"{cluster.name} has the data of {views.describe_point(whole.plan)}; {whole.primary} is its primary"
     value = views.plan_value(whole.plan, cluster.host(whole.primary)) | {"primary": whole.primary}
-    render.result([text], value, options.output)
+    render.result([text], value | {"warnings": [*whole.plan.warnings, *whole.notes]}, options.output)
 
 
 def _beside(
@@ -134,13 +141,13 @@ def _beside(
     with shown() as progress:
         place, _ = places.first(Open(), progress)
         is_complete = places.wait_for_archive(target, progress)
-        plan = places.run(place, PlanRestore(target=target), progress)
-        job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options)
+        plan = places.run(place, PlanRestore(target=replace(target, own=places.own_history())), progress)
+        job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options, falls_back=not target.base)
         place, _ = places.first(replace(job, dry_run=True), progress, prefer=plan.route.base.key_holder)
     views.say_where(places, place)
     if place and place.connection is ConnectionType.SSH and not into.startswith("/"):
         raise UsageError(f"--into {into} would be on {place.name}", hint="give an absolute path of that host")
-    if not is_complete and target.time is None and not target.before:
+    if not is_complete and target.is_present:
         warn(f"the archive reaches to {local_time(plan.time)}; the copy lacks what was written later")
     for text in plan.warnings:
         warn(text)
@@ -149,9 +156,27 @@ def _beside(
     (show_plan if dry_run else say_plan)(lines, options.output)
     if dry_run:
         return
-    with shown() as progress:
-        places.run(place, job, progress)
+    try:
+        with shown() as progress:
+            built = places.run(place, job, progress)
+    except RefusedError as error:
+        if error.reason in ("damaged", "rows-in-doubt"):
+            _report_damage(places, plan)
+        raise
+    if built.route.base.copy != plan.route.base.copy:
+        _report_damage(places, plan)
+    for text in built.notes:
+        warn(text)
+    plan = replace(plan, route=built.route, doubts=(*plan.doubts, *built.notes))
     _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
+
+
+def _report_damage(places: Places, plan: Plan) -> None:
+    from raftctl.cluster.backups import Outcome
+
+    with contextlib.suppress(RaftctlError):  # the result of the restore matters more
+        why = f"`raftctl restore` could not read the base backup {plan.route.base.copy[:8]}, or the archive after it"
+        places.report(plan.route, Outcome.DAMAGED, why)
 
 
 def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name | None:

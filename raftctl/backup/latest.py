@@ -1,0 +1,42 @@
+"""Decide which history a restore means, when the repository has several clusters of one name. No I/O.
+
+A cluster that began after another had ended is its successor. Clusters that wrote side by side are production and a
+drill, or a successor and hosts that were thought lost. Nothing in the repository tells which."""
+
+from __future__ import annotations
+
+from raftctl.backup.catalog import USUAL_KEEP_SECONDS, Catalog, timestamp
+from raftctl.errors import RefusedError
+
+
+def candidates(catalog: Catalog, own: str = "") -> list[str]:
+    """Return the histories that may be the latest, that of the oldest cluster first.
+
+    `own`: a history of the cluster that asks. It gets its own, unless it is a copy of a cluster that went on too."""
+    clusters = {tuple(catalog.of_same_cluster(name)) for name in catalog.histories}
+    lives = {one.history: catalog.life(one.history) for one in filter(None, map(catalog.current, clusters))}
+    mine = lives.keys() & catalog.of_same_cluster(own)
+
+    def is_over(name: str) -> bool:
+        """Long silence ends a copy. It ends the original only for the cluster that has taken its place."""
+        ended, has_data = lives[name][1], any(map(catalog.segments, catalog.of_same_cluster(name)))
+        outliving = [other for other, (_, last) in lives.items() if last > ended + USUAL_KEEP_SECONDS * has_data]
+        is_outlived = any(other in mine or name not in catalog.sources(other) or not has_data for other in outliving)
+        return is_outlived or any(first > ended for first, _ in lives.values())
+
+    related = catalog.sources(own) if mine else lives.keys()
+    return sorted((it for it in lives if it in mine or (it in related and not is_over(it))), key=lives.__getitem__)
+
+
+def side_by_side(catalog: Catalog, histories: list[str]) -> RefusedError:
+    def described(name: str) -> str:
+        first, last = map(timestamp, catalog.life(name))
+        origin = catalog.histories[catalog.of_same_cluster(name)[0]].parent
+        return f"{name}: its cluster wrote from {first} to {last}" + (f", as a copy of {origin}" if origin else "")
+
+    return RefusedError(
+        "several clusters of this name have written to the repository side by side, as in a drill",
+        reason="ambiguous",
+        causes=map(described, histories),
+        hint="choose one with --history ID",
+    )
