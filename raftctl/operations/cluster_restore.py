@@ -28,6 +28,7 @@ from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
 from raftctl.bootstrap.formation import read_status, wait_for_zones
 from raftctl.bootstrap.on_host import run_on_host
+from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.client.catching_up import CatchUp
 from raftctl.client.dial import api_of
 from raftctl.client.known_servers import revoked_here, with_known_ports
@@ -212,7 +213,8 @@ class ClusterRestore:
             raise UsageError(f"{self._cluster.name} has no backups", hint="set backup.repository in the inventory")
         if self._target.cluster and isinstance(job, PlanRestore | jobs.Build):  # these only read the repository
             settings = replace(settings, cluster=self._target.cluster)
-        return run_on_member(host, settings, job, self.progress)
+        # mysqld clones the copy through its own loopback address
+        return run_on_member(host, settings, job, self.progress, prefix=in_its_network(host, may_share=True))
 
     def _order(self, gtids: GTIDSet) -> Order:
         lineage = lineage_of(self._state, self._secrets.cluster_id)
