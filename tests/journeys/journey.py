@@ -178,7 +178,7 @@ def start_journey(engine: str, directory: Path) -> Iterator[Journey]:
     hooks = (f"hooks.{event}={hook}" for event in HOOKS)
     # On a busy machine, a primary may look slow, and only the stages may move it.
     failover = ("failover.cooldown=1s", "failover.when_slow=warn")
-    settings = (f"engine={engine}", *CALM, *failover, *hooks, *sandbox_settings(directory, interval="30s"))
+    settings = (f"engine={engine}", *CALM, *failover, *hooks, *sandbox_settings(directory, interval="15s"))
     has_vip = can_have_namespaces()
     with (
         start_stage(namespaces=has_vip, vip=has_vip, settings=settings) as cluster,

@@ -15,6 +15,7 @@ NOT_RUN = {
         *("status", "check", "history", "logs", "explain", "doctor", "inventory", "playbooks", "generate", "web"),
         *("access list", "backup list", "backup verify", "config show", "member list", "notify test"),
     ),
+    "changes only the repository, and contacts no host": ("backup expire",),
     "the hosts' units and other commands run it, not a person": ("controller",),
     "makes test hosts and their faults; the journeys call the same code as a library": ("sandbox",),
 }
