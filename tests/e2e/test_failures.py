@@ -21,7 +21,6 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 KILLS = int(os.environ.get("RAFTCTL_KILLS", "2"))
 
 
-@pytest.mark.core
 def test_killed_mysqld_again_and_again(stage: Stage) -> None:
     with stage.writing() as writer:
         for _ in range(KILLS):
