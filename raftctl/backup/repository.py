@@ -190,7 +190,8 @@ class Repository:
         catalog = self.catalog()
         trees = tuple(re.findall(rf"error for tree (\w+):\n.*{_UNINDEXED}", self._check(lambda: None)))
         output = self.restic.run("read", "--no-lock", "snapshots", "--json")
-        broken = {one.id for one in from_json(output, list[_Snapshot]) if one.tree.startswith(trees)}
+        snapshots: list[_Snapshot] = from_json(output, list[_Snapshot])
+        broken = {one.id for one in snapshots if one.tree.startswith(trees)}
         whole_at = max((base.at for base in catalog.bases() if base.copy not in broken), default=0.0)
         lost: list[AnyStored] = []
         for one in (one for one in catalog.stored if one.snapshot in broken):

@@ -17,7 +17,7 @@ import msgspec
 
 from raftctl.backup.programs import STALL_SECONDS, Child, Stream, Tick, in_memory
 from raftctl.errors import HostError, RefusedError
-from raftctl.member_files.backup import BackupSettings
+from raftctl.member_files.backup import BackupSettings, restic_version
 from raftctl.secret import masked_url, url_password
 
 RESTIC_ADVISED: Final = (0, 17)  # it has `repair packs`, and its `dump` fetches several blobs at once
@@ -53,12 +53,6 @@ class RepositoryError(RefusedError):
 
     `reason` is `wrong-password`, `locked`, `no-repository`, `stalled`, `append-only` (deleting is forbidden), `damaged`
     (stored data are wrong or missing), `irreparable`, or else `repository`."""
-
-
-def restic_version(output: str) -> tuple[int, ...]:
-    """Return the numbers in the output of `restic version`; none if another program has answered."""
-    found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
-    return tuple(map(int, found.groups())) if found else ()
 
 
 class Restic:

@@ -4,6 +4,7 @@ It is a file of its own, because raftctl 1.0.0 refuses unknown keys in `controll
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import msgspec
@@ -31,6 +32,12 @@ class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):
     archive_interval_seconds: float = 60.0
     work_dir: str = "/var/lib/mysql-files"
     restic: str = "restic"
+
+
+def restic_version(output: str) -> tuple[int, ...]:
+    """Return the numbers in the output of `restic version`; none if another program has answered."""
+    found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
+    return tuple(map(int, found.groups())) if found else ()
 
 
 def dump_settings(settings: BackupSettings) -> bytes:

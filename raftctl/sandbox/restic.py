@@ -7,9 +7,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from raftctl.backup.restic import restic_version
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.errors import HostError
+from raftctl.member_files.backup import restic_version
 from raftctl.sandbox.apt import AptSource, PrivateApt, Progress, ignore_progress, sources
 from raftctl.sandbox.distribution import locked_cache, output_of
 

@@ -16,14 +16,14 @@ import msgspec
 from raftctl.backup.catalog import Catalog
 from raftctl.backup.programs import Stream, Tick
 from raftctl.backup.repository import Repository
-from raftctl.backup.restic import INHERITED, RepositoryError, Restic, restic_version
+from raftctl.backup.restic import INHERITED, RepositoryError, Restic
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.errors import HostError, RaftctlError, UsageError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
-from raftctl.member_files.backup import BackupSettings, parse_settings
+from raftctl.member_files.backup import BackupSettings, parse_settings, restic_version
 from raftctl.member_files.layout import HostLayout
 
 # A job gets its environment from systemd. With that of a login, such as an SSH agent, a check could pass in vain.
