@@ -35,7 +35,9 @@ class KeyRange(msgspec.Struct, frozen=True):
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """`member` is the odd one. `keys`: the first few of the `rows`. `columns`: those that differ."""
+    """`member` is the odd one. `keys`: the first few of the `rows`. `columns`: those that differ.
+
+    `parts`: what differs in a definition, such as `default of price`."""
 
     member: str
     table: str
@@ -44,6 +46,7 @@ class Difference(msgspec.Struct, frozen=True):
     rows: int = 0
     keys: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
+    parts: tuple[str, ...] = ()
 
 
 class Reason(enum.StrEnum):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import collections
+import dataclasses
+import json
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
@@ -13,6 +15,7 @@ from raftctl.checksum.report import Difference, Gap, KeyRange, Kind, Reason
 from raftctl.checksum.suspects import Suspects, Verdict, Version
 from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooMuch
 from raftctl.mysql.table_definitions import Definition, TableName, definition
+from raftctl.mysql.write_rules import write_rules
 from raftctl.waiting import Deadline
 
 T = TypeVar("T")
@@ -91,7 +94,11 @@ class TableComparison:
             _Scan(self, alike).run(progress)
 
     def definitions(self) -> dict[str, Definition | None]:
-        return self.members.each(lambda member: definition(self.members.sessions[member], self.name))
+        def read(member: str) -> Definition | None:
+            found = definition(conn := self.members.sessions[member], self.name)
+            return found and dataclasses.replace(found, rules=write_rules(conn, self.name, found))
+
+        return self.members.each(read)
 
     def require_unchanged(self, before: Mapping[str, Definition | None]) -> None:
         if not before.items() <= self.definitions().items():
@@ -101,7 +108,7 @@ class TableComparison:
         """DDL lags as rows do, so a definition is judged like a row with one column."""
 
         def as_rows(seen: Mapping[str, Definition | None]) -> dict[str, dict[TableName, Version]]:
-            return {member: {self.name: (one.shape,) if one else None} for member, one in seen.items()}
+            return {member: {self.name: (_as_text(one),) if one else None} for member, one in seen.items()}
 
         suspects = Suspects[TableName](self.members.primary, overwritten=[False])
         if not suspects.add(as_rows(found)):
@@ -113,7 +120,18 @@ class TableComparison:
         self.require_unchanged(found)
         for (member, _), verdict in suspects.close(found).items():
             kind = _kind(verdict, Kind.TABLE_MISSING, Kind.TABLE_EXTRA, Kind.DEFINITION_DIFFERS)
-            self.differences.append(Difference(member, str(self.name), kind))
+            self.differences.append(Difference(member, str(self.name), kind, parts=_differing_parts(verdict)))
+
+
+def _as_text(defined: Definition) -> str:
+    return json.dumps([("", defined.shape), *sorted(defined.rules)])
+
+
+def _differing_parts(verdict: Verdict) -> tuple[str, ...]:
+    if verdict.has is None or verdict.expected is None:
+        return ()
+    has, expected = (set(map(tuple, json.loads(side[0]))) for side in (verdict.has, verdict.expected))
+    return tuple(sorted({part for part, _ in has ^ expected if part})) or ("engine, or order of columns",)
 
 
 class _Scan:

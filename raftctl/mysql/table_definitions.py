@@ -71,11 +71,12 @@ class Index:
 
 @dataclasses.dataclass(frozen=True)
 class Definition:
-    """`columns`: those that are stored. `indexes`: the visible B-trees."""
+    """`columns`: those that are stored. `indexes`: the visible B-trees. `rules`: from `write_rules`, if read."""
 
     engine: str
     columns: tuple[Column, ...]
     indexes: tuple[Index, ...]
+    rules: frozenset[tuple[str, str]] = frozenset()
 
     @property
     def has_durable_rows(self) -> bool:
@@ -83,7 +84,7 @@ class Definition:
 
     @property
     def shape(self) -> str:
-        """What must be the same on all members. A replica may have other secondary indexes, or another engine."""
+        """What must be the same to compare rows. A replica may have other secondary indexes, or another engine."""
         return repr((self.has_durable_rows, self.columns, [one for one in self.indexes if one.name == PRIMARY]))
 
 
@@ -102,7 +103,7 @@ def definition(conn: Connection, name: TableName) -> Definition | None:
     rows = conn.query(f"{_COLUMNS} {_ONE} ORDER BY ORDINAL_POSITION", name)
     if not engine or not rows:
         return None
-    columns = {row["name"]: _column(row) for row in rows if "VIRTUAL GENERATED" not in row["extra"]}
+    columns = {row["name"]: column_of(row) for row in rows if "VIRTUAL GENERATED" not in row["extra"]}
     usable = "INDEX_TYPE = 'BTREE' AND IS_VISIBLE = 'YES'"
     rows = conn.query(f"{_INDEXES} {_ONE} AND {usable} ORDER BY INDEX_NAME, SEQ_IN_INDEX", name)
 
@@ -116,7 +117,7 @@ def definition(conn: Connection, name: TableName) -> Definition | None:
     return Definition(engine, tuple(columns.values()), indexes)
 
 
-def _column(row: Row) -> Column:
+def column_of(row: Row) -> Column:
     """Leave out what depends on the version of MySQL: `int(11)` is `int`, and `utf8` is `utf8mb3`."""
     full = re.sub(r"^(\w*int|year)\(\d+\)", r"\1", row["type"])
     collation = re.sub(r"^utf8_", "utf8mb3_", row["collation"] or "")

@@ -52,7 +52,7 @@ _KINDS = {
     "rows-differ": "differs in {rows}",
     "rows-missing": "lacks {rows}",
     "rows-extra": "has {rows} too many",
-    "definition-differs": "has other columns, another primary key or another engine",
+    "definition-differs": "is defined differently",
     "table-missing": "is missing",
     "table-extra": "exists here, but not on all members",
 }
@@ -120,6 +120,8 @@ def _difference(one: Difference) -> str:
     from raftctl.client.wording import count
 
     text = f"{one.table} {_KINDS[one.kind].format(rows=count(one.rows, 'row'))}"
+    if one.parts:
+        text += f": {'; '.join(one.parts)}"
     if one.columns:
         text += f" ({', '.join(one.columns)})"
     if one.range and (one.range.after or one.range.through):

@@ -313,6 +313,51 @@ def test_tables_that_are_missing_or_defined_differently(servers: Servers) -> Non
     assert [(gap.reason, gap.table) for gap in report.skipped] == [("engine", "t.m")]
 
 
+RULED = """(id INT PRIMARY KEY, v INT DEFAULT 1, p INT, s VARCHAR(9) DEFAULT (CONCAT('a', 'b')), e CHAR(1), o POINT,
+at TIMESTAMP NULL DEFAULT '2020-01-01 12:00:00', g INT AS (v + 1), UNIQUE KEY u (v, p), CHECK (s <> 'x'),
+FOREIGN KEY (p) REFERENCES a (id))"""
+DRIFTS = [
+    ("ALTER TABLE @ ALTER v SET DEFAULT 2", "default of v"),
+    ("ALTER TABLE @ ALTER e SET DEFAULT ''", "default of e"),
+    ("ALTER TABLE @ ALTER s SET DEFAULT (CONCAT('a', 'c'))", "default of s"),
+    ("SET time_zone = '+03:17'; ALTER TABLE @ ALTER at SET DEFAULT '2020-01-01 12:00:00'", "default of at"),
+    ("ALTER TABLE @ MODIFY at TIMESTAMP NULL DEFAULT '2020-01-01 12:00:00' ON UPDATE NOW()", "column at"),
+    ("ALTER TABLE @ MODIFY id INT AUTO_INCREMENT", "column id"),
+    ("ALTER TABLE @ MODIFY g INT AS (v + 2)", "column g"),
+    ("ALTER TABLE @ MODIFY o POINT SRID 4326", "column o"),
+    ("ALTER TABLE @ ALTER e SET INVISIBLE", "column e"),
+    ("ALTER TABLE @ DROP FOREIGN KEY @_ibfk_1", "foreign key (p)"),
+    ("ALTER TABLE @ ADD FOREIGN KEY (p) REFERENCES a (id) ON DELETE CASCADE", "foreign key (p)"),
+    ("ALTER TABLE @ ALTER CHECK @_chk_1 NOT ENFORCED", "check (`s` <> 'x')"),
+    ("ALTER TABLE @ DROP KEY u", "unique key (p, v)"),
+    ("ALTER TABLE @ ADD UNIQUE (s(2)) INVISIBLE", "unique key (s(2))"),
+    ("CREATE TRIGGER g BEFORE INSERT ON @ FOR EACH ROW SET NEW.v = 1", "trigger g"),
+]
+
+
+def test_what_would_change_writes_after_a_failover_is_named_and_rows_are_still_compared(servers: Servers) -> None:
+    servers.everywhere(PLAIN, "CREATE TABLE b LIKE a", *(f"CREATE TABLE d{n} {RULED}" for n in range(len(DRIFTS))))
+    for n, (drift, _) in enumerate(DRIFTS):
+        servers.only_on("db2", *drift.replace("@", f"d{n}").split(";"))
+    servers.only_on("db1", "ALTER TABLE b PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (9))")
+    servers.only_on("db2", "INSERT INTO d0 (id) VALUES (1)")
+    assert {(one.member, one.table, one.kind, *one.parts) for one in servers.compare().differences} == {
+        *(("db2", f"t.d{n}", "definition-differs", part) for n, (_, part) in enumerate(DRIFTS)),
+        ("db1", "t.b", "definition-differs", "partitions"),
+        ("db2", "t.d0", "rows-extra"),
+    }
+
+
+def test_definitions_that_are_only_written_differently_are_equal(servers: Servers) -> None:
+    trigger = "CREATE TRIGGER g BEFORE INSERT ON b FOR EACH ROW SET {} NEW.v = 1"
+    servers.everywhere(PLAIN, f"CREATE TABLE b {RULED}", trigger.format("/* why */"))
+    other = RULED.replace("u (v, p)", "w (v, p DESC)").replace("(id))", "(id) ON DELETE RESTRICT)")
+    other = other.replace("CHECK", "CONSTRAINT c CHECK").replace("FOREIGN", "CONSTRAINT f FOREIGN")
+    servers.only_on("db2", "SET NAMES latin1", "DROP TABLE b", f"CREATE TABLE b {other}", trigger.format(""))
+    servers.only_on("db3", "SET time_zone = '+08:00'", "ALTER TABLE b ADD KEY (at), COMMENT 'reports', FORCE")
+    assert found(servers.compare()) == set()
+
+
 def test_a_flood_of_extra_rows_is_found_and_cut_short(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table, "DIFFERENT_ROWS_MAX", 100)
     monkeypatch.setattr(table, "SUSPECTS_AT_ONCE", 100)
