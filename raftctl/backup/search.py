@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import collections
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import IO, Final
 
 import msgspec
@@ -16,13 +16,14 @@ from raftctl.backup.site import Site
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has
-from raftctl.mysql.binlog.segments import GTIDCollector, transactions
-from raftctl.mysql.binlog.statement_effects import EVERY_TABLE
+from raftctl.mysql.binlog.segments import GTIDCollector, Logged, transactions
+from raftctl.mysql.binlog.statement_effects import EVERY_TABLE, Change, Effect
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.transaction_effects import effect_of_transaction
 
 _OPEN_SECONDS: Final = 20.0
 _MICROSECOND: Final = 1e-6
+_ROUTINE_FACTOR: Final = 100
 _KEEPS_CASE: Final = "lower_case_table_names=0"
 
 
@@ -69,14 +70,38 @@ def listing_of(catalog: Catalog) -> Listing:
 
 
 class Match(msgspec.Struct, frozen=True, kw_only=True):
-    """`bytes`: its size in the binary log. `removes`: it drops or empties tables."""
+    """`bytes`: its size in the binary log. `changes`: only those that the search has asked for."""
 
     gtid: str
     time: float
     tables: tuple[Name, ...]
     summary: str
     bytes: int
-    removes: bool
+    changes: tuple[Change, ...]
+
+    @property
+    def kind(self) -> str:
+        """The most drastic kind among its changes."""
+        kinds = {one.kind for one in self.changes}
+        return next((kind for kind in ("DDL", "DELETE", "UPDATE", "INSERT") if kind in kinds), "OTHER")
+
+    @property
+    def rows(self) -> int | None:
+        return rows_of(self.changes)
+
+    @property
+    def removes(self) -> bool:
+        return any(one.removes for one in self.changes)
+
+
+def rows_of(changes: Iterable[Change]) -> int | None:
+    """Return None if the binary log does not tell."""
+    counts = [one.rows for one in changes if _changes_rows(one)]
+    return None if None in counts or not counts else sum(filter(None, counts))
+
+
+def _changes_rows(change: Change) -> bool:
+    return change.removes or change.kind not in ("DDL", "OTHER")
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,15 +118,30 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
     others: tuple[str, ...] = ()
     partly_read: GTIDSet = GTIDSet()
 
+    @property
+    def likely_mistake(self) -> Match:
+        """The latest match that removes data, or else the latest of all. There must be one.
+
+        Applications go on deleting after a mistake. So a DELETE is passed over if another match removes a hundred
+        times as many rows. A statement, whose rows nobody knows, outweighs only the DELETE of a single row."""
+        removals = [(one, rows_of(its for its in one.changes if its.removes)) for one in self.matches if one.removes]
+        most = max((rows or _ROUTINE_FACTOR for _, rows in removals), default=0)
+        return ([one for one, rows in removals if rows is None or rows * _ROUTINE_FACTOR > most] or self.matches)[-1]
+
 
 class Find(Job[Found], frozen=True, kw_only=True):
-    """Return the newest `limit` transactions that meet all the given conditions. `history`: if not the current one."""
+    """Return the newest `limit` transactions that meet all the given conditions. `history`: if not the current one.
+
+    `min_rows` also lets pass what changes an unknown number of rows. `counts`: count the rows of the matches."""
 
     limit: int
     table: Name | None = None
     since: float = 0.0
     until: float | None = None
     only_ddl: bool = False
+    only_removals: bool = False
+    min_rows: int = 0
+    counts: bool = True
     among: GTIDSet = GTIDSet()
     history: str = ""
 
@@ -117,18 +157,21 @@ class Find(Job[Found], frozen=True, kw_only=True):
         folds = not any(option.endswith(_KEEPS_CASE) for base in catalog.bases()[-1:] for option in base.options)
         total, done = sum(piece.segment.bytes for piece in pieces), 0
         matches: list[Match] = []
-        partly_read = GTIDCollector()
+        partly_read, has_more = GTIDCollector(), False
         progress("searching the archive", 0.0)
         for piece, file in zip(pieces, site.repository.fetch([piece.segment for piece in pieces]), strict=True):
-            found = self._matches(file, piece, folds, partly_read)
-            matches[:0] = collections.deque(found, maxlen=self.limit + 1 - len(matches))
+            room = self.limit - len(matches)
+            found = collections.deque(self._search(file, piece, folds, partly_read), maxlen=room + 1)
+            if has_more := len(found) > room:
+                found.popleft()
+            matches[:0] = [self._counted(file, one, match, folds) for one, match in found]
             done += piece.segment.bytes
             progress("searching the archive", done / total)
-            if len(matches) > self.limit:
+            if has_more:
                 break
         return Found(
-            matches=matches[-self.limit :],
-            has_more=len(matches) > self.limit,
+            matches=matches,
+            has_more=has_more,
             complete_to=catalog.complete_to(history),
             gaps=gaps,
             others=self._other_histories(catalog, history),
@@ -162,12 +205,10 @@ class Find(Job[Found], frozen=True, kw_only=True):
         segments = (one for name in catalog.histories for one in catalog.segments(name) if one.name not in searched)
         return tuple(dict.fromkeys(one.history for one in segments if one.gtids and self._may_match(one)))
 
-    def _matches(self, file: IO[bytes], piece: Piece, folds: bool, partly_read: GTIDCollector) -> Iterator[Match]:
+    def _search(
+        self, file: IO[bytes], piece: Piece, folds: bool, partly_read: GTIDCollector
+    ) -> Iterator[tuple[Logged, Match]]:
         """`folds`: the server turns the names of tables to lower case. Adds to `partly_read`."""
-
-        def stored(table: Name) -> Name:
-            return Name(table.schema.lower(), table.name.lower()) if folds else table
-
         for one in transactions(file):
             is_late = self.until is not None and one.time > self.until
             if one.time < self.since or is_late or not has(piece.gtids, one.gtid):
@@ -175,23 +216,51 @@ class Find(Job[Found], frozen=True, kw_only=True):
             effect = effect_of_transaction(file, one)
             if effect.is_partial and not (self.only_ddl and effect.mentioned):  # with `mentioned`, it is no DDL
                 partly_read.add(one.gtid)
-            if self.only_ddl and not effect.is_ddl:
+            if (self.only_ddl and not effect.is_ddl) or not (match := self._match(one, effect, folds)):
                 continue
-            tables = tuple(map(stored, effect.tables))
-            if self.table is not None:
-                wanted = stored(self.table)
-                if not any(_overlap(wanted, table) for table in (*tables, *map(stored, effect.mentioned))):
+            if self.min_rows and not any(its.table is None and _changes_rows(its) for its in match.changes):
+                if effect.row_bytes < self.min_rows:  # a row takes at least a byte, so most need no counting
                     continue
-                if wanted not in tables and wanted.name != EVERY_TABLE:
-                    tables += (wanted,)
-            yield Match(
-                gtid=":".join(filter(None, map(str, one.gtid[:3]))),
-                time=one.time,
-                tables=tables,
-                summary=effect.summary,
-                bytes=one.end - one.offset,
-                removes=effect.removes,
-            )
+                match = self._counted(file, one, match, folds)
+                if match.rows is not None and match.rows < self.min_rows:
+                    continue
+            yield one, match
+
+    def _match(self, one: Logged, effect: Effect, folds: bool) -> Match | None:
+        tables = tuple(_stored(table, folds) for table in effect.tables)
+        if self.table is not None:
+            if not any(self._wants(table, folds) for table in (*tables, *effect.mentioned)):
+                return None
+            if (wanted := _stored(self.table, folds)) not in tables and wanted.name != EVERY_TABLE:
+                tables += (wanted,)
+        if not (changes := self._changes(effect, folds)) and self.only_removals:
+            return None
+        return Match(
+            gtid=":".join(filter(None, map(str, one.gtid[:3]))),
+            time=one.time,
+            tables=tables,
+            summary=effect.summary,
+            bytes=one.end - one.offset,
+            changes=changes,
+        )
+
+    def _counted(self, file: IO[bytes], one: Logged, match: Match, folds: bool) -> Match:
+        if not self.counts or not any(its.table and its.rows is None for its in match.changes):
+            return match
+        changes = self._changes(effect_of_transaction(file, one, counts=True), folds)
+        return msgspec.structs.replace(match, changes=changes)
+
+    def _changes(self, effect: Effect, folds: bool) -> tuple[Change, ...]:
+        return tuple(
+            one for one in effect.changes if (one.removes or not self.only_removals) and self._wants(one.table, folds)
+        )
+
+    def _wants(self, table: Name | None, folds: bool) -> bool:
+        return self.table is None or table is None or _overlap(_stored(self.table, folds), _stored(table, folds))
+
+
+def _stored(table: Name, folds: bool) -> Name:
+    return Name(table.schema.lower(), table.name.lower()) if folds else table
 
 
 def _overlap(one: Name, other: Name) -> bool:

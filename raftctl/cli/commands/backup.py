@@ -54,6 +54,11 @@ Table = Annotated[str | None, text_option("--table", "DB.TABLE", "Only what chan
 Since = Annotated[str | None, text_option("--since", "TIME", "From this time on, or for example 2h for two hours ago.")]
 Until = Annotated[str | None, text_option("--until", "TIME", "Up to this time.")]
 Ddl = Annotated[bool, typer.Option("--ddl", help="Only CREATE, ALTER, DROP, RENAME, TRUNCATE, GRANT and REVOKE.")]
+Removes = Annotated[
+    bool, typer.Option("--removes", help="Only what removes data: DELETE, TRUNCATE, DROP, and such forms of ALTER.")
+]
+_MIN_ROWS = "Only what changes at least N rows, or an unknown number, as TRUNCATE does."
+MinRows = Annotated[int | None, typer.Option("--min-rows", metavar="N", min=1, help=_MIN_ROWS)]
 _LAST = f"Only the newest N [default: {LAST_IN_A_TABLE}; {LAST_AS_DATA} in JSON and YAML]."
 Last = Annotated[int | None, typer.Option("--last", "-n", metavar="N", min=1, help=_LAST)]
 
@@ -118,16 +123,19 @@ def find(
     since: Since = None,
     until: Until = None,
     ddl: Ddl = False,
+    removes: Removes = False,
+    min_rows: MinRows = None,
     last: Last = None,
     history: History = None,
     on: On = None,
 ) -> None:
     """Search the archive for transactions.
 
-    Prints the command that restores the state before the last DROP or TRUNCATE among them, or else before the last one.
+    Shows the kind of each change and its number of rows. Prints the command that restores the state before the last
+    one that removes data (small DELETEs after a much larger removal do not count), or else before the last of all.
     If the cluster answers, waits until the archive has reached the present; --timeout limits that.
 
-    Example: raftctl backup find --table shop.orders --ddl --since 2h
+    Example: raftctl backup find --table shop.orders --removes --min-rows 1000 --since 2h
     """
     from raftctl.backup.restore import Target
     from raftctl.backup.search import Find, Open
@@ -142,6 +150,8 @@ def find(
         since=parse_time(since, "--since", now=now) if since else 0.0,
         until=parse_time(until, "--until", now=now) if until else None,
         only_ddl=ddl,
+        only_removals=removes,
+        min_rows=min(min_rows or 0, 1 << 62),
         history=history or "",
     )
     if table and job.table is None:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from raftctl.backup.catalog import Base, timestamp
 from raftctl.backup.restore import Plan
-from raftctl.backup.search import Found, Listing
+from raftctl.backup.search import Found, Listing, Match, rows_of
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
 from raftctl.cli.this_machine import client_command
@@ -28,7 +28,10 @@ _BASES: Final = (
     *(Column("MYSQL", 4), Column("HISTORY", 3)),
 )
 _WINDOWS: Final = (Column("RESTORABLE FROM"), Column("TO"), Column("HISTORY"))
-_MATCHES: Final = (Column("TIME"), Column("GTID"), Column("SIZE", 1, right=True), Column("SUMMARY", wraps=True))
+_MATCHES: Final = (
+    *(Column("TIME"), Column("GTID"), Column("KIND", 1), Column("ROWS", right=True)),
+    *(Column("SIZE", 2, right=True), Column("SUMMARY", wraps=True)),
+)
 # With the copy's GTIDs, a dump would turn the binary log off, and no replica would get the rows.
 _DUMP: Final = (
     *("--set-gtid-purged=OFF", "--single-transaction", "--skip-add-drop-table", "--skip-add-locks"),
@@ -105,25 +108,38 @@ def show_listing(listing: Listing, options: Options) -> None:
 # --- searches -----------------------------------------------------------------------------------------
 
 
+def _match_value(match: Match) -> dict[str, Any]:
+    changes = [
+        {"kind": one.kind, "table": one.table and format_table(one.table), "rows": one.rows} for one in match.changes
+    ]
+    return (
+        {"gtid": match.gtid, "time": timestamp(match.time), "tables": list(map(format_table, match.tables))}
+        | {"summary": match.summary, "bytes": match.bytes, "kind": match.kind, "rows": match.rows}
+        | {"removes": match.removes, "changes": changes}
+    )
+
+
+def _match_row(match: Match) -> tuple[str, ...]:
+    kinds = dict.fromkeys(one.kind for one in match.changes)
+    rows = "+".join(str(rows_of(one for one in match.changes if one.kind == kind) or "-") for kind in kinds)
+    return local_time(match.time, "seconds"), match.gtid, "+".join(kinds), rows, size_text(match.bytes), match.summary
+
+
 def show_found(found: Found, options: Options, *, history: str) -> None:
     if options.output is not Output.TABLE:
-        transactions = [
-            {"gtid": one.gtid, "time": timestamp(one.time), "tables": list(map(format_table, one.tables))}
-            | {"summary": one.summary, "bytes": one.bytes}
-            for one in found.matches
-        ]
+        transactions = list(map(_match_value, found.matches))
         end = None if found.complete_to is None else timestamp(found.complete_to)
         render.emit({"transactions": transactions, "has_more": found.has_more, "archived_to": end}, options.output)
         return
     if not found.matches:
         render.line("the archive has no such transaction; `raftctl backup list` shows how far back it reaches")
         return
-    rows = [(local_time(one.time, "seconds"), one.gtid, size_text(one.bytes), one.summary) for one in found.matches]
-    _table(_MATCHES, rows, options)
-    last = max(reversed(found.matches), key=lambda one: one.removes)
+    _table(_MATCHES, list(map(_match_row, found.matches)), options)
+    last = found.likely_mistake
     point = shlex.join([last.gtid, *(["--history", history] if history else [])])
     directory = f"/var/tmp/before-{last.gtid[:8]}-{last.gtid.rpartition(':')[2]}"  # noqa: S108 (only a suggestion)
-    render.line(f"\nTo get the data from just before {local_time(last.time, 'seconds')}, {last.summary}")
+    rows = f" ({count(last.rows, 'row')})" if last.rows else ""
+    render.line(f"\nTo get the data from just before {local_time(last.time, 'seconds')}, {last.summary}{rows}")
     render.line(f"  on a server beside the cluster. Run: raftctl restore --before-gtid {point} --into {directory}")
     render.line(f"  in the whole cluster, without all later writes. Run: raftctl restore --before-gtid {point}")
 
@@ -135,7 +151,8 @@ def not_searched(found: Found, *, is_complete: bool) -> Iterator[str]:
     elif not is_complete:
         yield f"the archive reaches to {local_time(found.complete_to)}; later transactions were not searched"
     if found.has_more:
-        yield f"earlier transactions match too. To see more than {len(found.matches)}, use --last, --until or --ddl"
+        narrow = "narrow the search with --removes, --min-rows, --ddl or --until"
+        yield f"earlier transactions match too. To see more than {len(found.matches)}, use --last, or {narrow}"
     if found.gaps:
         yield f"the archive lacks {count(found.gaps.count(), 'transaction')}, so these were not searched: {found.gaps}"
     if found.partly_read:

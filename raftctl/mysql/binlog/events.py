@@ -9,6 +9,7 @@ import enum
 import functools
 import struct
 import uuid
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from raftctl.cluster.gtid import NUMBER_MAX, GTIDSet, Interval
@@ -109,6 +110,43 @@ class Reader:
             return self.take(count).decode("ascii")
         except UnicodeDecodeError:
             raise MalformedEvent("a tag is not ASCII") from None
+
+
+class Stream(Reader):
+    """Reads from bytes that come in parts, and holds only one of them."""
+
+    def __init__(self, parts: Iterator[bytes]) -> None:
+        super().__init__(b"")
+        self._parts = filter(None, parts)
+
+    def __bool__(self) -> bool:
+        if self._at == len(self._data):
+            self._data, self._at = next(self._parts, b""), 0
+        return bool(self._data)
+
+    def take(self, count: int) -> bytes:
+        if self._at + count > len(self._data):
+            return b"".join(self.parts(count))
+        self._at += count
+        return self._data[self._at - count : self._at]
+
+    def rest(self) -> bytes:
+        return b"".join([super().rest(), *self._parts])
+
+    def skip(self, count: int) -> None:
+        if self._at + count <= len(self._data):
+            self._at += count
+        else:
+            for _ in self.parts(count):
+                pass
+
+    def parts(self, count: int) -> Iterator[bytes]:
+        while count:
+            if not self:
+                raise MalformedEvent("a transaction ends inside an event")
+            part = self.take(min(count, len(self._data) - self._at))
+            count -= len(part)
+            yield part
 
 
 def parse_gtid_set(body: bytes) -> GTIDSet:

@@ -12,24 +12,37 @@ from raftctl.mysql.binlog.statements import Name, Statement
 EVERY_TABLE: Final = ""  # in place of a table's name
 SUMMARY_LENGTH: Final = 200
 _DDL: Final = ("CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "GRANT", "REVOKE")
-_DML: Final = ("INSERT", "REPLACE", "UPDATE", "DELETE", "LOAD", "WITH")
+_DML: Final = {"INSERT": "INSERT", "REPLACE": "INSERT", "LOAD": "INSERT", "UPDATE": "UPDATE", "DELETE": "DELETE"}
+_HOLDS_NO_DATA: Final = ("INDEX", "KEY", "PRIMARY", "FOREIGN", "CHECK", "CONSTRAINT", "DEFAULT")  # after DROP
 _MAINTENANCE: Final = ("ANALYZE", "OPTIMIZE", "REPAIR")
 _WITHOUT_TABLE: Final = ("USER", "ROLE", "EVENT", "FUNCTION", "PROCEDURE", "LIBRARY", "TABLESPACE", "SERVER")
 _OBJECTS: Final = ("TABLE", "TABLES", "VIEW", "INDEX", "TRIGGER", "DATABASE", "SCHEMA", *_WITHOUT_TABLE)
 _PART: Final = r"(`(?:[^`]|``)+`|[^.`]+)"
 
 
+class Change(NamedTuple):
+    """`kind`: INSERT, UPDATE, DELETE, DDL or OTHER. `removes`: it takes away rows, columns or tables.
+
+    What is logged as a statement has neither `table` nor `rows`. Otherwise `rows` is None unless they were counted."""
+
+    kind: str
+    removes: bool = False
+    table: Name | None = None
+    rows: int | None = None
+
+
 class Effect(NamedTuple):
     """`mentioned`: all that could be a table in a statement that changes rows: only a parser could tell which is.
 
-    `removes`: it drops or empties tables. `is_partial`: a statement was too long to read, and may name more."""
+    `is_partial`: a statement was too long to read, and may name more. `row_bytes`: the size of its row events."""
 
     summary: str
     tables: tuple[Name, ...] = ()
     mentioned: frozenset[Name] = frozenset()
     is_ddl: bool = False
-    removes: bool = False
+    changes: tuple[Change, ...] = ()
     is_partial: bool = False
+    row_bytes: int = 0
 
 
 def parse_table(text: str) -> Name | None:
@@ -49,17 +62,43 @@ def effect_of(text: str, schema: str) -> Effect:
     # In its log, MySQL turns the version comments that it has skipped into plain ones.
     read = partial(Statement, text, schema=schema, doubts=False)
     statement, summary = read(), _summary(read())
-    verb = _take_any(statement, *_DDL, *_DML, *_MAINTENANCE)
+    verb = _verb_after_with(read()) if statement.take("WITH") else _take_any(statement, *_DDL, *_DML, *_MAINTENANCE)
     if verb in _DML:
-        return Effect(summary, mentioned=frozenset(_all_names(statement)))
+        change = Change(_DML[verb], removes=verb == "DELETE")
+        return Effect(summary, mentioned=frozenset(_all_names(statement)), changes=(change,))
     if verb == "TRUNCATE":
         statement.take("TABLE")
         kind = "TABLE"
     else:
         kind = "" if verb in ("", "GRANT", "REVOKE") else _go_past(statement, *_OBJECTS)
     tables = tuple(dict.fromkeys(filter(None, _tables(statement, verb, kind))))
-    removes = bool(tables) and verb in ("DROP", "TRUNCATE") and kind != "INDEX"
-    return Effect(summary, tables, is_ddl=verb in _DDL, removes=removes)
+    change = Change("DDL", _removes(read())) if verb in _DDL else Change("OTHER")
+    return Effect(summary, tables, is_ddl=verb in _DDL, changes=(change,))
+
+
+def _verb_after_with(statement: Statement) -> str:
+    """No common table expression has the word DELETE, and MySQL logs no SELECT."""
+    return _go_past(statement, "DELETE") or "UPDATE"
+
+
+def _removes(statement: Statement) -> bool:
+    """Whether this DDL takes data away from a table."""
+    if statement.take("DROP"):
+        return bool(_take_any(statement, "TABLE", "TABLES", "DATABASE", "SCHEMA"))
+    if not statement.take("ALTER", "TABLE"):
+        return statement.take("TRUNCATE")
+    statement.name()
+    while word := _go_past(statement, "DROP", "TRUNCATE", "EXCHANGE", "DISCARD", "ENGINE"):
+        if word == "DROP":  # a partition, or a column with or without the word COLUMN
+            removes = not _take_any(statement, *_HOLDS_NO_DATA)
+        elif word == "ENGINE":
+            statement.take("=")
+            removes = (statement.identifier() or "").upper() == "BLACKHOLE"
+        else:  # these words may also name a column
+            removes = bool(_take_any(statement, "PARTITION", "TABLESPACE")) and not statement.take("BY")
+        if removes:
+            return True
+    return False
 
 
 def _tables(statement: Statement, verb: str, kind: str) -> Iterator[Name | None]:

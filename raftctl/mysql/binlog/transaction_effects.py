@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import re
 from collections.abc import Iterator
@@ -9,9 +10,10 @@ from typing import IO, Final
 
 from pymysql.charset import charset_by_id
 
-from raftctl.mysql.binlog.events import EventType, MalformedEvent, Reader, parse_query
+from raftctl.mysql.binlog.events import EventType, MalformedEvent, Reader, Stream, parse_query
+from raftctl.mysql.binlog.row_counts import count_rows
 from raftctl.mysql.binlog.segments import HEADER, Logged, has_checksums
-from raftctl.mysql.binlog.statement_effects import SUMMARY_LENGTH, Effect, effect_of, format_table, one_line
+from raftctl.mysql.binlog.statement_effects import SUMMARY_LENGTH, Change, Effect, effect_of, format_table, one_line
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.zstd import decompressed
 
@@ -24,43 +26,66 @@ _PART_BYTES: Final = 1 << 20
 HEAD_BYTES: Final = 4 << 20  # how much of an event is looked at
 _COMPRESSION_FIELD, _ZSTD, _UNCOMPRESSED = 2, 0, 255
 
+_Events = Iterator[tuple[int, int, bytes, Iterator[bytes]]]
 
-def effect_of_transaction(segment: IO[bytes], transaction: Logged) -> Effect:
-    """Raises MalformedEvent, OSError, and RefusedError if it cannot be decompressed."""
+
+def effect_of_transaction(segment: IO[bytes], transaction: Logged, *, counts: bool = False) -> Effect:
+    """`counts`: also count the rows, which takes time for each of them.
+
+    Raises MalformedEvent, OSError, and RefusedError if it cannot be decompressed."""
     segment.seek(transaction.offset)
     sizes = (min(_PART_BYTES, transaction.end - at) for at in range(transaction.offset, transaction.end, _PART_BYTES))
     said: dict[str, None] = {}
     tables: dict[Name, None] = {}
     mentioned: set[Name] = set()
-    is_ddl = removes = is_partial = False
-    for one in _effects(_events(map(segment.read, sizes), 4 * has_checksums(transaction.description))):
+    rows: dict[Change, int | None] = {}
+    maps: dict[bytes, bytes] = {}
+    is_ddl, is_partial, row_bytes = False, False, 0
+    for kind, size, head, rest in _events(map(segment.read, sizes), 4 * has_checksums(transaction.description)):
+        if kind == _TABLE_MAP:  # also for a table that a trigger could have changed, but did not
+            maps[head[_TABLE_ID]] = head
+            continue
+        if kind in _ROWS and head[_TABLE_ID] in maps:
+            one, columns = _of_rows(kind, maps[head[_TABLE_ID]])
+            count = _count(kind, columns, itertools.chain([head], rest)) if counts else None
+            row_bytes += size
+        elif kind in _QUERIES and (stated := _of_query(kind, head)):
+            one, count = stated, None
+            mentioned |= one.mentioned
+            is_ddl, is_partial = is_ddl or one.is_ddl, is_partial or size > HEAD_BYTES
+        else:
+            continue
         if len(said) < SUMMARY_LENGTH:
             said[one.summary] = None
         tables.update(dict.fromkeys(one.tables))
-        mentioned |= one.mentioned
-        is_ddl, removes = is_ddl or one.is_ddl, removes or one.removes
-        is_partial |= one.is_partial
+        before = rows.get(change := one.changes[0], 0)
+        rows[change] = None if before is None or count is None else before + count
     summary = one_line("; ".join(said)) or "empty transaction"
-    return Effect(summary, tuple(tables), frozenset(mentioned), is_ddl, removes, is_partial)
+    changes = tuple(one._replace(rows=count) for one, count in rows.items()) if counts else tuple(rows)
+    return Effect(summary, tuple(tables), frozenset(mentioned), is_ddl, changes, is_partial, row_bytes)
 
 
-def _effects(events: Iterator[tuple[int, bytes]]) -> Iterator[Effect]:
-    names: dict[bytes, Name] = {}
-    seen = set()
-    for kind, body in events:
-        if kind == _TABLE_MAP:  # also for a table that a trigger could have changed, but did not
-            reader = Reader(body[8:])
-            schema, name = (reader.take(reader.packed() + 1)[:-1].decode(errors="replace") for _ in range(2))
-            names[body[_TABLE_ID]] = Name(schema, name)
-        elif kind in _ROWS:
-            if (table := names.get(body[_TABLE_ID])) and (kind, table) not in seen:
-                seen.add((kind, table))
-                yield Effect(f"{_ROWS[kind]} {format_table(table)}", (table,))
-        elif kind in _QUERIES and not body.endswith(b"\0BEGIN"):
-            default, text, collation = parse_query(body, extra=_QUERIES[kind])
-            if not _CONTROL.match(text):
-                effect = effect_of(_decoded(text, collation), default.decode(errors="replace"))
-                yield effect._replace(is_partial=len(body) == HEAD_BYTES)
+@functools.lru_cache(maxsize=256)
+def _of_rows(kind: int, table_map: bytes) -> tuple[Effect, bytes]:
+    """Also return the part of the map that describes the columns."""
+    reader, verb = Reader(table_map[8:]), _ROWS[kind]
+    table = Name(*(reader.take(reader.packed() + 1)[:-1].decode(errors="replace") for _ in range(2)))
+    change = Change(verb, verb == "DELETE", table)
+    return Effect(f"{verb} {format_table(table)}", (table,), changes=(change,)), reader.rest()
+
+
+def _count(kind: int, columns: bytes, body: Iterator[bytes]) -> int | None:
+    try:
+        return count_rows(kind, columns, Stream(body))
+    except MalformedEvent:  # a column type of a later MySQL must not end the search
+        return None
+
+
+def _of_query(kind: int, body: bytes) -> Effect | None:
+    if body.endswith(b"\0BEGIN"):
+        return None
+    default, text, collation = parse_query(body, extra=_QUERIES[kind])
+    return None if _CONTROL.match(text) else effect_of(_decoded(text, collation), default.decode(errors="replace"))
 
 
 def _decoded(text: bytes, collation: int) -> str:
@@ -71,35 +96,9 @@ def _decoded(text: bytes, collation: int) -> str:
         return text.decode(errors="replace")
 
 
-class _Stream:
-    """Bytes that come in parts."""
-
-    def __init__(self, parts: Iterator[bytes]) -> None:
-        self._parts, self._part, self._at = filter(None, parts), b"", 0
-
-    def __bool__(self) -> bool:
-        if self._at == len(self._part):
-            self._part, self._at = next(self._parts, b""), 0
-        return bool(self._part)
-
-    def take(self, count: int) -> bytes:
-        if self._at + count > len(self._part):
-            return b"".join(self.parts(count))
-        self._at += count
-        return self._part[self._at - count : self._at]
-
-    def parts(self, count: int) -> Iterator[bytes]:
-        while count:
-            if not self:
-                raise MalformedEvent("a transaction ends inside an event")
-            part = self.take(min(count, len(self._part) - self._at))
-            count -= len(part)
-            yield part
-
-
-def _events(parts: Iterator[bytes], checksum_bytes: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the type of each event, and the beginning of its body. A compressed one gives those that it holds."""
-    stream = _Stream(parts)
+def _events(parts: Iterator[bytes], checksum_bytes: int) -> _Events:
+    """Yield each event's type, and the size, beginning and rest of its body. A compressed one gives those it holds."""
+    stream = Stream(parts)
     while stream:
         _, kind, _, size, _, _ = HEADER.unpack(stream.take(HEADER.size))
         if (size := size - HEADER.size - checksum_bytes) < 0:
@@ -109,7 +108,7 @@ def _events(parts: Iterator[bytes], checksum_bytes: int) -> Iterator[tuple[int, 
         if kind == EventType.TRANSACTION_PAYLOAD:
             yield from _events(_payload(head, rest), 0)
         else:
-            yield kind, head
+            yield kind, size, head, rest
         for _ in rest:
             pass
         stream.take(checksum_bytes)

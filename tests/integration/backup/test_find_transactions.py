@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import tracemalloc
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from raftctl.backup.search import Find
 from raftctl.cli.views.backups import not_searched
 from raftctl.errors import RefusedError
-from raftctl.mysql.binlog import zstd
+from raftctl.mysql.binlog import row_counts, transaction_effects, zstd
 from raftctl.mysql.binlog.statement_effects import parse_table
 from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from tests.support.backups import BackedUp, silent
@@ -82,6 +83,8 @@ def test_every_way_to_change_a_table_is_found(mysqld_factory, tmp_path, monkeypa
             tracemalloc.stop()
         assert [match.gtid for match in matches] == rows + ddl
         assert (matches[1].summary, matches[1].bytes < 10 << 20) == ("INSERT t.big; UPDATE t.t", True)
+        assert [match.rows for match in matches[:6]] == [1, 1, 1, None, 1, 1]
+        assert [match.rows for match in find("t.big", min_rows=2).matches] == [6003, None, None]
         assert found("t.t", since=matches[3].time, until=matches[6].time) == (rows + ddl)[3:7]
         assert found("t.Ã©") == [*odd, ddl[-1]]
         summaries = {match.gtid: match.summary for match in find(only_ddl=True).matches}
@@ -105,3 +108,86 @@ def test_every_way_to_change_a_table_is_found(mysqld_factory, tmp_path, monkeypa
         with pytest.raises(RefusedError) as refused:
             find("t.t")
         assert refused.value.reason == "no-zstd"
+
+
+VALUES = {
+    **dict.fromkeys(("TINYINT", "SMALLINT", "MEDIUMINT", "BIGINT", "FLOAT", "DOUBLE", "YEAR", "ENUM('a')"), "1"),
+    **dict.fromkeys(("BIT(1)", "BIT(16)", "BIT(63)", "DECIMAL(65, 30)", "DECIMAL(9)", "DECIMAL(12, 5)"), "1"),
+    **{f"{kind}({digits})": "NOW(6)" for kind in ("TIME", "DATETIME", "TIMESTAMP") for digits in (0, 1, 4, 6)},
+    **dict.fromkeys(("CHAR(63)", "CHAR(64)", "CHAR(255)", "BINARY(9)", "VARBINARY(255)", "VARCHAR(64)"), "n"),
+    **dict.fromkeys(("TINYTEXT", "BLOB", "MEDIUMTEXT", "LONGBLOB"), "REPEAT('x', n)"),
+    f"SET({', '.join(repr(f's{n}') for n in range(40))})": "n",
+    f"ENUM({', '.join(repr(f'e{n}') for n in range(300))})": "n",
+    "DATE": "CURDATE()",
+    "GEOMETRY": "POINT(n, 1)",
+    "CHAR(0)": "''",
+}
+
+
+def numbers(last):
+    return f"(WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < {last}) SELECT n FROM s) AS s"
+
+
+def test_rows_of_every_type_and_format_are_counted(mysqld_factory, tmp_path, distribution):
+    types = [*VALUES.items(), *[("JSON", "JSON_ARRAY(n)")] * 7]
+    types += [("VECTOR(2)", "TO_VECTOR('[1, 2]')")] * (distribution.version >= (9, 0, 0))
+    columns = ", ".join(f"c{at} {kind}" for at, (kind, _) in enumerate(types))
+    values = ", ".join(f"IF(n MOD {at + 2}, {value}, NULL)" for at, (_, value) in enumerate(types))
+    arrays = (f"KEY ((CAST(j->'$.k' AS {kind} ARRAY)))" for kind in ("UNSIGNED", "CHAR(9)", "DECIMAL(5, 2)"))
+    hidden = f"g INT AS (id + 1) INVISIBLE, KEY ((id * 2)), {', '.join(arrays)}, KEY ((CAST(j->'$.t' AS TIME ARRAY)))"
+    document = "JSON_OBJECT('a', 1, 'b', REPEAT('x', 99))"
+    with BackedUp(start_members(mysqld_factory, "db1")[0], tmp_path) as one:
+        one.sql(
+            f"CREATE TABLE t.a (id INT PRIMARY KEY, j JSON, {columns}, {hidden})",
+            f"CREATE TABLE t.b (id INT PRIMARY KEY, j JSON, {columns}, ninth JSON INVISIBLE)",
+        )
+        one.archive()
+        ways = list(itertools.product("ab", ("FULL", "MINIMAL", "NOBLOB"), ("", "PARTIAL_JSON"), (0, 1)))
+        for table, image, options, compresses in ways:
+            one.sql(
+                f"SET binlog_row_image = {image}, binlog_row_value_options = '{options}'",
+                f"SET binlog_transaction_compression = {compresses}",
+                f"INSERT INTO t.{table} SELECT n, {document}, {values} FROM {numbers(120)}",
+                f"UPDATE t.{table} SET j = JSON_SET(j, IF(id MOD 3, '$.a', '$.c'), 2) WHERE id <= 77",
+                f"DELETE FROM t.{table}",
+            )
+        one.sql(
+            "CREATE TABLE t.c (id INT PRIMARY KEY DEFAULT 1)", "SET binlog_row_image = MINIMAL", "INSERT t.c VALUES ()"
+        )
+        one.archive()
+        matches = Find(limit=100, min_rows=1).run(one.site, silent).matches
+    expected = [("INSERT", 120), ("UPDATE", 77), ("DELETE", 120)] * len(ways)
+    assert [(match.kind, match.rows) for match in matches] == [*expected, ("INSERT", 1)]
+
+
+def test_the_latest_removal_is_told_from_ordinary_writes(mysqld_factory, tmp_path, monkeypatch):
+    with BackedUp(start_members(mysqld_factory, "db1")[0], tmp_path) as one:
+
+        def find(limit=100, **conditions):
+            one.archive()
+            return Find(limit=limit, table=parse_table("t.p"), **conditions).run(one.site, silent)
+
+        parts = "PARTITION low VALUES LESS THAN (10), PARTITION high VALUES LESS THAN MAXVALUE"
+        one.sql(f"CREATE TABLE t.p (id INT PRIMARY KEY) PARTITION BY RANGE (id) ({parts})")
+        one.archive()
+        emptied = str(one.sql("TRUNCATE t.p"))
+        one.sql(f"INSERT t.p SELECT n FROM {numbers(999)}", f"INSERT t.t (v) SELECT n FROM {numbers(999)}")
+        dropped = str(one.sql("ALTER TABLE t.p DROP PARTITION low"))
+        one.sql("DELETE FROM t.p WHERE id = 10")
+        assert find().likely_mistake.gtid == dropped
+
+        deleted = str(one.sql(COMPRESSED, "DELETE FROM t.p WHERE id >= 100"))
+        one.sql("BEGIN", "DELETE FROM t.t", "INSERT t.p VALUES (1)", "COMMIT", *["DELETE FROM t.p LIMIT 3"] * 20)
+        assert find().likely_mistake.gtid == deleted
+        assert [match.gtid for match in find(only_removals=True, min_rows=901).matches] == [emptied, dropped]
+
+        counted = []
+
+        def count_rows(*event):
+            counted.append(row_counts.count_rows(*event))
+            return counted[-1]
+
+        monkeypatch.setattr(transaction_effects, "count_rows", count_rows)
+        assert [match.gtid for match in find(only_removals=True, min_rows=900).matches] == [emptied, dropped, deleted]
+        assert find(limit=2).has_more
+        assert counted == [900, 3, 3], "only what is shown is counted, and only once"

@@ -74,3 +74,19 @@ def test_any_text_gives_a_short_line(start, rest):
 @given(st.text("a.`* -é", min_size=1), st.text("a.`* -é"))
 def test_a_printed_name_can_be_searched_for(schema, name):
     assert parse_table(format_table(Name(schema, name))) == (schema, name)
+
+
+REMOVING = """DROP TABLES a, b; DROP SCHEMA x; truncate a; DELETE FROM a; WITH c AS (SELECT 1 FOR UPDATE) DELETE FROM a
+ALTER TABLE a DROP PARTITION p; ALTER TABLE a TRUNCATE PARTITION ALL; ALTER TABLE a EXCHANGE PARTITION p WITH TABLE b
+ALTER TABLE a DROP COLUMN c; ALTER TABLE a DROP KEY k, DROP `key`; ALTER TABLE a DISCARD TABLESPACE
+ALTER TABLE a DISCARD PARTITION p TABLESPACE; ALTER TABLE a ENGINE = 'blackhole'; ALTER TABLE a /*!50100 drop c */"""
+KEEPING = """DROP INDEX i ON a; DROP VIEW v; DROP TEMPORARY TABLE a; DROP USER u; WITH c AS (SELECT 1) UPDATE a SET v=1
+ALTER TABLE a DROP PRIMARY KEY, DROP FOREIGN KEY f, DROP CHECK c, ALTER v DROP DEFAULT; ALTER TABLE a ENGINE=InnoDB
+ALTER TABLE x.drop ADD exchange INT COMMENT 'drop c'; ALTER TABLE a REMOVE PARTITIONING; GRANT DROP ON a TO u
+ALTER EVENT e DO DROP TABLE a; ALTER TABLE a ADD FOREIGN KEY (v) REFERENCES b (id) ON DELETE CASCADE"""
+
+
+@pytest.mark.parametrize(("texts", "removes"), [(REMOVING, True), (KEEPING, False)], ids=["removing", "keeping"])
+def test_which_statements_remove_data(texts, removes):
+    for text in texts.replace("\n", ";").split(";"):
+        assert [one.removes for one in effect_of(text, "d").changes] == [removes], text
