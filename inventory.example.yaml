@@ -87,7 +87,7 @@ all:
                                                # "02:30" | "Sun 02:30" | a duration such as 6h
             keep: 14d                          # how far back a restore must reach
             archive_interval: 60s              # the longest time until a commit is in the repository
-            work_dir: /var/lib/mysql-files     # on each host: room for one copy of the data, where mysqld may write
+            work_dir: /var/lib/mysql-keyring   # on each host: room for one copy of the data, outside secure_file_priv
             # restic: /opt/restic/restic       # example; default: the restic in /usr/local/bin or /usr/bin
 
       hosts:

@@ -46,7 +46,7 @@
   timeout: "{{ step_seconds }}"
   vars_files: [vars/common.yml]
   vars:
-    backup_parent: /var/lib/mysql-files      # mysqld must be allowed to write there (AppArmor, SELinux)
+    backup_parent: /var/lib/mysql-keyring    # AppArmor and SELinux let mysqld write there, and it is outside secure_file_priv
     backup_archives: /var/backups/mysql
     backup_keep: 7                           # archives to keep; older ones are deleted once the new one is complete
     backup_owner: "{{ mysql_found.user or 'mysql' }}"  # mysqld's user
@@ -101,8 +101,10 @@
 
     - name: Create the directory for copies, which only packages bring along
       ansible.builtin.command:
-        argv: [install, -d, -m, "0750", -o, "{{ backup_owner }}", "{{ backup_parent }}"]
+        argv: [sh, -ec, "{{ script }}", sh, "{{ backup_owner }}", "{{ backup_parent }}"]
         creates: "{{ backup_parent }}"
+      vars:
+        script: install -d -m 0750 -o "$1" "$2"; restorecon "$2" 2>/dev/null || true  # only hosts with SELinux have it
 
     - name: Say how long it may take
       ansible.builtin.debug:

@@ -249,7 +249,7 @@ class Aside:
         return HostError(
             f"the mysqld on the copy in {self.directory} {what}",
             causes=[line[:300] for line in list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]],
-            hint="AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-files",
+            hint="AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-keyring",
         )
 
     def _lend_keyring(self) -> list[str]:

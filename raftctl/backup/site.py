@@ -6,15 +6,17 @@ import contextlib
 import dataclasses
 import fcntl
 import functools
+import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 from raftctl.backup.aside import Aside, Mysqld, hand_over
+from raftctl.backup.programs import Child
 from raftctl.backup.repository import Repository
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import RefusedError
-from raftctl.member_files.backup import BackupSettings
+from raftctl.member_files.backup import BackupSettings, former_copies
 from raftctl.member_files.config import ControllerConfig, load_secrets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.sessions import WATCHER
@@ -68,6 +70,12 @@ class Site:
         parent = Path(self.settings.work_dir)
         if not parent.exists():  # only packages bring it along
             hand_over(parent, self.mysqld.owner)
+            if restorecon := shutil.which("restorecon"):  # SELinux gives a new directory the label of its parent
+                with Child([restorecon, str(parent)]) as child:
+                    child.wait()
+        for name, place in former_copies(self.settings.work_dir).items() if self.config else ():
+            with contextlib.suppress(RefusedError), contextlib.nullcontext() if name == job else self.alone(name):
+                Aside(place, self.mysqld).remove()
         return Aside(parent / f"raftctl-{job}", self.mysqld)
 
     @contextlib.contextmanager

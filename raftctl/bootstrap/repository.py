@@ -19,6 +19,7 @@ from raftctl.cluster.backups import Lineage
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.member_files.backup import MYSQL_FILES, WORK_DIR
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.runner.steps import Step
 from raftctl.secret import masked_url
@@ -42,6 +43,7 @@ class BackupSurvey:
         self._cluster, self._servers, self._is_formed = cluster, servers, is_formed
         self._wanted = {host.name: one for host in cluster.hosts if (one := settings_for(cluster, host))}
         hosts = [cluster.host(name) for name in self._wanted if name in servers]
+        self._moving: set[str] = set()  # the hosts that still have the default work_dir of 1.2.0
         has_them = list(ask_hosts(hosts, self._has_settings, SCRIPT_SECONDS).values())
         # One host may have lost its file, or have got new settings early from `member add`.
         self._is_in_use = is_formed and has_them.count(True) >= max(has_them.count(False), 1)
@@ -54,18 +56,24 @@ class BackupSurvey:
         installed, wanted = installed_settings(host), self._wanted[host.name]
         if installed and host.services and self._cluster.backup and not self._cluster.backup.restic:
             installed = replace(installed, restic=wanted.restic)  # it depends on the operator's PATH
+        if installed and (installed.work_dir, wanted.work_dir) == (MYSQL_FILES, WORK_DIR):
+            self._moving.add(host.name)
+            installed = replace(installed, work_dir=WORK_DIR)
         return installed == wanted
 
     def _gather(self, host: InventoryHost) -> BackupFacts:
-        datadir = self._servers[host.name].variables.get("datadir", "")
-        return gather(host, self._wanted[host.name], datadir, self._seconds)
+        return gather(host, self._wanted[host.name], self._servers[host.name].variables, self._seconds)
 
     def findings(self, cluster_id: str) -> list[Finding]:
         return [*self._of_hosts(self._answers), *self._of_repository(), *self._of_data(), *self._of_owner(cluster_id)]
 
     def for_bootstrap(self, cluster_id: str) -> list[Finding]:
         """Only new settings must work: broken backups are no reason to leave a cluster unrepaired."""
-        return _as_warnings(self.findings(cluster_id)) if self._is_in_use else self.findings(cluster_id)
+        found = self.findings(cluster_id)
+        if not self._is_in_use:
+            return found
+        new = [one for one in self._of_hosts(sorted(self._moving)) if one.check == "work_dir"]
+        return [*_as_warnings([one for one in found if one not in new]), *new]
 
     def for_newcomer(self, name: str, cluster_id: str) -> list[Finding]:
         """It fails only for what is wrong with this host, or with settings that the members do not have."""
@@ -87,7 +95,8 @@ class BackupSurvey:
                 yield failure(name, "backup", f"cannot check it for backups: {found}", "check backup.work_dir there")
             else:
                 yield from checks.check_programs(name, found)
-                yield from checks.check_work_dir(name, found, data_bytes, is_in_use=self._is_in_use)
+                is_in_use = self._is_in_use and name not in self._moving
+                yield from checks.check_work_dir(name, found, data_bytes, is_in_use=is_in_use)
 
     def _of_repository(self) -> Iterator[Finding]:
         return checks.check_repository(self._cluster.name, self._facts, is_in_use=self._is_in_use)

@@ -4,7 +4,9 @@ It is a file of its own, because raftctl 1.0.0 refuses unknown keys in `controll
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -14,6 +16,11 @@ from raftctl.cluster.codec import first_look
 from raftctl.errors import UsageError
 from raftctl.formats import FORMAT, require_readable
 from raftctl.secret import Secret
+
+# The packages' AppArmor profiles and SELinux's policy let mysqld keep InnoDB files in these two directories, and in its
+# data directory, where CLONE puts no copy. Accounts with FILE can read the first: it is the packages' secure_file_priv.
+MYSQL_FILES: Final = "/var/lib/mysql-files"
+WORK_DIR: Final = "/var/lib/mysql-keyring"
 
 
 class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,8 +35,16 @@ class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):
     schedule: Schedule = Schedule()
     keep_seconds: float = 14 * 86400.0
     archive_interval_seconds: float = 60.0
-    work_dir: str = "/var/lib/mysql-files"
+    work_dir: str = WORK_DIR
     restic: str = "restic"
+
+
+def former_copies(work_dir: str) -> dict[str, Path]:
+    """Return what killed jobs have left in the default `work_dir` of releases up to 1.2.0, by the name of the job."""
+    if work_dir != WORK_DIR or os.path.realpath(work_dir) == os.path.realpath(MYSQL_FILES):
+        return {}
+    places = {job: Path(MYSQL_FILES, f"raftctl-{job}") for job in ("base", "verify", "restore")}
+    return {job: place for job, place in places.items() if os.path.lexists(place)}
 
 
 def dump_settings(settings: BackupSettings) -> bytes:

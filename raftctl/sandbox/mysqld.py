@@ -89,7 +89,7 @@ def prepare(
     parts = [render(defaults, left), *(f"!include {copy}\n" for copy in copies), last]
     write_private(place.option_file, _HEADER + "\n".join([*parts, f"!includedir {place.option_directory}\n"]))
     command = distribution.mysqld_argv(defaults_file=place.option_file)
-    return tuple(word for word in command if word != "--secure-file-priv=" or "secure_file_priv" not in dba.values)
+    return tuple(word for word in command if word != "--secure-file-priv=")
 
 
 def _preset(
@@ -120,7 +120,7 @@ def _initialize(place: MySQLPlace, distribution: MySQLDistribution, dba: Confine
     if options.exists():  # the last attempt did not finish
         for directory in (place.datadir, place.directory / FILES):
             shutil.rmtree(directory, ignore_errors=True)
-    for directory in sorted({_tmpdir(place), *dba.directories}):
+    for directory in sorted({_tmpdir(place), _mysql_files(place), *dba.directories}):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if place.datadir.exists():
         return
@@ -156,7 +156,12 @@ def _defaults(place: MySQLPlace) -> list[Setting]:
     return [
         Setting("server_id", str(place.server_id)),
         Setting("skip_name_resolve", "ON", "no DNS; root@localhost can only log in through the socket"),
+        Setting("secure_file_priv", quoted(str(_mysql_files(place))), "as in the packages: FILE reaches no table"),
     ]
+
+
+def _mysql_files(place: MySQLPlace) -> Path:
+    return place.directory / "mysql-files"
 
 
 def _tmpdir(place: MySQLPlace) -> Path:

@@ -53,6 +53,9 @@ def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use:
         yield (warning if is_in_use else failure)(name, "work_dir", room, fix)
     else:
         yield passed(name, "work_dir", room)
+    if directory.is_exposed:
+        text = f"{what} lies within secure_file_priv, so an account with FILE can read every table during a backup"
+        yield warning(name, "work_dir", text, "set backup.work_dir to a directory outside it")
 
 
 def check_repository(cluster: str, facts: Mapping[str, BackupFacts], *, is_in_use: bool) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -56,6 +57,7 @@ print(json.dumps([status] + [texts[pipe].decode(errors="replace") for pipe in (c
 _RETRY: Final = re.compile(r"Stat\(<config/>\) returned error, retrying after \S+")
 
 # If the directory does not exist yet, its parent counts. A second argument is a data directory: act as its owner.
+# A third is the value of secure_file_priv.
 _DIRECTORY: Final = """import glob, json, os, pwd, subprocess, sys
 path = found = os.path.realpath(sys.argv[1])
 while not os.path.exists(found):
@@ -66,7 +68,9 @@ answer = {"exists": found == path, "free_bytes": disk.f_bavail * disk.f_frsize}
 answer.update(total_bytes=disk.f_blocks * disk.f_frsize, has_keys=bool(glob.glob(glob.escape(path) + "/keys/*")))
 if kind in ("ext2/ext3", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlayfs"):
     answer["own_disk"] = "%s %d" % (open("/proc/sys/kernel/random/boot_id").read().strip(), os.stat(found).st_dev)
-for datadir in sys.argv[2:]:
+for readable in filter(os.path.isabs, sys.argv[3:]):
+    answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
+for datadir in sys.argv[2:3]:
     answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
     if os.geteuid() == 0:
         owner = pwd.getpwuid(os.stat(datadir).st_uid)
@@ -92,6 +96,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True):
     exists: bool = True
     is_usable: bool = True
     is_in_datadir: bool = False
+    is_exposed: bool = False  # it lies within secure_file_priv
     has_keys: bool = False
     own_disk: str = ""
 
@@ -166,14 +171,15 @@ def installed_settings(host: InventoryHost) -> BackupSettings | None:
     return None
 
 
-def gather(host: InventoryHost, settings: BackupSettings, datadir: str, seconds: float) -> BackupFacts:
+def gather(host: InventoryHost, settings: BackupSettings, variables: Mapping[str, str], seconds: float) -> BackupFacts:
     """`seconds`: how long the repository may take. Its errors are part of the result; others raise HostError."""
     machine, repository = reach(host), settings.repository.reveal()
     programs = [settings.restic, "version"], ["tar", "--version"]
     restic, tar = (_run(host, argv, {}, SCRIPT_SECONDS).output for argv in programs)
     found = BackupFacts(settings=settings, restic=restic_version(restic), has_gnu_tar="GNU tar" in tar)
-    if datadir:
-        found.work_dir = run_python(machine, _DIRECTORY, [settings.work_dir, datadir], Directory)
+    if datadir := variables.get("datadir"):
+        paths = [settings.work_dir, datadir, variables.get("secure_file_priv") or "NULL"]
+        found.work_dir = run_python(machine, _DIRECTORY, paths, Directory)
     if found.restic < RESTIC_MIN:
         return found
     try:

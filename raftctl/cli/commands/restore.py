@@ -121,6 +121,7 @@ def _beside(
     """This does not ask: it only fills an empty directory."""
     from msgspec.structs import replace
 
+    from raftctl.backup.exposure import IsExposed
     from raftctl.backup.jobs import PlanRestore
     from raftctl.backup.search import Open
     from raftctl.backup.side_server import RestoreInto
@@ -144,6 +145,8 @@ def _beside(
         warn(f"the archive reaches to {local_time(plan.time)}; the copy lacks what was written later")
     for text in plan.warnings:
         warn(text)
+    if places.run(place, IsExposed(directory=directory), lambda *_: None):
+        warn(f"{directory} lies within secure_file_priv: accounts with FILE can read the copy. Prefer /var/tmp")
     lines = views.plan_lines(plan, f"{directory} on {name_of(place)}", before=str(target.before))
     lines.append("start a read-only server there, without network, events and replication; the cluster stays as it is")
     (show_plan if dry_run else say_plan)(lines, options.output)
@@ -161,7 +164,8 @@ def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name 
     if not target.before:
         return None
     try:
-        found = places.run(place, Find(limit=1, among=target.before, history=plan.route.history), lambda *_: None)
+        job = Find(limit=1, among=target.before, history=plan.route.history, counts=False)
+        found = places.run(place, job, lambda *_: None)
     except RaftctlError:  # the server runs, and that must be said
         return None
     tables = (table for match in found.matches for table in match.tables)

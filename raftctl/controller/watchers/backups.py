@@ -29,7 +29,7 @@ from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.job_launcher import launch
 from raftctl.hosts.services import SystemdServices
-from raftctl.member_files.backup import BackupSettings, load_settings
+from raftctl.member_files.backup import BackupSettings, former_copies, load_settings
 from raftctl.member_files.layout import HostLayout
 from raftctl.planner.backup_duties import lineage_of, order_for
 
@@ -147,7 +147,7 @@ class BackupWatch(Watcher):
 
     def _tidy(self, work_dir: str) -> None:
         """A killed job, or a loss of power, leaves a copy of all data. Its CLONE may even go on."""
-        if os.path.lexists(Path(work_dir, f"raftctl-{Duty.BASE}")):
+        if os.path.lexists(Path(work_dir, f"raftctl-{Duty.BASE}")) or former_copies(work_dir):
             with contextlib.suppress(HostError):
                 self._launch("tidy")
 

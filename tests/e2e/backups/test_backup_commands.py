@@ -91,6 +91,21 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     primary, replica = value_of("status")["primary"], value_of("backup", "list")["backups"][-1]["member"]
     assert "(no-candidate)" in raftctl("backup", "create", "--on", primary).stderr
     assert not list(home.glob("s/*/copies/raftctl-verify"))
+    shown = page.run_until("DROP DATABASE rescue")
+    assert re.search(r"DELETE +900 ", shown)
+    prices = dict.fromkeys(range(3, 1001), 10) | {1: 20, 500: 30, 1001: 40}
+    items = [str(value) for row in sorted(prices.items()) for value in row]
+    wait_until(
+        lambda: all(sql(name, "TABLE shop.items") == items for name in ("db1", "db2", "db3")),
+        what="the deleted rows and the later writes on all members",
+        timeout=60,
+    )
+    (bad,) = value_of("backup", "find", "--table", "shop.items", "--removes", "--min-rows", "2")["transactions"]
+    assert (bad["kind"], bad["rows"], bad["removes"]) == ("DELETE", 900, True)
+    assert bad["changes"] == [{"kind": "DELETE", "table": "shop.items", "rows": 900}]
+    assert f"--before-gtid {bad['gtid']} " in raftctl("backup", "find", "--table", "shop.items").stdout
+    exposed = ("--into", f"{home}/s/{replica}/mysql-files/copy", "--on", replica, "--dry-run")
+    assert "secure_file_priv" in raftctl("restore", "--before-gtid", bad["gtid"], *exposed).stderr
     page.run_until("--into")
     wait_for_orders("1", "2")
 

@@ -128,6 +128,24 @@ def test_the_backups_of_an_earlier_cluster_are_named_and_not_touched(two):
     assert {path: path.stat().st_mtime_ns for path in two.repository.rglob("*")} == before
 
 
+def test_a_work_dir_that_accounts_can_read_is_a_warning(two):
+    (two.directory / "files").mkdir()
+    (two.directory / "link").symlink_to("files")
+    two.server.variables["secure_file_priv"] = f"{two.directory}/files/"
+    for name, expected in (("files", {"warn work_dir"}), ("link/new", {"warn work_dir"}), ("files2", set())):
+        assert problems(two.survey(work_dir=two.directory / name).findings("id")) == expected
+
+
+def test_an_upgrade_requires_only_that_the_new_default_work_dir_works(two, monkeypatch):
+    new = two.directory / "new"
+    monkeypatch.setattr(repository, "MYSQL_FILES", str(two.keys["work_dir"]))
+    monkeypatch.setattr(repository, "WORK_DIR", str(new))
+    two.install()
+    assert problems(two.survey(work_dir=new).for_bootstrap("id")) == {"warn repository"}
+    two.server = replace(two.server, data_bytes=1 << 60)
+    assert "fail work_dir" in problems(two.survey(work_dir=new).for_bootstrap("id"))
+
+
 def test_what_a_host_or_a_copy_lacks(two):
     old = two.directory / "old"
     old.write_text("#!/bin/sh\necho restic 0.12.1 compiled with go1.18.1\n")

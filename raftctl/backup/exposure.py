@@ -1,0 +1,27 @@
+"""Tell whether MySQL accounts with the FILE privilege could read a copy of the data in a directory."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from raftctl.backup.aside import Progress
+from raftctl.backup.jobs import Job
+from raftctl.backup.site import Site
+from raftctl.errors import RaftctlError
+from raftctl.member_files.backup import MYSQL_FILES
+from raftctl.mysql.connection import variables
+
+
+class IsExposed(Job[bool], frozen=True, kw_only=True):
+    """Whether `directory` lies within secure_file_priv. Without a server to ask, assume the packages' value."""
+
+    directory: str
+
+    def run(self, site: Site, progress: Progress) -> bool:
+        progress("checking the directory", None)
+        readable = MYSQL_FILES
+        if site.config is not None:
+            with contextlib.suppress(RaftctlError), site.connect() as conn:
+                readable = variables.read(conn, "secure_file_priv") or ""
+        return readable.startswith("/") and Path(self.directory).resolve().is_relative_to(Path(readable).resolve())
