@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from raftctl import __version__
-from raftctl.cluster.backups import Schedule
+from raftctl.cluster.backups import WEEKLY, Schedule
 from raftctl.cluster.codec import first_look
 from raftctl.errors import UsageError
 from raftctl.formats import FORMAT, require_readable
@@ -33,6 +33,7 @@ class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):
     password: Secret
     environment: dict[str, Secret] = {}
     schedule: Schedule = Schedule()
+    verify_schedule: Schedule | None = WEEKLY
     keep_seconds: float = 14 * 86400.0
     archive_interval_seconds: float = 60.0
     work_dir: str = WORK_DIR
