@@ -24,6 +24,7 @@ from raftctl.backup.event_statuses import Events, events_at
 from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
+from raftctl.backup.restore_point import Plan
 from raftctl.backup.site import Site
 from raftctl.cluster.backups import Lineage, Order
 from raftctl.cluster.codec import from_json, to_json
@@ -127,7 +128,7 @@ class TryWriting(Job[None], frozen=True, kw_only=True):
 class Build(Job[restore.Built], frozen=True, kw_only=True):
     """Build the copy, and prove that this member's mysqld can take it. `is_rehearsed`: an earlier job has done that."""
 
-    plan: restore.Plan
+    plan: Plan
     is_rehearsed: bool = False
     falls_back: bool = True
 

@@ -9,10 +9,11 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from raftctl.backup import base, maintenance, restore, verification
+from raftctl.backup import base, maintenance, verification
 from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import Base, Verification
 from raftctl.backup.link import Link
+from raftctl.backup.restore_point import Plan, Target, plan_restore
 from raftctl.backup.site import Site
 from raftctl.cluster.backups import Duty
 from raftctl.errors import HostError, RaftctlError, RefusedError
@@ -83,9 +84,9 @@ class Hurry(Job[None], frozen=True, kw_only=True):
             link.tell(changed_at=time.time())
 
 
-class PlanRestore(Job[restore.Plan], frozen=True, kw_only=True):
-    target: restore.Target
+class PlanRestore(Job[Plan], frozen=True, kw_only=True):
+    target: Target
 
-    def run(self, site: Site, progress: Progress) -> restore.Plan:
+    def run(self, site: Site, progress: Progress) -> Plan:
         progress("reading the repository", None)
-        return restore.plan_restore(site.repository, self.target)
+        return plan_restore(site.repository, self.target)

@@ -1,4 +1,4 @@
-"""Choose the point of a restore, and build a copy of the data at that point.
+"""Build a copy of the data at the point that `restore_point.py` has chosen.
 
 The copy proves itself: afterwards its `gtid_executed` is exactly the planned set (rule R19)."""
 
@@ -14,24 +14,22 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup import latest
 from raftctl.backup.aside import Aside, Mysqld, Progress
-from raftctl.backup.catalog import Catalog, Piece, Route, Segment, ServerSettings, timestamp
+from raftctl.backup.catalog import Catalog, Piece, Route, ServerSettings
 from raftctl.backup.doubts import doubts, earlier_routes
 from raftctl.backup.programs import Stream, require_room
 from raftctl.backup.repository import Repository
 from raftctl.backup.restic import RepositoryError
+from raftctl.backup.restore_point import doubtful
 from raftctl.backup.server_settings import zone_values
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql import copies
-from raftctl.mysql.binlog.reader import has
-from raftctl.mysql.binlog.segments import GTIDCollector, Logged, copy_from_segment, transactions
+from raftctl.mysql.binlog.segments import copy_from_segment
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 
-_LIST: Final = "`raftctl backup list` shows what can be restored"
 _MARK: Final = "raftctl-restore.json"
 # After a crash the copy is built anew, so nothing has to be durable before the shutdown.
 _REPLAYING: Final = (
@@ -40,140 +38,6 @@ _REPLAYING: Final = (
     *copies.WITHOUT_LIMITS,
     *("--performance-schema-instrument=%=OFF", "--innodb-log-writer-threads=OFF"),
 )
-
-
-class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """What the cluster had at `time`, or just before the transaction `before`. With neither, its newest state.
-
-    `history` and `base`, if given, are names from `raftctl backup list`. `own`: the history of the cluster that asks.
-    `cluster`: the name of another cluster, whose backups are meant."""
-
-    time: float | None = None
-    before: GTIDSet = GTIDSet()
-    history: str = ""
-    base: str = ""
-    own: str = ""
-    cluster: str = ""
-
-    @property
-    def is_present(self) -> bool:
-        return self.time is None and not self.before
-
-
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """`time`: when the cluster had that state. `left_out`: what its history has archived after it.
-
-    `doubts`: why its rows may not be those that the cluster had."""
-
-    route: Route
-    time: float
-    left_out: GTIDSet
-    doubts: tuple[str, ...] = ()
-
-    @property
-    def warnings(self) -> list[str]:
-        names = ", ".join(self.route.base.emptied)
-        emptied = f"tables that do not use InnoDB lack the rows from before the base backup: {names}"
-        return [*([emptied] if names else []), *self.doubts]
-
-
-def plan_restore(repository: Repository, target: Target) -> Plan:
-    """Changes nothing. Raises RaftctlError."""
-    catalog = repository.catalog()
-    if not (catalog.histories and catalog.bases()):
-        raise RefusedError("the repository has no base backup of this cluster", reason="no-backup", hint=_LIST)
-    if target.history and target.history not in catalog.histories:
-        raise RefusedError(f"the repository has no history {target.history}", reason="unknown-history", hint=_LIST)
-    newest = [target.history] if target.history else latest.candidates(catalog, target.own)
-    others = () if target.history else (catalog.sources(target.own) or catalog.histories.keys()) - set(newest)
-    histories = [*newest, *sorted(others, key=lambda name: -catalog.histories[name].began)]
-    if target.before:
-        history, gtids, time = _before(repository, catalog, histories, target.before)
-    elif target.time is not None:
-        (history, gtids), time = _at(repository, catalog, histories, target.time), target.time
-        if newest[1:] and history not in catalog.sources(newest[0]):
-            raise latest.side_by_side(catalog, newest)
-    elif not catalog.is_whole:
-        text, hint = "a snapshot cannot be read, so the newest state is unknown", "see `restic check`, or use --to-time"
-        raise RefusedError(text, reason="repository", causes=_reach(catalog), hint=hint)
-    elif newest[1:]:
-        raise latest.side_by_side(catalog, newest)
-    else:
-        history, gtids = histories[0], catalog.newest(histories[0])
-        time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
-    if route := catalog.route(history, gtids, base_id=target.base):
-        found = list(doubts(catalog, route, time))
-        can_do_better = target.is_present and history == target.own  # the cluster still has the rows
-        if not target.base and any(one.is_certain or can_do_better for one in found):
-            better = "run `raftctl backup create` first. " * can_do_better
-            raise _doubtful(route, [one.text for one in found], better)
-        left_out = catalog.newest(history) - gtids
-        return Plan(route=route, time=time, left_out=left_out, doubts=tuple(one.text for one in found))
-    if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
-        text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
-    else:
-        text, reason = f"no base backup {target.base} is from before that point".replace("  ", " "), "outside-window"
-    raise RefusedError(text, reason=reason, causes=_reach(catalog), hint=_LIST)
-
-
-def _doubtful(route: Route, causes: Sequence[str | Exception], better: str = "") -> RefusedError:
-    name = route.base.copy[:8]
-    text = f"a restore from the base backup {name} may not give the rows that the cluster had"
-    return RefusedError(text, reason="rows-in-doubt", causes=causes, hint=f"{better}--backup {name} accepts the risk")
-
-
-def _reach(catalog: Catalog) -> list[str]:
-    windows = sorted((one for name in catalog.histories for one in catalog.windows(name)), key=lambda one: one.first)
-    return [
-        f"history {one.history} reaches from {timestamp(one.first)} to {timestamp(one.last)}" for one in windows[-5:]
-    ]
-
-
-def _at(repository: Repository, catalog: Catalog, histories: Sequence[str], time: float) -> tuple[str, GTIDSet]:
-    windows = {name: one for name in histories for one in catalog.windows(name) if one.first <= time <= one.last}
-    if not windows:
-        text = f"{timestamp(time)} is outside of what can be restored"
-        raise RefusedError(
-            text, reason="outside-window", causes=_reach(catalog), hint="choose another time, or --latest"
-        )
-    if len(windows) > 1:
-        text = f"at {timestamp(time)} the cluster had several histories: {', '.join(windows)}"
-        raise RefusedError(text, reason="ambiguous", causes=_reach(catalog), hint="choose one with --history")
-    ((history, window),) = windows.items()
-    # Go on until a later commit shows: a primary that was being replaced may have called its segment complete too soon.
-    reachable = [one for one in catalog.segments(history) if one.gtids and catalog.start_of(one) <= window.gtids]
-    later = [one for one in reachable if max(one.to, one.last) >= time]
-    found = _up_to(repository, catalog, later, lambda one: one.time > time)
-    return history, found[0] if found else window.gtids
-
-
-def _before(
-    repository: Repository, catalog: Catalog, histories: Sequence[str], gtid: GTIDSet
-) -> tuple[str, GTIDSet, float]:
-    """If histories have used the same GTID, it means the transaction of the newest."""
-    for history in histories:
-        segments = [piece.segment for piece in catalog.pieces(history) if gtid <= piece.gtids][:1]
-        if found := _up_to(repository, catalog, segments, lambda one: has(gtid, one.gtid)):
-            return history, found[0], found[1].time
-    hint = "`raftctl backup find` shows what it has; a transaction needs up to backup.archive_interval to get there"
-    raise RefusedError(f"the archive has no transaction {gtid}", reason="unknown-gtid", hint=hint)
-
-
-def _up_to(
-    repository: Repository, catalog: Catalog, segments: Sequence[Segment], is_end: Callable[[Logged], bool]
-) -> tuple[GTIDSet, Logged] | None:
-    """Return the state before the first transaction that `is_end`, and that transaction."""
-    for segment in segments:
-        passed = GTIDCollector()
-        for file in repository.fetch([segment]):
-            for one in transactions(file):
-                if is_end(one):
-                    return catalog.start_of(segment) | (passed.gtids & segment.gtids), one
-                passed.add(one.gtid)
-    return None
-
-
-# --- building the copy --------------------------------------------------------------------------------
 
 
 def require_fit(route: Route, mysqld: Mysqld, directory: Path, options: Sequence[str] = ()) -> None:
@@ -248,7 +112,7 @@ def _instead_of(catalog: Catalog, route: Route, error: RepositoryError) -> Route
     if (earlier := next(earlier_routes(catalog, route), None)) is None:
         raise error
     if found := [one.text for one in doubts(catalog, earlier, route.base.at)]:
-        raise _doubtful(earlier, [error, *found])
+        raise doubtful(earlier, [error, *found])
     return earlier
 
 

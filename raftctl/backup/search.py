@@ -173,9 +173,9 @@ class Find(Job[Found], frozen=True, kw_only=True):
         if self.history and self.history not in catalog.histories:
             text = f"the repository has no history {self.history}"
             raise RefusedError(text, reason="unknown-history", hint="see `raftctl backup list`")
-        if (current := catalog.current()) is None:
+        if not (newest := latest.candidates(catalog)):
             return Found()
-        history = self.history or current.history
+        history = self.history or newest[0]
         pieces, gaps = self.pieces_to_read(catalog, history)
         folds = not any(option.endswith(_KEEPS_CASE) for base in catalog.bases()[-1:] for option in base.options)
         total, done = sum(piece.segment.bytes for piece in pieces), 0

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftctl.backup.aside import Mysqld, Progress
 from raftctl.backup.catalog import Route, Verification
 from raftctl.backup.jobs import Hurry, Job, StoreVerification, explained
-from raftctl.backup.restore import Target
+from raftctl.backup.restore_point import Target
 from raftctl.backup.site import Site
 from raftctl.bootstrap.backups import settings_for, with_own_access
 from raftctl.client.cluster import Cluster, open_cluster
@@ -213,7 +213,7 @@ class Places:
         for _ in Deadline(self._options.timeout or BASE_SECONDS).tries(1.0):
             if self.source or (seen := self.look()) is None or committed(*seen) is None:
                 return
-            if not ((summary := newest_summary(seen.reports)) and summary.misses(last_rebuild(seen.state)[1])):
+            if not ((summary := newest_summary(seen.reports)) and summary.misses(last_rebuild(*seen)[1])):
                 return
             progress("waiting: for the base backup that follows the last rebuild", None)
 

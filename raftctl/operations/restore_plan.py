@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftctl.backup.catalog import timestamp
 from raftctl.backup.cluster_jobs import Standing
-from raftctl.backup.restore import Plan, Target
+from raftctl.backup.restore_point import Plan, Target
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation

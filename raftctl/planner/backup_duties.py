@@ -43,14 +43,19 @@ def _survived(state: ClusterState) -> dict[int, GTIDSet]:
     return found
 
 
-def last_rebuild(state: ClusterState) -> tuple[str, float]:
-    """Return the member and the time of the last rebuild that a person asked for: ("", 0) if there was none."""
+def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
+    """Return the member and the time of the last rebuild that a person asked for: ("", 0) if there was none.
+
+    The state that a controller gives to commands has no history, so these take it from the reports."""
+    if not state.history:
+        told = (report.backup.rebuilt for report in reports.values() if report.backup)
+        return max(told, key=lambda one: one[1], default=("", 0.0))
     ends = (one for one in reversed(state.history) if one.kind == Event.COMPLETE_REBUILD)
     return next(((one.member, one.at_ms / 1000) for one in ends), ("", 0.0))
 
 
 def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
-    executed, (rebuilt, rebuilt_at) = committed(state, reports), last_rebuild(state)
+    executed, (rebuilt, rebuilt_at) = committed(state, reports), last_rebuild(state, reports)
     archivers = _with_backups([state.primary, *whole_replicas(state, reports)], reports)
     if state.primary not in reports:
         archivers = _with_backups(list(_following(state, reports)), reports)
@@ -96,7 +101,7 @@ def base_member(state: ClusterState, reports: Reports) -> str:
         if told.base.runs:
             return name
     candidates = _with_backups(base_candidates(state, reports), reports)
-    (rebuilt, at), summary = last_rebuild(state), newest_summary(reports)
+    (rebuilt, at), summary = last_rebuild(state, reports), newest_summary(reports)
     if (
         (its := candidates.get(rebuilt))
         and summary
@@ -111,7 +116,11 @@ def base_member(state: ClusterState, reports: Reports) -> str:
 
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
     """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
-    replicas, (rebuilt, at), summary = whole_replicas(state, reports), last_rebuild(state), newest_summary(reports)
+    replicas, (rebuilt, at), summary = (
+        whole_replicas(state, reports),
+        last_rebuild(state, reports),
+        newest_summary(reports),
+    )
     if rebuilt in replicas:  # it alone may have rows that the primary got without the binary log
         is_peer = state.members[rebuilt].role is state.members[replicas[0]].role
         if is_peer or (summary and summary.misses(at)):

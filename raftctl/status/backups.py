@@ -110,7 +110,7 @@ class _Backups:
             yield Issue(IssueCode.BACKUP_MAINTENANCE_FAILING, None, text)
 
     def _doubts(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:
-        verified, (rebuilt, at) = summary.verified, last_rebuild(self._state)
+        verified, (rebuilt, at) = summary.verified, last_rebuild(self._state, self._reports)
         if summary.misses(at):
             text = (
                 f"{rebuilt} was rebuilt, and no base backup has yet the rows that it may have got without a binary log"
@@ -140,7 +140,9 @@ class _Backups:
 
     def _why_overdue(self, summary: Summary, row: BackupRow) -> str:
         schedule, last = self._main.schedule, summary.last_backup
-        if not (summary.is_base_due(schedule, self._now) or summary.misses(last_rebuild(self._state)[1])):
+        if not (
+            summary.is_base_due(schedule, self._now) or summary.misses(last_rebuild(self._state, self._reports)[1])
+        ):
             return ""
         if len(errors := self._errors(of_maintenance=False)) > 1:
             return f"it {errors[-1]}" + ("; a verification waits for it" if summary.verified.is_due(self._now) else "")

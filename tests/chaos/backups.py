@@ -39,7 +39,7 @@ def prepare(directory: Path) -> tuple[str, ...]:
     """Return the settings for a repository that stays in the run's directory, beside its password."""
     (directory / "backups").mkdir()
     (directory / _LINK).symlink_to("backups")
-    return (*sandbox_settings(directory.absolute() / _LINK), f"backup.schedule={SCHEDULE}")
+    return (*sandbox_settings(directory.absolute() / _LINK, is_quick=False), f"backup.schedule={SCHEDULE}")
 
 
 class Faults:

@@ -18,7 +18,7 @@ IDS = "SELECT id FROM app.t"
 
 def test_backups_of_1_2_0_restore_whole_and_go_on(tmp_path):
     release = Release("1.2.0", tmp_path)
-    settings = (f"--set={one}" for one in (*CALM, *sandbox_settings(tmp_path)))
+    settings = (f"--set={one}" for one in (*CALM, *sandbox_settings(tmp_path, is_quick=False)))
     with made_by(release, "--nodes", "2", "--witnesses", "1", *settings) as stage:
         wait_idle(stage)
         write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (1)")

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 
 from raftctl.backup import base, restore
 from raftctl.backup.archiver import Archiver
+from raftctl.backup.restore_point import Plan, Target, plan_restore
 from raftctl.backup.site import Site
 from raftctl.cluster.backups import Lineage, Order, Summary, Verified
 from raftctl.cluster.gtid import GTIDSet
@@ -22,6 +23,7 @@ from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.restic import find_or_fetch_restic
 from raftctl.secret import Secret
 from tests.support.mysql_members import MySQLMember, executed
+from tests.support.programs.restic import create_repository
 
 PASSWORD = "the repository's $password"
 KNOWS_ALL = Verified(serial=1 << 30)  # no archiver runs, so no job may wait for one
@@ -37,8 +39,10 @@ def settings_in(directory: Path) -> BackupSettings:
     )
 
 
-def sandbox_settings(directory: Path, *, interval: str = "5s") -> tuple[str, ...]:
-    """Return what `start_stage` needs for backups in `directory`."""
+def sandbox_settings(directory: Path, *, interval: str = "5s", is_quick: bool = True) -> tuple[str, ...]:
+    """Return what `start_stage` needs for backups in `directory`. Unless `is_quick`, raftctl creates the repository."""
+    if is_quick:
+        create_repository(directory / "repository", PASSWORD)
     password = directory / "password"
     password.touch(0o600)
     password.write_text(f"{PASSWORD}\n")
@@ -137,8 +141,7 @@ class BackedUp:
         self.site = Site(settings_in(self.directory), self.directory / f"scratch-{name}", SimpleNamespace(node=name))
         self.site.connect = self.member.admin
         self.repository = self.site.repository
-        if not (self.directory / "repository").exists():
-            self.repository.restic.create()
+        create_repository(self.directory / "repository", PASSWORD)
         self.archiver = Archiver(self.site)
 
     def __enter__(self):
@@ -194,8 +197,8 @@ class BackedUp:
     def verified(self) -> Verified:
         return self.repository.catalog().verified(self.archiver.history.history)
 
-    def plan(self, **target) -> restore.Plan:
-        return restore.plan_restore(self.repository, restore.Target(**target))
+    def plan(self, **target) -> Plan:
+        return plan_restore(self.repository, Target(**target))
 
     def restored(self, read, progress=silent, **target):
         """Restore aside, and return `read(connection)`. `built` then tells how that went."""

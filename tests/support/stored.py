@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from raftctl.backup.catalog import Base, Copy
 from raftctl.backup.programs import in_memory
 from raftctl.backup.repository import Repository
-from tests.support.backups import settings_in, silent
+from tests.support.backups import PASSWORD, settings_in, silent
+from tests.support.programs.restic import create_repository
 
 
 def repository_in(directory, **changes):
     settings = settings_in(directory)
     restic = os.environ.get("RAFTCTL_TEST_RESTIC", settings.restic)
     made = Repository(replace(settings, restic=restic, **changes), directory)
-    if not (directory / "repository").exists():
-        made.restic.create()
+    create_repository(directory / "repository", PASSWORD)
     return made
 
 

@@ -175,6 +175,7 @@ def find(
     removes: Removes = False,
     min_rows: MinRows = None,
     last: Last = None,
+    source: Source = None,
     history: History = None,
     on: On = None,
 ) -> None:
@@ -186,7 +187,9 @@ def find(
 
     Example: raftctl backup find --table shop.orders --removes --min-rows 1000 --since 2h
     """
-    from raftctl.backup.restore import Target
+    from msgspec.structs import replace
+
+    from raftctl.backup.restore_point import Target
     from raftctl.backup.search import Find, Open
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
@@ -208,13 +211,13 @@ def find(
         raise UsageError(f"--table {table} does not have the form DB.TABLE", hint=hint)
     if job.until is not None and job.since > job.until:
         raise UsageError("--since is later than --until", hint="swap them")
-    places = places_for(options, on)
+    places = places_for(options, on, source)
     with shown() as progress:
         places.first(Open(), progress)
         is_complete = places.wait_for_archive(Target(time=job.until if (job.until or now) < now else None), progress)
-        place, found = places.first(job, progress)
+        place, found = places.first(replace(job, history=job.history or places.own_history()), progress)
     views.say_where(places, place)
-    views.show_found(found, options, history=job.history)
+    views.show_found(found, options, history=job.history, source=places.source)
     if job.since > now:
         warn("--since is in the future: check its time zone")
     for text in views.not_searched(found, is_complete=is_complete):
@@ -242,7 +245,7 @@ def verify(
     from msgspec.structs import replace
 
     from raftctl.backup.jobs import PlanRestore
-    from raftctl.backup.restore import Target
+    from raftctl.backup.restore_point import Target
     from raftctl.backup.search import Open
     from raftctl.backup.side_server import Verify
     from raftctl.backup.verification import outcome_of, reason_of

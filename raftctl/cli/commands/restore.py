@@ -18,7 +18,7 @@ from raftctl.cli.views.progress import shown
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
-    from raftctl.backup.restore import Plan, Target
+    from raftctl.backup.restore_point import Plan, Target
     from raftctl.cluster.gtid import GTIDSet
     from raftctl.mysql.binlog.statements import Name
     from raftctl.operations.backup_places import Place, Places
@@ -57,7 +57,7 @@ def restore(
     """
     from msgspec.structs import replace
 
-    from raftctl.backup.restore import Target
+    from raftctl.backup.restore_point import Target
     from raftctl.cli.this_machine import places_for
 
     if sum(map(bool, (to_time, before_gtid, latest))) != 1:

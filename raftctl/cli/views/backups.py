@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from raftctl.backup.catalog import Base, timestamp
-from raftctl.backup.restore import Plan
+from raftctl.backup.restore_point import Plan
 from raftctl.backup.search import Found, Listing, Match, rows_of
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
@@ -141,7 +141,7 @@ def _match_row(match: Match) -> tuple[str, ...]:
     return local_time(match.time, "seconds"), match.gtid, "+".join(kinds), rows, size_text(match.bytes), match.summary
 
 
-def show_found(found: Found, options: Options, *, history: str) -> None:
+def show_found(found: Found, options: Options, *, history: str, source: str = "") -> None:
     if options.output is not Output.TABLE:
         transactions = list(map(_match_value, found.matches))
         end = None if found.complete_to is None else timestamp(found.complete_to)
@@ -152,7 +152,7 @@ def show_found(found: Found, options: Options, *, history: str) -> None:
         return
     _table(_MATCHES, list(map(_match_row, found.matches)), options)
     last = found.likely_mistake
-    point = shlex.join([last.gtid, *(["--history", history] if history else [])])
+    point = shlex.join([last.gtid, *["--history", history] * bool(history), *["--from", source] * bool(source)])
     directory = f"/var/tmp/before-{last.gtid[:8]}-{last.gtid.rpartition(':')[2]}"  # noqa: S108 (only a suggestion)
     rows = f" ({count(last.rows, 'row')})" if last.rows else ""
     render.line(f"\nTo get the data from just before {local_time(last.time, 'seconds')}, {last.summary}{rows}")

@@ -31,7 +31,7 @@ from raftctl.hosts.job_launcher import launch
 from raftctl.hosts.services import SystemdServices
 from raftctl.member_files.backup import BackupSettings, former_copies, load_settings
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.backup_duties import lineage_of, order_for
+from raftctl.planner.backup_duties import last_rebuild, lineage_of, order_for
 
 logger = logging.getLogger(__name__)
 
@@ -85,6 +85,7 @@ class BackupWatch(Watcher):
             base=broken or self._jobs[Duty.BASE].status,
             caught_up_at=self._caught_up_at,
             failed=self._jobs[Duty.BASE].failed,
+            rebuilt=last_rebuild(self._context.log.state, {}),
         )
 
     async def run(self) -> None:

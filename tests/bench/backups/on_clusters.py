@@ -29,7 +29,7 @@ def backed_up(interval_seconds: int, **shape: int) -> Iterator[tuple[System, Pat
     """Yield a cluster whose first base backup is done, and its repository."""
     with (
         tempfile.TemporaryDirectory() as directory,
-        managed(*sandbox_settings(Path(directory), interval=f"{interval_seconds}s"), **shape) as system,
+        managed(*sandbox_settings(Path(directory), interval=f"{interval_seconds}s", is_quick=False), **shape) as system,
     ):
         assert system.stage
         system.stage.wait(

@@ -47,11 +47,16 @@ def data(choices: Choices) -> Iterator[Samples]:
         login, rows = _prepare(member), sysbench.ROWS
         for gigabytes in sorted(choices.gigabytes):
             rows = _fill(member, rows, gigabytes)
-            with tempfile.TemporaryDirectory() as directory, BackedUp(member, Path(directory)) as one:
+            with tempfile.TemporaryDirectory() as directory, _backed_up(member, Path(directory)) as one:
                 for figures in _at_one_size(one, login, rows, choices.transactions):
                     yield {f"{name} {gigabytes:g}": [value] for name, value in figures.items()}
                 if gigabytes == min(choices.gigabytes):
                     yield _long_catalog(one)
+
+
+def _backed_up(member: MySQLMember, directory: Path) -> BackedUp:
+    Restic(settings_in(directory), directory).create()  # with a key of the usual cost
+    return BackedUp(member, directory)
 
 
 def _prepare(member: MySQLMember) -> Endpoint:

@@ -8,7 +8,7 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.restore import Target
+from raftctl.backup.restore_point import Target
 from raftctl.backup.search import Open
 from raftctl.cli.this_machine import places_for, scratch_directory
 from raftctl.cli.views.backups import commands_for_copy

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup.catalog import Base, Copy, History, Segment
-from raftctl.backup.restore import Target, plan_restore
+from raftctl.backup.restore_point import Target, plan_restore
 from raftctl.cluster.backups import Lineage, Order
 from raftctl.errors import RefusedError
 from tests.support.builders.backup_life import DAY, OURS, Life

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup import event_statuses
-from raftctl.backup.restore import Target
+from raftctl.backup.restore_point import Target
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import RefusedError
