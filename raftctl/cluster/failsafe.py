@@ -44,6 +44,24 @@ class Look(NamedTuple):
     receivers: Sequence[Receiver]
 
 
+class Permit:
+    """What the looks of one process have proven. `until`: the end of the permission."""
+
+    def __init__(self) -> None:
+        self.until = float("-inf")
+        self._before: Look | None = None
+
+    def saw(self, terms: Terms, look: Look) -> None:
+        if not needs_members(terms, look):
+            self.revoke()
+        elif self._before is not None and (until := permitted_until(terms, self._before, look)) is not None:
+            self.until = max(self.until, until)
+        self._before = look
+
+    def revoke(self) -> None:
+        self.until = float("-inf")
+
+
 def permitted_until(terms: Terms, before: Look, after: Look) -> float | None:
     """Return until when two looks let the primary stay writable, None if they prove nothing.
 

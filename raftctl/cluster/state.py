@@ -325,6 +325,17 @@ class ClusterState(msgspec.Struct, frozen=True):
         return self.primary or self.previous_primary
 
     @property
+    def serving(self) -> str:
+        """The member that may be taking writes, "" for none.
+
+        In a switchover, the old primary still counts as the primary: it drains its sessions, and keeps its lease, its
+        failsafe and the VIP. Nobody is promoted until it has reported that its writes have stopped."""
+        return self.previous_primary if self.phase is Phase.SWITCHOVER else self.primary
+
+    def steps_down(self, member: str) -> bool:
+        return member == self.serving != self.primary
+
+    @property
     def data_members(self) -> tuple[str, ...]:
         """Names of the members that may acknowledge and be promoted, sorted."""
         return tuple(sorted(m.name for m in self.members.values() if m.role is MemberRole.DATA))

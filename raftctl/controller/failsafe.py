@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.failsafe import Look, Quorum, Receiver, Terms, needs_members, permitted_until
+from raftctl.cluster.failsafe import Look, Permit, Quorum, Receiver, Terms
 from raftctl.controller.process import clock
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
@@ -34,19 +34,22 @@ def look_seconds(ttl: float) -> float:
 class Failsafe:
     """`until`: the end of the permission, on `controller.process.clock`. Run the methods on `executor`: they block."""
 
-    def __init__(self, endpoint: Endpoint, terms_file: Path) -> None:
-        self.until = float("-inf")
+    def __init__(self, endpoint: Endpoint, terms_file: Path, permit: Permit | None = None) -> None:
+        self._permit = permit or Permit()
         self.executor = ThreadPoolExecutor(1, thread_name_prefix="failsafe")
         self._endpoint = dataclasses.replace(endpoint, program=WATCHER)
         self._file = terms_file
         self._conn: Connection | None = None
-        self._before: Look | None = None
         self._error = ""
+
+    @property
+    def until(self) -> float:
+        return self._permit.until
 
     def agree(self, terms: Terms | None) -> None:
         """Set the terms; None: this member gets no permission. Raises OSError."""
         if terms is None:
-            self.until = float("-inf")
+            self._permit.revoke()
             self._file.unlink(missing_ok=True)
         else:  # not synced: after a loss of power, mysqld starts read-only
             draft = self._file.with_suffix(".tmp")
@@ -64,11 +67,8 @@ class Failsafe:
                 logger.warning("the failsafe cannot tell who receives from this mysqld: %s", error)
             self._error = str(error)
             return
-        if not needs_members(terms, look):
-            self.until = float("-inf")
-        elif self._before is not None and (until := permitted_until(terms, self._before, look)) is not None:
-            self.until = max(self.until, until)
-        self._before, self._error = look, ""
+        self._permit.saw(terms, look)
+        self._error = ""
 
     def _terms(self) -> Terms | None:
         try:

@@ -339,7 +339,7 @@ class Node:
         self._confirmed = True
         self.known.log_confirmed()
         if self.reconciler is not None:
-            self.reconciler.confirmed = True
+            self.reconciler.step.confirmed = True
             self.reconciler.poke()
 
     # --- Raft ------------------------------------------------------------------------------------------
@@ -385,7 +385,7 @@ class Node:
 
     async def _join_with_empty_log(self, later: int, branch: str) -> None:
         if self.reconciler is not None:
-            self.reconciler.confirmed = False  # the old log must not enable writes again
+            self.reconciler.step.confirmed = False  # the old log must not enable writes again
             await self.reconciler.fence_now(f"`force-members` (run #{later}) excluded this host from the cluster")
         while True:
             try:

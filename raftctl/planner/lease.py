@@ -73,15 +73,13 @@ class Lease:
 def may_be_granted(state: ClusterState, report: MemberReport, *, contact_age: float) -> bool:
     """Whether the leader may answer this report with a lease (permission to accept writes).
 
-    The sender must be the primary, and must know about the latest change of primary.
-    Exception: during a switchover, the old primary gets the lease so that it can finish its writes. It need not know
-    of the switchover yet: on a slow disk, it takes seconds to store that entry.
+    The sender must be the member that serves, and must know about the latest change of primary. It need not know
+    yet that it steps down: on a slow disk, it takes seconds to store that entry.
     A majority must have answered the leader recently. `contact_age` says how many seconds ago.
 
     `state` must include every decision of earlier leaders. Otherwise a former primary could get the lease."""
-    holder = state.previous_primary if state.phase is Phase.SWITCHOVER else state.primary
-    epochs = (state.epoch, state.epoch - 1) if state.phase is Phase.SWITCHOVER else (state.epoch,)
-    return report.member == holder and report.epoch in epochs and contact_age <= state.settings.election_timeout
+    epochs = (state.epoch, state.epoch - 1) if state.steps_down(report.member) else (state.epoch,)
+    return report.member == state.serving and report.epoch in epochs and contact_age <= state.settings.election_timeout
 
 
 # --- passing Raft's leadership on ---------------------------------------------------------------------

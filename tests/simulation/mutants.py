@@ -426,6 +426,29 @@ MUTANTS += [
     ),
     Mutant("R19: expire what a history inherits", CATALOG, "yield inherited.base", "pass", RESTORES),
 ]
+DRILLS, TRIALS = "tests/unit/backup/test_drills.py", "tests/unit/backup/test_verifications.py"
+STEP, STEP_MODEL = "planner/local/step.py", "tests/simulation/test_step_model.py"
+MUTANTS += [
+    Mutant("R19: let a drill expire production's backups", CATALOG, "return is_related and ", "return ", DRILLS),
+    Mutant("R19: guess between two histories", "backup/restore_point.py", "elif newest[1:]:", "elif False:", DRILLS),
+    Mutant("R19: expire in a damaged repository", CATALOG, " or self.verified(history).outcome.is_damage", "", TRIALS),
+    Mutant("step: open for an earlier state", STEP, "do.OPENING) and is_outdated", "do.OPENING) and False", STEP_MODEL),
+    Mutant("step: open without a lease", STEP, "and not self._may_be_open(state, now)", "and False", STEP_MODEL),
+    Mutant("step: stop writes during the drain", STEP, "return Turn.DRAIN", "pass", STEP_MODEL),
+    Mutant("step: drain for ever", "planner/local/drain.py", " and now < self.holds_until", "", STEP_MODEL),
+    Mutant("step: stop writes for an aborted switchover", STEP, "REPLAN if is_outdated", "REPLAN if False", STEP_MODEL),
+    Mutant("step: stop writes without a leader", STEP, "REST if self._serves_on(state, now)", "REST if 0", STEP_MODEL),
+    Mutant("step: outlast the lease", STEP, "if is_over and ", "if False and ", STEP_MODEL),
+    Mutant("step: fence despite the failsafe", STEP, " and not self.failsafe_seconds(state, now)", "", STEP_MODEL),
+    Mutant(
+        "step: no failsafe in a switchover", STEP, "state.serving != self._me", "state.primary != self._me", STEP_MODEL
+    ),
+    Mutant(
+        "step: drop the terms for an old state", STEP, "reports) if self.confirmed else None", "reports)", STEP_MODEL
+    ),
+    Mutant("step: fence only after the next probe", STEP, "if is_deposed and ", "if False and ", STEP_MODEL),
+    Mutant("step: overlook an unobserved opening", STEP, " or self._may_have_opened)", ")", STEP_MODEL),
+]
 SYNC_SET, FAILOVER = "planner/semi_sync/sync_set.py", "planner/semi_sync/failover.py"
 ZONE_MODEL = "tests/simulation/test_zone_model.py"
 SCRIPT = ZONE_MODEL + "::test_a_change_or_a_fault_leaves_no_gap[{}-available]"

@@ -14,7 +14,7 @@ import msgspec
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.facts import MySQLFacts, MySQLState
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState
 from raftctl.controller.api.http_server import web
 from raftctl.controller.node import Node
 from raftctl.inventory.fields import parse_duration
@@ -62,10 +62,6 @@ def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open:
     """Whether this member is the primary. `is_open`: mysqld accepts writes. `confirmed`: `state` is current."""
     if mysql.state is MySQLState.DOWN:
         return Verdict.NO
-    # In a group, the primary works on until the target's controller acts, which may be never.
-    closes_now = state.phase is Phase.SWITCHOVER and rules_for(state.engine).needs_lease
-    if confirmed and closes_now and state.previous_primary == me:
-        return Verdict.NO  # before mysqld refuses writes, so that a client gets one error and not two
     if is_open:
         return Verdict.YES
     if confirmed and state.primary != me:
@@ -148,7 +144,7 @@ class RoleWatch:
             replica=Verdict.NO if node.name in state.drains else replica_verdict(mysql, lag_max, confirmed=confirmed),
             incarnation=state.incarnation if confirmed else 0,
             epoch=state.epoch if confirmed else 0,
-            elected=state.previous_primary if state.phase is Phase.SWITCHOVER else state.primary,
+            elected=state.serving,
             tag=tag,
             wait=wait,
         )

@@ -1,6 +1,6 @@
 """Configure this host's mysqld as the cluster has decided.
 
-A loop probes mysqld, plans actions (`planner.local.memory`), and runs them. Probes, actions and fencing
+A loop probes mysqld, asks `planner/local/step.py`, and runs its actions. Probes, actions and fencing
 each have their own thread and connections. So fencing never waits for a probe or an action."""
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
+from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchers import high_water, pulse
 from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
@@ -56,16 +57,15 @@ from raftctl.mysql.group.plugin import prove_commit
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication.clone import CloneProgress
 from raftctl.planner.engines import MysqldRules, rules_for
-from raftctl.planner.group.memory import why_to_end
 from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
+from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.reports import awaits_last_writes, is_first_write_near, is_outdated_primary, news
-from raftctl.planner.view import UP_STATES
+from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
 
 logger = logging.getLogger(__name__)
 
@@ -111,10 +111,8 @@ class MysqldReconciler:
         self._context = context
         self._log = log = context.log
         self.lease = lease
-        self.confirmed = False  # a majority confirmed that the applied state is current
         self.returns = returns
         self.pre_start_note = ""  # why the pre-start check makes mysqld wait
-        self.started_read_only = False  # the pre-start check reported a read-only start; no probe has succeeded since
         self._wake = log.watch()
 
         self._clone_watch = CloneWatch(context.directory)
@@ -130,11 +128,9 @@ class MysqldReconciler:
         )
         self._holdings_lock = asyncio.Lock()
         self._death = DeathWatch(context.endpoint, died=self.poke)
-        self.last_probe = ProbeResult(0, state=MySQLState.UNKNOWN)
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
-        self._running: do.Action | None = None
-        self._opened_epoch: int | None = None  # until a probe has a result
-        self._may_have_opened = False  # since the last observation
+        was_primary = WatchdogFiles(context.directory).failsafe.exists()
+        self.step = LocalStep(self.memory, lease, context.clock(), was_primary=was_primary, returns=returns)
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
@@ -191,7 +187,7 @@ class MysqldReconciler:
             schema_change=self.watcher(GaugeWatch).schema_change,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
-            drained_version=self.drain.drained_version,
+            drained_version=self.step.drain.drained_version(self._log.state),
         )
 
     @property
@@ -209,33 +205,24 @@ class MysqldReconciler:
         return 0.0 if self.keeper.note else round(self._context.clock() - self.memory.moved_at, 1)
 
     @property
-    def may_be_writable(self) -> bool:
-        """Whether mysqld may be accepting writes. True if that is unknown.
+    def confirmed(self) -> bool:
+        return self.step.confirmed
 
-        Exception: return False for a mysqld that started read-only and has never answered. The cause may be that
-        raftctl's MySQL account is broken. raftctl must not kill that mysqld, or nobody could repair the account."""
-        mysql = self.memory.report.mysql
-        seen = mysql.observation if mysql is not None else None
-        return not self.started_read_only and (seen is None or seen.accepts_writes or self._may_have_opened)
+    @property
+    def last_probe(self) -> ProbeResult:
+        return self.step.last_probe
+
+    @property
+    def may_be_writable(self) -> bool:
+        return self.step.may_be_writable
 
     @property
     def is_open_primary(self) -> bool:
-        """Whether mysqld serves as primary, with a lease or the failsafe if needed (`GET /primary`).
-
-        A single late answer from mysqld does not make this False, because HAProxy would disconnect all clients."""
-        mysql, rules = self.memory.report.mysql, self._rules
-        if self.failsafe.left() and mysql and mysql.state in UP_STATES and mysql.observation:
-            return mysql.observation.writable  # the state may be unknown: no majority has answered since the start
-        seen = mysql.observation if mysql and mysql.state is MySQLState.PRIMARY else None
-        if seen is None or rules.describe(self._log.state, self._context.me, seen) is not MySQLState.PRIMARY:
-            return False
-        return self._may_be_open() and not is_outdated_primary(self._log.state, self.memory.report)
+        return self.step.is_open_primary(self._log.state, self._context.clock())
 
     @property
     def takes_clients(self) -> bool:
-        """Like `is_open_primary`, but True at once when mysqld has been made writable: clients wait for this."""
-        state = self._log.state
-        return (self._opened_epoch == state.epoch and state.primary == self._context.me) or self.is_open_primary
+        return self.step.takes_clients(self._log.state, self._context.clock())
 
     @property
     def password_in_use(self) -> bool:
@@ -302,7 +289,8 @@ class MysqldReconciler:
     async def _give_way(self) -> None:
         """Let the clients that have waited for a new primary log in first, unless this member is yet to open."""
         state = self._log.state
-        is_done = self._opened_epoch == state.epoch if state.primary == self._context.me else not self.may_be_writable
+        is_primary = state.primary == self._context.me
+        is_done = self.step.opened_epoch == state.epoch if is_primary else not self.may_be_writable
         if is_done and is_first_write_near(state, self._context.reports().get(state.primary)):
             self._wake.clear()
             await wait_for(self._wake, GIVE_WAY_SECONDS)
@@ -333,8 +321,8 @@ class MysqldReconciler:
 
     def mysqld_starts(self, read_only: bool) -> None:
         """Record that mysqld is about to start, so that probes become frequent again."""
-        if read_only != self.started_read_only:  # a waiting pre-start check calls this many times a second
-            self.started_read_only = read_only
+        if read_only != self.step.started_read_only:  # a waiting pre-start check calls this many times a second
+            self.step.started_read_only = read_only
             self.poke()
 
     # --- probe and decide ------------------------------------------------------------------------------
@@ -362,35 +350,22 @@ class MysqldReconciler:
         waited = self.watcher(pulse.PulseWatch).pulse()
         return msgspec.structs.replace(
             known,
-            lease_valid=self._lease_valid(),
             incomplete=copy is Copy.INCOMPLETE,
             unverified=copy is Copy.UNVERIFIED,
             reports=self._context.reports(),
             password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
             rebuilding=self._rebuilder.running,
             unanswered_seconds=waited.stalled_seconds if waited else self.observer.unanswered_seconds,
-            started_read_only=self.started_read_only,
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
         )
-
-    def _may_be_open(self) -> bool:
-        return self._lease_valid() or not self._rules.needs_lease
-
-    def _lease_valid(self) -> bool:
-        return self.lease.remaining(self._log.state.epoch, self._context.clock()) > 0
 
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:
         """Decide what to do after a probe of mysqld. The caller must get `state` before the probe."""
         if probe.session != self.last_probe.session and self.observer.files is not None:
             self._remember_files(self.observer.files)
-        has_ended = probe.state is MySQLState.DOWN and self.last_probe.state is not MySQLState.DOWN
-        if probe.observation is not None or has_ended:
-            self.started_read_only = self._may_have_opened = False
-        if probe.observation is not None or probe.state is not None:  # a late answer says nothing
-            self._opened_epoch = None
-        self.last_probe, before = probe, self.memory.report
-        plan = self.memory.observed(state, probe, known, self._context.clock())
+        before = self.memory.report
+        plan = self.step.observed(state, probe, known, self._log.state, self._context.clock())
         report = self.memory.report
         if self.memory.went_backwards:
             logger.warning("%s", self.memory.went_backwards)
@@ -418,18 +393,17 @@ class MysqldReconciler:
         """Run the actions until one fails or is outdated. Return whether to probe again at once."""
         done = False
         for action in plan.actions:
-            if not self.memory.is_due(action, state, self._context.clock()):
-                return False
-            if isinstance(action, do.Fence):
-                self.memory.begins(action, self._context.clock())
-                self._fencer.fence(action.why)
-                return True
-            if isinstance(action, do.StopWriting | do.BecomePrimary) and not await self.drain.is_over(state):
-                return True
             if isinstance(action, do.RepairAccounts) and await self.watcher(RehearsalWatch).is_outdated(action, state):
                 self.memory.skipped(action, self._context.clock())
                 continue
-            if isinstance(action, do.OPENING) and not self._still_justified(action, state):
+            if (turn := self._turn(action, state)) is Turn.DRAIN:
+                await self.drain.wait()
+                turn = self._turn(action, state)
+            if turn is not Turn.RUN:
+                return turn is not Turn.REST
+            if isinstance(action, do.Fence):
+                self.step.begins(action, self._context.clock())
+                self._fencer.fence(action.why)
                 return True
             if isinstance(action, do.Rebuild):
                 return done or self._rebuilder.begin(action)
@@ -440,16 +414,13 @@ class MysqldReconciler:
             done = done or not isinstance(action, _REPEATING)
         return done
 
-    def _still_justified(self, action: do.Action, state: ClusterState) -> bool:
-        if self._log.state.version != state.version:
-            return False
-        return self._may_be_open() if isinstance(action, do.EnableWrites) else True
+    def _turn(self, action: do.Action, planned: ClusterState) -> Turn:
+        heard = {name: one for name, one in self._context.reports().items() if self._context.hears(name)}
+        return self.step.turn(action, planned, self._log.state, heard, self._context.clock())
 
     async def _do(self, action: do.Action, state: ClusterState) -> bool:
         memory, clock, loop = self.memory, self._context.clock, asyncio.get_running_loop()
-        memory.begins(action, clock())
-        self._running = action
-        self._may_have_opened |= isinstance(action, do.EnableWrites)
+        self.step.begins(action, clock())
         try:
             if isinstance(action, do.AskPrimary):
                 answer: Answer = await self._context.held_by(action.primary)
@@ -462,15 +433,12 @@ class MysqldReconciler:
         except (MySQLError, HostError, OSError) as error:
             before = memory.failure
             code = error.code if isinstance(error, MySQLError) else 0
-            memory.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout), code=code)
+            self.step.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout), code=code)
             if memory.failure != before:  # log a failure only once: the action is retried five times a second
                 logger.warning("%s", memory.failure)
             return False
-        finally:
-            self._running = None
-        memory.done(action, state.epoch, clock(), answer)
+        self.step.done(action, state.epoch, clock(), answer)
         if isinstance(action, do.EnableWrites):
-            self._opened_epoch = state.epoch
             self.watcher(VipWatch).poke()  # take the address now
             self._context.report_now()
         if isinstance(action, do.WaitApplied) and answer:
@@ -489,9 +457,9 @@ class MysqldReconciler:
 
     def _fencing_ended(self, why: str, error: str | None) -> None:
         if error is None:
-            self.memory.done(do.Fence(why), self._log.state.epoch, self._context.clock())
+            self.step.done(do.Fence(why), self._log.state.epoch, self._context.clock())
         else:
-            self.memory.failed(do.Fence(why), error)
+            self.step.failed(do.Fence(why), error)
         self.poke()
 
     def _rebuild_ended(self, failure: str) -> None:
@@ -527,36 +495,21 @@ class MysqldReconciler:
             await self._rebuilder.end_mysqld()
 
     async def watch_lease(self) -> None:
-        """Fence mysqld when its lease expires (rule R7), unless the failsafe holds (rule R14).
-
-        This is a separate task, so it never waits for a probe or an action."""
+        """This is a separate task, so fencing never waits for a probe or an action."""
         while True:
             state, now = self._log.state, self._context.clock()
-            # Bootstrap makes a primary read-only just before the cluster begins: only a later probe tells its state.
-            is_before_cluster = not self.memory.report.epoch and not self.returns
-            needs_no_lease = not self._rules.needs_lease or is_before_cluster
-            # An unresponsive mysqld is not exempt: it may still serve clients.
-            if self.last_probe.state is MySQLState.DOWN or not self.may_be_writable or needs_no_lease:
-                await rest(STEADY_SECONDS)  # nothing to fence until a probe finds mysqld writable
-                continue
-            if self.lease.is_over(now, ttl=state.settings.lease_ttl) and not self.failsafe.left():
-                self._fencer.fence("the permission to accept writes (lease) has expired")
-            await rest(self.lease.next_check(now))
+            if fence := self.step.overdue(state, now):
+                self._fencer.fence(fence.why)
+            await rest(self.lease.next_check(now) if self.step.needs_permission(state) else STEADY_SECONDS)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
-        """React to a new primary or a failover without waiting for the next probe.
-
-        A new primary reports to the leader at once, to get permission to accept writes.
-        In a semi-sync failover, the old primary fences its mysqld."""
+        plan = self.step.state_changed(before, after, self._context.clock())
         if after.primary == self._context.me != before.primary:
-            self._context.report_now()
-        if after.phase is not Phase.FAILOVER or after.epoch == before.epoch:
-            return
-        seen = self.observation
-        if not self._rules.needs_lease:  # Group Replication: the MySQL group decides who is the primary
-            if why := why_to_end(self._running, after):
-                logger.warning("killing mysqld: %s", why)
-                self._context.history.add(Event.MYSQLD_KILLED, why)
+            self._context.report_now()  # to get its lease
+        for action in plan.actions:
+            if isinstance(action, do.Fence):
+                self._fencer.fence(action.why)
+            else:
+                logger.warning("killing mysqld: %s", plan.note)
+                self._context.history.add(Event.MYSQLD_KILLED, plan.note)
                 in_background(self._rebuilder.end_mysqld())
-        elif after.previous_primary == self._context.me and self.confirmed and seen and self.may_be_writable:
-            self._fencer.fence(f"epoch {after.epoch} begins")

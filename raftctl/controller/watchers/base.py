@@ -24,6 +24,7 @@ from raftctl.mysql.group.plugin import never_wait
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.step import LocalStep
 
 T = TypeVar("T")
 W = TypeVar("W", bound="Watcher")
@@ -32,12 +33,15 @@ W = TypeVar("W", bound="Watcher")
 class Mysqld(Protocol):
     """What a watcher may use of `MysqldReconciler`."""
 
-    confirmed: bool
+    step: LocalStep
     lease: Lease
     memory: Memory
-    last_probe: ProbeResult
     observer: Observer
 
+    @property
+    def confirmed(self) -> bool: ...
+    @property
+    def last_probe(self) -> ProbeResult: ...
     @property
     def files(self) -> ServerFiles | None: ...
     @property

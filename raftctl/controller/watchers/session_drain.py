@@ -8,17 +8,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 from typing import Final, NamedTuple
-
-import msgspec
 
 from raftctl.client.api import split_address
 from raftctl.cluster import clients
-from raftctl.cluster.clients import HOLD_SECONDS_MAX, ClientSession
+from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState
 from raftctl.cluster.vip import IPAddress, parse_address
 from raftctl.controller.mysqld.session_closer import Routes, SessionCloser
 from raftctl.controller.process.tasks import wait_for
@@ -26,8 +23,6 @@ from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
-from raftctl.planner.local.memory import Circumstances, ProbeResult
-from raftctl.planner.reports import awaits_drain, may_drain
 
 logger = logging.getLogger(__name__)
 
@@ -51,19 +46,14 @@ class SessionDrain(Watcher):
     def set_up(self) -> None:
         self._closer = SessionCloser(self._context)
         self._proxies: dict[IPAddress, _Proxy] = {}
-        self._began = -math.inf  # of this switchover, if this member holds connections for it
-        self._is_draining = False
+        self._plan = self._mysqld.step.drain
         self._proxy_asked, self._progress = asyncio.Event(), asyncio.Event()
         self._context.log.listen(self._state_changed)
 
     @property
     def holds(self) -> bool:
         """Whether HAProxy should let new connections wait."""
-        return self._context.clock() < self._began + HOLD_SECONDS_MAX
-
-    @property
-    def drained_version(self) -> int:
-        return 0 if self._is_draining else self._context.log.state.version
+        return self._context.clock() < self._plan.holds_until
 
     def proxy_asks(self, address: str, *, holds: bool, wait: float) -> None:
         """Note a `GET /role` that is answered within `wait` seconds. `holds`: its sender lets new connections wait."""
@@ -74,22 +64,15 @@ class SessionDrain(Watcher):
             del self._proxies[next(iter(self._proxies))]
         self._proxy_asked.set()
 
-    def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
-        is_draining = self._context.log.state.phase is Phase.SWITCHOVER and self._is_awaited()
-        return msgspec.structs.replace(known, is_draining=is_draining)
-
     def heard(self, report: MemberReport) -> None:
-        if report.member == self._context.log.state.previous_primary and not self._is_awaited():
+        state, now = self._context.log.state, self._context.clock()
+        if state.steps_down(report.member) and not self._plan.is_awaited(state, {report.member: report}, now):
             self._progress.set()
 
-    async def is_over(self, state: ClusterState) -> bool:
-        """Whether the switchover in `state` may take its next step on this member. Waits a moment for that."""
-        if state.phase is not Phase.SWITCHOVER:
-            return True
-        if self._is_awaited():
-            self._progress.clear()
-            await wait_for(self._progress, _SLICE_SECONDS)
-        return not self._is_awaited() and self._context.log.state.version == state.version
+    async def wait(self) -> None:
+        """Wait a moment for the end of the drain."""
+        self._progress.clear()
+        await wait_for(self._progress, _SLICE_SECONDS)
 
     async def open_transactions(self) -> list[ClientSession] | None:
         """Return those that a switchover would break; None if that cannot be told."""
@@ -98,21 +81,10 @@ class SessionDrain(Watcher):
         return None
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
-        if (before.phase, before.primary) == (after.phase, after.primary):
-            return
-        steps_down = after.phase is Phase.SWITCHOVER and after.previous_primary == self._context.me
-        self._is_draining = steps_down and self._mysqld.confirmed and may_drain(after, self._report)
-        self._began = self._context.clock() if self._is_draining else -math.inf
-        self._progress.set()
-        if self._is_draining or after.primary == self._context.me:
-            self.poke()
-
-    def _is_awaited(self) -> bool:
-        context, state = self._context, self._context.log.state
-        if state.previous_primary == context.me:
-            return self._is_draining and self.holds
-        report = context.reports().get(state.previous_primary) if context.hears(state.previous_primary) else None
-        return awaits_drain(state, report, context.clock() - context.log.version_since)
+        if (before.phase, before.primary) != (after.phase, after.primary):
+            self._progress.set()
+            if after.serving == self._context.me:
+                self.poke()
 
     def _known_proxies(self) -> list[IPAddress]:
         now = self._context.clock()
@@ -121,8 +93,8 @@ class SessionDrain(Watcher):
     async def check(self) -> None:
         state, was_primary = self._context.log.state, self.pause_seconds is not None
         self.pause_seconds = _SAMPLE_SECONDS if state.primary == self._context.me else None
-        if self._is_draining:
-            await self._drain(self._began)
+        if self._plan.since is not None:
+            await self._drain(self._plan.since)
         elif was_primary and self.pause_seconds and (state.settings.vip_address or self._known_proxies()):
             await self._in_thread(self._closer.sample)
 
@@ -130,21 +102,21 @@ class SessionDrain(Watcher):
         clock, routes, grace = self._context.clock, self._routes(), self._context.log.state.settings.switchover_grace
 
         def is_wanted() -> bool:
-            return self._began == began
+            return self._plan.since == began
 
         try:
             while clock() < began + _PROXY_SECONDS and not all(self._proxies[ip].holds for ip in self._known_proxies()):
                 self._proxy_asked.clear()
                 await wait_for(self._proxy_asked, _SLICE_SECONDS)
             if is_wanted():
-                self._mysqld.watcher(VipWatch).hold_connections(routes.port, until=began + HOLD_SECONDS_MAX)
+                self._mysqld.watcher(VipWatch).hold_connections(routes.port, until=self._plan.holds_until)
                 self._record(await self._in_thread(self._closer.close_all, routes, began, grace, is_wanted))
                 logger.info("drained the sessions in %.0f ms", 1000 * (clock() - began))
         except (MySQLError, OSError) as error:
             logger.warning("the switchover goes on without draining the sessions: %s", error)
         finally:
             if is_wanted():
-                self._is_draining = False
+                self._plan.ended()
                 self._progress.set()
                 self._context.report_now()
                 self._mysqld.poke()

@@ -105,7 +105,7 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan(note="waits for the controllers' quorum")
     if plan := _leave_or_wait(state, me, seen, context):
         return plan
-    steps_down = state.phase is Phase.SWITCHOVER and state.previous_primary == me and group.is_primary
+    steps_down = state.steps_down(me) and group.is_primary
     is_short = lacks_members(state, group)
     hold = (do.HoldWrites(),) if is_short and group.is_primary and not seen.is_read_only else ()
     # MySQL does not change the primary while a member is unreachable, so no client is in its way then.
@@ -144,7 +144,7 @@ def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
         return LocalPlan((do.LeaveGroup(),), note="leaves the group")
-    if state.phase is Phase.SWITCHOVER and state.previous_primary == me and context.disk_stalled:
+    if state.steps_down(me) and context.disk_stalled:
         # With a stalled disk, mysqld can neither commit nor become read-only.
         return LocalPlan((do.LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     return None

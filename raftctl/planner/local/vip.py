@@ -62,7 +62,7 @@ def _with_lease(state: ClusterState, me: str, known: Standing) -> Claim:
         return Claim(seconds, is_open=True, is_sure=is_fresh, announces=is_fresh)
     if mysql is not None and mysql.state in (MySQLState.DOWN, MySQLState.REBUILDING):
         return Claim()
-    if state.phase is Phase.SWITCHOVER and state.previous_primary == me:
+    if state.steps_down(me):
         return Claim(seconds)  # if the switchover is aborted, the clients still have their connections
     may_write = mysql is None or mysql.observation is None or mysql.observation.accepts_writes
     return Claim(seconds if may_write and (state.primary == me or not known.confirmed) else 0.0)

@@ -209,7 +209,7 @@ def terms_for(state: ClusterState, me: str, server_uuids: Mapping[str, str]) -> 
     - k replicas that may acknowledge: a failover needs all but k - 1 of them to stop (rule R3).
     - A majority of the data members: `durability` may have become `async`, whose failover stops such a majority.
     - A majority of the voters: `force-members` counts on a lost minority being fenced (rule R10)."""
-    if not state.engine.traits.counts_acks or state.primary != me or not state.required_acks:
+    if not state.engine.traits.counts_acks or state.serving != me or not state.required_acks:
         return None
 
     def replicas(names: Iterable[str]) -> tuple[str, ...]:

@@ -216,7 +216,7 @@ def advance_switchover(
     if diagnosis := diagnose(state, view, previous):
         # It still commits during the drain. If no commit waits for a replica, an early failover would lose those.
         last = view.members[previous].report.observation if previous in view.members else None
-        serving = msgspec.structs.replace(state, primary=previous)
+        serving = msgspec.structs.replace(state, primary=state.serving)
         if state.is_async and last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
             return [waiting]
         return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")

@@ -1,10 +1,8 @@
-"""A simulated controller around the production decisions.
+"""The shell of a simulated controller. Every decision is that of the production `LocalStep`.
 
-It applies the log at its own pace, observes, decides and acts.
-
-Anything may happen between two of its steps: other members act, entries are applied, it is paused or killed. Like the
-real controller, it takes an opening action only in the state for which it was chosen, and ends the statements of
-abandoned sessions before a new observation. Its memory is the production class.
+It applies the log at its own pace, observes and acts. Anything may happen between two of its steps: other members act,
+entries are applied, it is paused or killed. Like the real observer, it ends the statements of abandoned sessions before
+a new observation.
 """
 
 from __future__ import annotations
@@ -16,10 +14,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.failsafe import Permit, Terms
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.view import ClusterView, Seen
 from tests.simulation.cluster.mark import HeldFile, Mark
@@ -39,8 +40,7 @@ class Task:
     It is bound to the state and the start of mysqld for which it was decided."""
 
     actions: list[Action]
-    version: int
-    epoch: int
+    state: ClusterState
     starts: int
 
 
@@ -53,6 +53,9 @@ class Controller:
         self.mark = Mark(self.mysqld, world.rules)
         self.held_file = HeldFile()
         self.knows_login = True  # on disk: that replication has the current password
+        self.terms: Terms | None = None  # on disk
+        self.watchdog = Permit()
+        self.lease_until = 0.0  # as the leader has granted it; the checks use this
         self.seq = 0
         self.alive = False
         self.start()
@@ -68,10 +71,11 @@ class Controller:
         self.applied = 0
         self.state = ClusterState()
         self.confirm_index: int | None = None
-        self.confirmed = False
-        self.lease_until = 0.0
         rules = self._world.rules
         self.memory = rules.memory(self.name, self._world.now, self.held_file.load(self._world.now))
+        now = self._world.now
+        self.local = LocalStep(self.memory, Lease(now), now, was_primary=self.terms is not None)
+        self.urgent: do.Action | None = None
         self.task: Task | None = None
         self.book = ReportBook(self._world.now)
         self.heard: dict[str, int] = {}  # the newest report's number, because the simulated network reorders reports
@@ -80,7 +84,7 @@ class Controller:
     def kill(self) -> None:
         if self.alive:
             self.alive = False
-            if self.task and self.task.actions and self._rng.random() < 0.3:
+            if self.task and self.task.actions and self._rng.random() < 0.3 and self._may_run(self.task):
                 self._leave_behind(self.task)
 
     def stop(self) -> None:
@@ -93,12 +97,16 @@ class Controller:
     def running(self) -> bool:
         return self.alive and self._world.now >= self.paused_until
 
+    @property
+    def confirmed(self) -> bool:
+        return self.local.confirmed
+
     def _leave_behind(self, task: Task) -> None:
         """Abandon a statement that was sent.
 
         The server may execute it at any time, unless its session is ended."""
         self._before_statement(task.actions[0])
-        self._world.stray.append((self.name, task.starts, task.actions[0], task.epoch))
+        self._world.stray.append((self.name, task.starts, task.actions[0], task.state.epoch))
 
     def _before_statement(self, action: Action) -> None:
         """Write what the executor writes to its own files before it sends the statement."""
@@ -133,9 +141,10 @@ class Controller:
             self.state = self._world.state_at(self.applied)
             if self.state.version != before.version:
                 self.version_since = self._world.now
+            self.urgent = next(iter(self.local.state_changed(before, self.state, self._world.now).actions), self.urgent)
         if self.confirm_index is None and (index := self._world.read_index(self.name)) is not None:
             self.confirm_index = index
-        self.confirmed = self.confirm_index is not None and self.applied >= self.confirm_index
+        self.local.confirmed = self.confirm_index is not None and self.applied >= self.confirm_index
 
     # --- one step -------------------------------------------------------------------------------------
 
@@ -144,6 +153,7 @@ class Controller:
         now = self._world.now
         self.book.attend(now, gap_max=GAP_SECONDS)
         self.held_file.keep_saved(self.memory.high_water.held, now)
+        self._watch(now)
         if self.task is not None and self.task.actions:
             self._act(self.task)
             return
@@ -153,20 +163,38 @@ class Controller:
         if self._world.rules.ends_stray_statements:
             self._world.stray = [s for s in self._world.stray if s[0] != self.name]
         probe = ProbeResult(self.mysqld.starts, self._world.observe(self.mysqld))
-        plan = self.memory.observed(self.state, probe, self.circumstances(), now)
+        plan = self.local.observed(self.state, probe, self.circumstances(), self.state, now)
         if self.state.phase is not Phase.UNINITIALIZED:
             self.held_file.looked_at(self.mysqld)
         actions = list(plan.actions)
         self._world.outsiders.looked(self, actions)
-        if self.mysqld.writable and self.state.primary == self.name and now >= self.lease_until:
-            actions = [do.Fence("the lease is over")]
         self.send()
-        self.task = Task(actions, self.state.version, self.state.epoch, self.mysqld.starts)
+        self.task = Task(actions, self.state, self.mysqld.starts)
+
+    def _watch(self, now: float) -> None:
+        """Do what has tasks of its own in a controller: the failsafe, the drain, and fencing."""
+        local = self.local
+        if agreement := local.terms_to_store(self.state, self.book.all_latest()):
+            self.terms = agreement.terms
+            local.terms.stored(agreement)
+        if local.needs_look(self.state, now):
+            self.look(local.permit)
+        if local.drain.since is not None and now >= local.drain.since + self._world.drain_seconds:
+            local.drain.ended()
+        self.urgent = self.urgent or local.overdue(self.state, now)
+        if self.urgent and self._rng.random() < self._world.fencing_rate:
+            fence, self.urgent = self.urgent, None
+            if self.mysqld.answers:
+                self._world.trace(lambda: f"{self.name} does {fence} at once")
+                self._carry_out(fence, Task([], self.state, self.mysqld.starts))
+
+    def look(self, permit: Permit) -> None:
+        if self.terms and self.mysqld.answers:
+            permit.saw(self.terms, self._world.look_at(self.mysqld))
 
     def circumstances(self) -> Circumstances:
         return Circumstances(
             confirmed=self.confirmed,
-            lease_valid=self._world.now < self.lease_until,
             reports=self.book.all_latest(),
             password_in_use=self.knows_login,
             unsynced=self.mark.exists,
@@ -181,21 +209,27 @@ class Controller:
             if self._rng.random() < 0.2 and self.state.primary != self.name:
                 self.mysqld.kill()
         probe = ProbeResult(self.mysqld.starts, state=state)
-        self.memory.observed(self.state, probe, self.circumstances(), self._world.now)
+        self.local.observed(self.state, probe, self.circumstances(), self.state, self._world.now)
         self.send()
 
+    def _may_run(self, task: Task) -> bool:
+        heard = self.book.all_latest()
+        return self.local.turn(task.actions[0], task.state, self.state, heard, self._world.now) is Turn.RUN
+
     def _act(self, task: Task) -> None:
-        action = task.actions.pop(0)
-        if not self.mysqld.answers:
-            if self.mysqld.alive and self._rng.random() < 0.3:
-                self._leave_behind(Task([action], task.version, task.epoch, task.starts))
+        if not self._may_run(task):
             self.task = None
             return
-        if isinstance(action, do.OPENING) and self.state.version != task.version:
+        action = task.actions.pop(0)
+        self._world.check_gate(self, action)
+        self.local.begins(action, self._world.now)
+        if not self.mysqld.answers:
+            if self.mysqld.alive and self._rng.random() < 0.3:
+                self._leave_behind(Task([action], task.state, task.starts))
             self.task = None
             return
         if self._rng.random() < self._world.config.stray_probability:
-            self._leave_behind(Task([action], task.version, task.epoch, task.starts))
+            self._leave_behind(Task([action], task.state, task.starts))
             self.task = None
             return
         self._world.trace(lambda: f"{self.name} does {action}")
@@ -203,38 +237,44 @@ class Controller:
 
     def _carry_out(self, action: Action, task: Task) -> None:
         now, answer = self._world.now, None
-        self.memory.begins(action, now)
         match action:
             case do.WaitApplied() if self.mysqld.relay:
+                self.local.done(action, task.state.epoch, now, self._world.observe(self.mysqld).backlog)
                 self.task = None
                 return
             case do.AskPrimary(primary):
                 answer = self._world.ask_primary(self.name, primary)
                 if answer is None:
-                    self.memory.failed(action, "no answer")
+                    self.local.failed(action, "no answer")
                     self.task = None
                     return
             case do.PointTo(keeps_relay_log=True) if not self.mysqld.applier_running:
-                self.memory.failed(action, "the applier has stopped")
+                self.local.failed(action, "the applier has stopped")
                 self.task = None
                 return
             case do.Fence() if self._rng.random() < 0.3:
                 self.mysqld.go_offline()  # there was no time for the next fencing step
             case _:
                 self._before_statement(action)
-                self._world.carry_out(self.mysqld, action, task.epoch)
+                self._world.carry_out(self.mysqld, action, task.state.epoch)
                 self._after_statement(action)
         if isinstance(action, do.StopWriting) and (self.mysqld.running or self.mysqld.waiting):
-            self.memory.failed(action, "a commit is in progress")
+            self.local.failed(action, "a commit is in progress")
             self.task = None
             return
-        self.memory.done(action, task.epoch, now, answer)
+        self.local.done(action, task.state.epoch, now, answer)
 
     # --- reports --------------------------------------------------------------------------------------
 
     def send(self) -> None:
         self.seq += 1
-        self._world.broadcast(msgspec.structs.replace(self.memory.report, seq=self.seq))
+        drained = self.local.drain.drained_version(self.state)
+        self._world.broadcast(msgspec.structs.replace(self.memory.report, seq=self.seq, drained_version=drained))
+
+    def gets_lease(self, epoch: int, ttl: float) -> None:
+        self.lease_until = self._world.now + ttl
+        self.local.lease.asked(self.seq, self._world.now)
+        self.local.lease.granted(seq=self.seq, epoch=epoch, ttl=ttl)
 
     def hear(self, report: MemberReport) -> None:
         if report.seq > self.heard.get(report.member, 0):

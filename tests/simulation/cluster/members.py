@@ -152,9 +152,7 @@ class MemberWorld(World):
         if not controller.running:
             return
         controller.advance(len(self.log))
-        primary = self.controllers.get(controller.state.primary)
-        if primary and primary.running and self.reachable(self.leader, primary.name) and self._has_quorum(self.leader):
-            primary.lease_until = self.now + controller.state.settings.lease_ttl
+        self._grant_lease(controller.state)
         if len(self._pending) > 2:
             return
         verdict = self.decide(controller)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
+import math
 import random
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -19,12 +20,14 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.failsafe import Look, Receiver
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner import semi_sync
 from raftctl.planner.high_water import Held
+from raftctl.planner.lease import may_be_granted
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Memory
@@ -96,6 +99,9 @@ class World:
         self.power_rng = random.Random(f"power {seed}")  # its own, so that a seed's other faults do not depend on it
         self.config = dataclasses.replace(Config.drawn(self.rng, self.power_rng), **(focus or {}))
         self.rules = rules or Rules()
+        shell = random.Random(f"shell {seed}")
+        self.drain_seconds = shell.choice((0.0, 0.0, 0.5, 3.0))  # until the last session of a switchover has gone
+        self.fencing_rate = shell.choice((1.0, 0.1))  # no acknowledged write may depend on prompt fencing
         self.now = 0.0
         self.lines: list[str] | None = None
         self.log: list[c.AnyCommand] = []
@@ -209,9 +215,7 @@ class World:
         if not controller.running:
             return
         controller.advance(len(self.log))
-        primary = self.controllers.get(controller.state.primary)
-        if primary and primary.running and self.reachable(self.leader, primary.name) and self._has_quorum(self.leader):
-            primary.lease_until = self.now + controller.state.settings.lease_ttl
+        self._grant_lease(controller.state)
         if len(self._pending) > 2:
             return
         command = self.decide(controller).command
@@ -220,6 +224,13 @@ class World:
         if command is not None:
             delay = self.rng.choice((0.0, 0.0, self.config.proposal_delay_max))
             self._pending.append((self.now + delay, command))
+
+    def _grant_lease(self, state: ClusterState) -> None:
+        age = 0.0 if self._has_quorum(self.leader) else math.inf
+        for one in self.controllers.values():
+            is_heard = one.running and self.reachable(self.leader, one.name)
+            if is_heard and may_be_granted(state, one.memory.report, contact_age=age):
+                one.gets_lease(state.epoch, state.settings.lease_ttl)
 
     def decide(self, leader: Controller) -> Verdict:
         verdict = self.rules.decide(leader.state, leader.view())
@@ -309,6 +320,15 @@ class World:
         mine = [d for d in dumps if d.source is mysqld and d.source_starts == mysqld.starts and d.acknowledging]
         donates = any(donor == mysqld.name for _, donor in self.cloning.values())
         return mysqld.observe(now=self.now, clients=len(mine), donates=donates)
+
+    def look_at(self, mysqld: Mysqld) -> Look:
+        """Return what the failsafe sees. A replica's host confirms bytes whenever it has heard a heartbeat."""
+        receivers = [
+            Receiver(one.uuid, one.dump.acknowledging, one.name.encode(), int(100 * (one.heard_at or 0)))
+            for one in self.mysqlds.values()
+            if one.dump and (one.dump.source, one.dump.source_starts) == (mysqld, mysqld.starts)
+        ]
+        return Look(self.now, mysqld.wait_for, [*receivers, *(Receiver(name, True) for name in mysqld.readers)])
 
     def carry_out(self, mysqld: Mysqld, action: Action, epoch: int) -> None:
         """Apply the action's effect to mysqld."""
@@ -466,7 +486,9 @@ class World:
 
     def _watchdog(self, controller: Controller) -> None:
         """Let the watchdog fence at some time if the controller does not renew the lease."""
-        if controller.mysqld.writable and self.now > controller.lease_until and self.rng.random() < 0.1:
+        controller.look(controller.watchdog)
+        until = max(controller.lease_until, controller.watchdog.until)
+        if controller.mysqld.writable and self.now > until and self.rng.random() < 0.1:
             controller.mysqld.fence()
 
     def _do_stray(self) -> None:
@@ -510,6 +532,15 @@ class World:
         for transaction in self.acknowledged:
             if mysqld.executed.get(transaction.gtid) != transaction.content:
                 raise Violation("lost-write", f"{mysqld.name} opens in epoch {epoch} without {transaction}")
+
+    def check_gate(self, controller: Controller, action: Action) -> None:
+        """Nothing opens against what its own controller knows by now."""
+        state = controller.state
+        may_write = state.primary == controller.name and self.now < controller.lease_until
+        if isinstance(action, do.EnableWrites) and not may_write:
+            raise Violation("gate", f"{controller.name} opens without being the primary with a lease")
+        if isinstance(action, do.StartReceiver) and state.phase is Phase.FAILOVER:
+            raise Violation("gate", f"{controller.name} starts receiving in a failover")
 
     def _check_promise(self, mysqld: Mysqld, source: Mysqld) -> None:
         state = self.state

@@ -115,12 +115,12 @@ def test_a_mysqld_that_refuses_the_login_is_killed_once(tmp_path: Path, monkeypa
 
         await watch(refused)  # it ran before this controller
         await watch(down)
-        reconciler.started_read_only = True  # as the pre-start check says
+        reconciler.mysqld_starts(True)  # as the pre-start check says
         await watch(refused)
         await watch(down)
         await watch(refused)  # somebody started it without the pre-start check
         await watch(down)
-        reconciler.started_read_only = False  # a persisted setting may make it writable
+        reconciler.mysqld_starts(False)  # a persisted setting may make it writable
         await watch(refused)
         return killed
 

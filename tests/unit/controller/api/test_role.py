@@ -36,7 +36,8 @@ UNREAD = replace(STEADY, phase=Phase.UNINITIALIZED, primary="")
         (STEADY, MySQLFacts(MySQLState.DOWN, WRITABLE), False, False, Verdict.NO),
         (STEADY, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, Verdict.STALLED),
         (FAILOVER, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, Verdict.NO),
-        (SWITCHOVER, MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.NO),
+        (SWITCHOVER, MySQLFacts(MySQLState.PRIMARY, WRITABLE), False, True, Verdict.NO),
+        (SWITCHOVER, MySQLFacts(MySQLState.FENCED, WRITABLE), True, True, Verdict.YES),  # by the failsafe
         (replace(SWITCHOVER, engine=Engine.GROUP), MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.YES),
     ],
 )
@@ -71,7 +72,7 @@ def test_requests_are_held_up_to_a_limit_until_a_change_or_a_stop(tmp_path: Path
             queries = {"wait=30s": "unknown", "seen=unknown&wait=1ms": "unknown", "wait=soon": "400"}
             assert {query: await tag(query) for query in queries} == queries
             held = await two_held("unknown")
-            node.reconciler.confirmed = True
+            node.reconciler.step.confirmed = True
             node._mysqld_changed()
             assert await asyncio.gather(*held) == ["no", "no"]
             held = await two_held("no")
