@@ -191,14 +191,13 @@ class Repository:
         catalog = self.catalog()
         trees = tuple(re.findall(rf"error for tree (\w+):\n.*{_UNINDEXED}", self._check(lambda: None)))
         output = self.restic.run("read", "--no-lock", "snapshots", "--json")
-        broken = {one.id for one in from_json(output, list[_Snapshot]) if one.tree.startswith(trees)}
+        snapshots: list[_Snapshot] = from_json(output, list[_Snapshot])
+        broken = {one.id for one in snapshots if one.tree.startswith(trees)}
         whole = [base for base in catalog.bases() if base.copy not in broken]
-        clusters = map(
-            catalog.of_same_cluster, latest.candidates(catalog)
-        )  # a drill's base does not replace production's
-        whole_at = min(
-            (max((it.at for it in whole if it.history in own), default=0.0) for own in clusters), default=0.0
-        )
+        # The base backup of a drill does not replace that of production.
+        clusters = map(catalog.of_same_cluster, latest.candidates(catalog))
+        newest = (max((base.at for base in whole if base.history in own), default=0.0) for own in clusters)
+        whole_at = min(newest, default=0.0)
         lost: list[AnyStored] = []
         for one in (one for one in catalog.stored if one.snapshot in broken):
             if not isinstance(one, Copy | Segment):  # its tags say all

@@ -63,6 +63,11 @@ EnvFile = Annotated[
     str | None, text_option("--env-file", "FILE", "Your own variables for restic: keys, or RESTIC_REPOSITORY.")
 ]
 Repair = Annotated[bool, typer.Option("--repair", help="First read the whole repository, and repair it.")]
+Removes = Annotated[
+    bool, typer.Option("--removes", help="Only what removes data: DELETE, TRUNCATE, DROP, and such forms of ALTER.")
+]
+_MIN_ROWS = "Only what changes at least N rows, or an unknown number, as TRUNCATE does."
+MinRows = Annotated[int | None, typer.Option("--min-rows", metavar="N", min=1, help=_MIN_ROWS)]
 _LAST = f"Only the newest N [default: {LAST_IN_A_TABLE}; {LAST_AS_DATA} in JSON and YAML]."
 Last = Annotated[int | None, typer.Option("--last", "-n", metavar="N", min=1, help=_LAST)]
 
@@ -167,18 +172,24 @@ def find(
     since: Since = None,
     until: Until = None,
     ddl: Ddl = False,
+    removes: Removes = False,
+    min_rows: MinRows = None,
     last: Last = None,
+    source: Source = None,
     history: History = None,
     on: On = None,
 ) -> None:
     """Search the archive for transactions.
 
-    Prints the command that restores the state before the last DROP or TRUNCATE among them, or else before the last one.
+    Shows the kind of each change and its number of rows. Prints the command that restores the state before the last
+    one that removes data (small DELETEs after a much larger removal do not count), or else before the last of all.
     If the cluster answers, waits until the archive has reached the present; --timeout limits that.
 
-    Example: raftctl backup find --table shop.orders --ddl --since 2h
+    Example: raftctl backup find --table shop.orders --removes --min-rows 1000 --since 2h
     """
-    from raftctl.backup.restore import Target
+    from msgspec.structs import replace
+
+    from raftctl.backup.restore_point import Target
     from raftctl.backup.search import Find, Open
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
@@ -191,6 +202,8 @@ def find(
         since=parse_time(since, "--since", now=now) if since else 0.0,
         until=parse_time(until, "--until", now=now) if until else None,
         only_ddl=ddl,
+        only_removals=removes,
+        min_rows=min(min_rows or 0, 1 << 62),
         history=history or "",
     )
     if table and job.table is None:
@@ -198,13 +211,13 @@ def find(
         raise UsageError(f"--table {table} does not have the form DB.TABLE", hint=hint)
     if job.until is not None and job.since > job.until:
         raise UsageError("--since is later than --until", hint="swap them")
-    places = places_for(options, on)
+    places = places_for(options, on, source)
     with shown() as progress:
         places.first(Open(), progress)
         is_complete = places.wait_for_archive(Target(time=job.until if (job.until or now) < now else None), progress)
-        place, found = places.first(job, progress)
+        place, found = places.first(replace(job, history=job.history or places.own_history()), progress)
     views.say_where(places, place)
-    views.show_found(found, options, history=job.history)
+    views.show_found(found, options, history=job.history, source=places.source)
     if job.since > now:
         warn("--since is in the future: check its time zone")
     for text in views.not_searched(found, is_complete=is_complete):
@@ -232,7 +245,7 @@ def verify(
     from msgspec.structs import replace
 
     from raftctl.backup.jobs import PlanRestore
-    from raftctl.backup.restore import Target
+    from raftctl.backup.restore_point import Target
     from raftctl.backup.search import Open
     from raftctl.backup.side_server import Verify
     from raftctl.backup.verification import outcome_of, reason_of
