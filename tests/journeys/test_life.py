@@ -211,6 +211,7 @@ def test_cancelled_removal(journey: Journey) -> None:
         cluster.wait(lambda now: IssueCode.LEAVING in {issue.code for issue in now.issues}, "the removal has begun")
         journey.run(f"member rejoin {name} --yes")
         cluster.sandbox.start(name, Target.CONTROLLER)
+    assert journey.row(name).vote == "voter"
 
 
 @stage("member remove", "member add")
