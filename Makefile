@@ -18,12 +18,16 @@ CHECKED := raftctl tests docs packages
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-$(READY): pyproject.toml
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
+INSTALL_LOCKED := $(INSTALL) --require-hashes --requirement
+
+$(READY): pyproject.toml requirements/dev.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 	  || { echo "raftctl needs Python 3.11 or newer: set PYTHON=/path/to/python3.11" >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV) \
 	  || { rm -rf $(VENV); echo "no virtual environment could be made: apt-get install python3-venv" >&2; exit 1; }
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'
+	$(INSTALL_LOCKED) requirements/dev.txt
+	$(INSTALL) --no-build-isolation --editable .
 	@touch $@
 
 # MYSQL=8.4 runs any target on this version, from conda-forge
@@ -144,8 +148,8 @@ pictures: $(READY) ## record the pictures of the documentation again; needs Chro
 	$(BIN)/python docs/pictures/draw.py
 	$(BIN)/python -m docs.pictures.web
 
-$(VENV)/.docs: $(READY)
-	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[docs]'
+$(VENV)/.docs $(VENV)/.release: $(VENV)/.%: requirements/%.txt $(READY)
+	$(INSTALL_LOCKED) $<
 	@touch $@
 
 docs: $(VENV)/.docs ## build the documentation site in build/docs; fails for a link that leads nowhere
@@ -154,19 +158,22 @@ docs: $(VENV)/.docs ## build the documentation site in build/docs; fails for a l
 reference: $(READY) ## write the reference pages of the documentation anew from the code
 	$(BIN)/python -m docs.reference.generate
 
-lock: $(READY) ## choose the newest libraries and the packages' Python, and write their hashes down; needs micromamba
-	$(BIN)/pip install --quiet uv
-	$(BIN)/uv pip compile pyproject.toml --quiet --upgrade --universal --generate-hashes --no-annotate \
-	  --no-emit-index-url --custom-compile-command "make lock" --output-file raftctl/bootstrap/install/libraries.txt
+UPGRADE ?= --upgrade
+COMPILE = $(BIN)/uv pip compile --quiet $(UPGRADE) --universal --python-version 3.11 --generate-hashes --no-annotate \
+  --no-emit-index-url --custom-compile-command "make lock"
+lock: $(VENV)/.release ## choose the newest libraries, tools and Python for the packages, and write their hashes down; needs micromamba
+	$(COMPILE) pyproject.toml --extra dev --output-file requirements/dev.txt
+	$(COMPILE) pyproject.toml --extra docs --constraints requirements/dev.txt --output-file requirements/docs.txt
+	$(COMPILE) --group release --constraints requirements/dev.txt --output-file requirements/release.txt
+	$(COMPILE) pyproject.toml --output-file raftctl/bootstrap/install/libraries.txt
 	@# Install these always: pip would compare with the version of its own Python, not of the host's.
 	sed -i "s/ ; python_full_version [^&|]* \\\\$$/ \\\\/" raftctl/bootstrap/install/libraries.txt
-	$(BIN)/python -m packages --lock
+	$(if $(UPGRADE),$(BIN)/python -m packages --lock)
 
 packages: $(READY) ## a .deb, an .rpm and a tarball with their own Python, in dist/; needs micromamba, binutils, dpkg and rpm. ARGS=--help
 	$(BIN)/python -m packages $(ARGS)
 
-release: $(READY) ## check version, changelog and tag; build the packages in dist/ and try them
-	$(BIN)/pip install --quiet build
+release: $(VENV)/.release ## check version, changelog and tag; build the packages in dist/ and try them
 	.ci/release $(BIN)/python
 
 add-release: $(READY) ## record the release COMMIT for the compatibility tests; starts a sandbox of it
