@@ -10,11 +10,12 @@ import datetime as dt
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
+from typing import Protocol
 
 import msgspec
 
 from raftctl import __version__
-from raftctl.bootstrap import formation, set_up
+from raftctl.bootstrap import formation, old_files, set_up
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
@@ -79,6 +80,20 @@ class BootstrapReport(msgspec.Struct, kw_only=True):
     warnings: list[Finding] = []
 
 
+class Migrate(Protocol):
+    """Converts a cluster of 0.1.0 and returns the changes. Callers pass it in, because it builds on this package."""
+
+    def __call__(
+        self,
+        cluster: ClusterInventory,
+        runner: Runner,
+        *,
+        progress: Callable[[str], None],
+        dry_run: bool,
+        timeout: float,
+    ) -> list[str]: ...
+
+
 def bootstrap(
     cluster: ClusterInventory,
     *,
@@ -87,14 +102,26 @@ def bootstrap(
     by: str = "raftctl",
     timeout: float = TIMEOUT_SECONDS,
     runner: Runner | None = None,
+    migrate: Migrate | None = None,
 ) -> BootstrapReport:
     """Set up the cluster, or do what is missing, until it is healthy.
 
     Can be repeated. `progress` gets a line before each step. `by` is shown in the history. `timeout` is for each wait,
     in seconds. Raises PreflightError if a host fails the checks, RefusedError if no first primary can be chosen, and
-    other RaftctlErrors if a step fails. `runner`: from `begin`, if the caller has the lock already."""
+    other RaftctlErrors if a step fails. `runner`: from `begin`, if the caller has the lock already.
+    `migrate` is called only for a cluster of 0.1.0; without it, such a cluster is refused."""
+    attempt = partial(_Bootstrap, cluster, progress, dry_run=dry_run, by=by, timeout=timeout)
     with contextlib.nullcontext(runner) if runner else begin(cluster, dry_run=dry_run) as locked:
-        return _Bootstrap(cluster, progress, dry_run=dry_run, by=by, timeout=timeout).run(locked)
+        if migrate is None or not old_files.has_old_credentials(cluster):
+            try:
+                return attempt().run(locked)
+            except RefusedError as error:
+                if migrate is None or not old_files.is_about_old_files(error, cluster):
+                    raise
+        changes = migrate(cluster, locked, progress=progress, dry_run=dry_run, timeout=timeout)
+        report = BootstrapReport(cluster=cluster.name, dry_run=True) if dry_run else attempt().run(locked)
+    report.changed[:0] = changes
+    return report
 
 
 def begin(cluster: ClusterInventory, *, dry_run: bool) -> contextlib.AbstractContextManager[Runner]:

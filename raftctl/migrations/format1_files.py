@@ -103,9 +103,8 @@ class MemberFiles:
     def __init__(self, machine: Host, directory: str) -> None:
         self.machine = machine
         self.layout = HostLayout(directory)
-        self._parked = f"{self.layout.config}.migrating"
         active = machine.read_file(self.layout.config)
-        data = machine.read_file(self._parked) if active is None else active
+        data = machine.read_file(self.layout.parked_config) if active is None else active
         self.config: today.ControllerConfig | None
         self.config, is_old = (None, False) if data is None else _config(data, name=self.layout.config)
         self.is_old = is_old and active is not None
@@ -136,7 +135,7 @@ class MemberFiles:
     def park(self) -> None:
         if self.is_old:
             _back_up(self.machine, self.layout.directory, "controller.yaml")
-            self._move(self.layout.config, self._parked)
+            self._move(self.layout.config, self.layout.parked_config)
             self.is_old = False
 
     def convert(self, secrets: today.Secrets | None) -> None:
@@ -155,10 +154,10 @@ class MemberFiles:
         elif secrets is not None:
             _back_up(machine, layout.directory, "secrets.json")
             machine.write_file(layout.secrets, today.dump_secrets(secrets), mode=0o600)
-        machine.write_file(self._parked, today.dump(self.config), mode=0o600)
+        machine.write_file(self.layout.parked_config, today.dump(self.config), mode=0o600)
 
     def release(self) -> None:
-        self._move(self._parked, self.layout.config)
+        self._move(self.layout.parked_config, self.layout.config)
 
     def _move(self, old: str, new: str) -> None:
         script = 'mv -T "$1" "$2" && sync "$3"'

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS
-from raftctl.bootstrap.run import TIMEOUT_SECONDS
+from raftctl.bootstrap.run import TIMEOUT_SECONDS, bootstrap
 from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
@@ -19,7 +19,7 @@ from raftctl.errors import HostError, NoQuorumError, UsageError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.format1_cluster import retire_sandbox
-from raftctl.migrations.run import bootstrap
+from raftctl.migrations.run import migrate
 from raftctl.mysql.application import create_database
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.apt import Progress, ignore_progress
@@ -66,7 +66,9 @@ def bring_up(
         if not sandbox.has_cluster():
             return sandbox
         try:
-            report = bootstrap(cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS)
+            report = bootstrap(
+                cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS, migrate=migrate
+            )
         except PreflightError:
             if before is not None:  # no host has got the new settings
                 save(sandbox.directory, before)

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.bootstrap.run import bootstrap
 from raftctl.errors import EarlierFormatError
 from raftctl.inventory.load import load_inventory
-from raftctl.migrations.run import bootstrap
+from raftctl.migrations.run import migrate
 from raftctl.mysql.connection.client import Endpoint
 from tests.support.hosts.container_hosts import container_hosts
 from tests.support.releases import Release
@@ -71,7 +72,7 @@ def test_cluster_of_0_1_0_is_migrated_without_a_lost_write_or_a_restart_of_mysql
 
         with Impatient(**vars(stage)).writing() as writer:
             with pytest.raises(CtrlC):
-                bootstrap(load_inventory(hosts.inventory).cluster(), progress=interrupt)
+                bootstrap(load_inventory(hosts.inventory).cluster(), progress=interrupt, migrate=migrate)
             assert [hosts.sql(name, "SELECT @@super_read_only") for name in NAMES] == ["1"] * 3
             hosts.raftctl("bootstrap", "--yes")
             assert writer.wait_for(20, 90)

@@ -46,17 +46,18 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     Example: raftctl bootstrap --dry-run
     """
     from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin
+    from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import managed_cluster
-    from raftctl.migrations.run import bootstrap as run
+    from raftctl.migrations.run import migrate
 
     cluster = managed_cluster(options)
     timeout = options.timeout or TIMEOUT_SECONDS
     try:
         with begin(cluster, dry_run=dry_run) as runner:
             if dry_run or not yes:
-                plan = run(cluster, dry_run=True, runner=runner)
+                plan = run(cluster, dry_run=True, runner=runner, migrate=migrate)
                 if dry_run:
                     show_findings(plan.warnings)
                     show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
@@ -65,7 +66,9 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
                     show_findings(plan.warnings)
                     approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
             with ended_like_ctrl_c(), shown() as progress:
-                report = run(cluster, progress=progress, by=requester(), timeout=timeout, runner=runner)
+                report = run(
+                    cluster, progress=progress, by=requester(), timeout=timeout, runner=runner, migrate=migrate
+                )
     except PreflightError as error:
         show_findings(error.findings)
         require_any_host(cluster, error.findings)

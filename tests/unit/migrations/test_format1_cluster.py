@@ -10,12 +10,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+from raftctl.bootstrap.run import bootstrap
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.format1_cluster import retire_sandbox
 from raftctl.migrations.format1_files import migrate_credentials
-from raftctl.migrations.run import bootstrap
+from raftctl.migrations.run import migrate
 from tests.support.builders.format1_members import migrate_members
 
 NAMES = ("db1", "db2", "w1")
@@ -61,7 +62,7 @@ def refusal(cluster: ClusterInventory) -> str:
 
     before = content()
     with pytest.raises(RefusedError) as refused:
-        bootstrap(cluster)
+        bootstrap(cluster, migrate=migrate)
     assert content() == before
     return refused.value.reason
 
@@ -102,3 +103,12 @@ def test_sandbox_is_powered_off_before_its_files_change_and_only_if_it_is_old(ol
     migrate_members([old / name for name in NAMES])
     retire_sandbox(inventory(old), power_off)
     assert configured == [3]
+
+
+def test_a_refusal_of_todays_cluster_starts_no_migration(old: Path) -> None:
+    retire_sandbox(inventory(old), lambda: None)
+    migrate_members([old / name for name in NAMES])
+    migrate_credentials(old / ".raftctl/orders")
+    with pytest.raises(RefusedError) as refused:
+        bootstrap(inventory(old), migrate=lambda *_, **__: pytest.fail("nothing is left to migrate"))
+    assert refused.value.reason == "preflight"
