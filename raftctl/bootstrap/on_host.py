@@ -13,6 +13,7 @@ from raftctl import errors, socket_owner, waiting
 from raftctl.bootstrap.install import runtime
 from raftctl.bootstrap.install.system import recent_python
 from raftctl.hosts import base, held_process, services
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
@@ -30,21 +31,7 @@ _KILL_MODULES: Final = (
     held_process,
     admin_port,
 )
-_KILL: Final = """import json, sys, types
-for name, source in json.load(sys.stdin).items():
-    sys.modules[name] = types.ModuleType(name)
-    exec(source, vars(sys.modules[name]))
-from raftctl.errors import HostError
-from raftctl.hosts.held_process import MysqldKiller
-from raftctl.hosts.services import local_services
-from raftctl.mysql.connection.admin_port import mysqld_listens
-supervisor, unit, socket, state, port, seconds = sys.argv[1:]
-services = local_services(socket_path=supervisor, mysqld_unit=unit)
-try:
-    MysqldKiller(services, socket, lambda: mysqld_listens(state, int(port)), float(seconds), unit).kill()
-except HostError as error:
-    sys.exit(str(error))
-"""
+_KILL: Final = program_source("kill_mysqld")
 
 
 def run_on_host(

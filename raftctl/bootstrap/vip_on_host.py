@@ -22,6 +22,7 @@ from raftctl.cluster.state import Settings
 from raftctl.controller.vip.files import INTERFACE_FILE, NOTE_FILE, parse_note
 from raftctl.errors import HostError
 from raftctl.hosts import addresses, neighbours, netlink, tcp_sockets, vip_survey
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
@@ -29,14 +30,7 @@ from raftctl.member_files.layout import HostLayout
 COMMAND_SECONDS: Final = 20.0
 # Each of these imports only the standard library and those before it.
 _MODULES: Final = (raftctl, rules, hosts, netlink, addresses, neighbours, tcp_sockets, vip_survey)
-_SURVEY: Final = """import json, sys, types
-for name, source in json.load(sys.stdin).items():
-    sys.modules[name] = types.ModuleType(name)
-    exec(source, vars(sys.modules[name]))
-from raftctl.hosts.vip_survey import survey
-address, interface, port, member, probes = sys.argv[1:]
-print(json.dumps(survey(address, interface, int(port), member, probes=bool(probes))))
-"""
+_SURVEY: Final = program_source("survey_vip")
 _PEER: Final = struct.Struct("3i")  # ucred: process, user, group
 
 

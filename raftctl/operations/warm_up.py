@@ -9,6 +9,7 @@ from typing import Final
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.hosts.base import python_command
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import load_secrets
@@ -20,23 +21,7 @@ from raftctl.waiting import Deadline
 _LOADED_PERCENT, _OLD_PERCENT = 75, 95
 _FILE: Final = "ib_buffer_pool"
 _COPY_SECONDS: Final = 300.0
-# mysqld names the directory and can put anything there. So act as its owner, and open only an existing dump.
-_COPY: Final = f"""
-import os, pwd, stat, sys
-os.chdir(sys.argv[1])
-if os.geteuid() == 0:
-    owner = pwd.getpwuid(os.stat(".").st_uid)
-    os.setgroups([])
-    os.setgid(owner.pw_gid)
-    os.setuid(owner.pw_uid)
-with open(os.open("{_FILE}", os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK), "r+b") as file:
-    if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-        sys.exit("{_FILE} is not a regular file")
-    if sys.argv[2] == "read":
-        sys.stdout.buffer.write(file.read(1 << 30))
-    else:
-        file.truncate(file.write(sys.stdin.buffer.read()))
-"""
+_COPY: Final = program_source("copy_pool_dump")
 
 
 class _Server:

@@ -28,6 +28,7 @@ from raftctl.client.cluster import requester
 from raftctl.errors import HostError, RefusedError
 from raftctl.hosts.base import Host
 from raftctl.hosts.local import LocalHost
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 
@@ -40,35 +41,7 @@ _FILE: Final = "operation.lock"
 FORCE_FILE: Final = "force-members.lock"
 _ATTEMPTS: Final = 3
 
-# Answers "y" or "n": whether it has the lock. The holder that the file named follows. Then it echoes the heartbeats.
-# "q" releases it. So does "u", for a lock that was not used: the file then names its earlier holder again.
-_HOLD: Final = """import fcntl, os, select, sys
-path, holder, silence = sys.argv[1:]
-def answer(word):
-    return b"+" + word + os.pread(lock, 4096, 0).partition(b"\\n")[0] + b"\\n"
-while True:
-    lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
-    if os.fstat(lock).st_uid != os.geteuid() or os.fstat(lock).st_nlink > 1:
-        sys.exit("somebody else has made this file")
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        os.write(1, answer(b"n"))
-        sys.exit()
-    if os.fstat(lock).st_nlink:  # else the last holder has removed this file meanwhile
-        break
-beat = before = answer(b"y")
-while beat and os.fstat(lock).st_nlink:
-    os.write(1, beat)
-    beat = select.select([0], [], [], float(silence))[0] and os.read(0, 1)
-    if beat == b".":  # only now: the holder must have read the earlier name
-        os.pwrite(lock, os.fsencode(holder) + b"\\n", 0)
-    if beat == b"u" and before[2:].strip():
-        os.pwrite(lock, before[2:], 0)
-        break
-    if beat in (b"q", b"u") and os.fstat(lock).st_nlink:
-        os.unlink(path)
-"""
+_HOLD: Final = program_source("hold_lock")
 
 
 class _Hold(enum.Enum):

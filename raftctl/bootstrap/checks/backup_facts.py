@@ -22,6 +22,7 @@ from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.errors import HostError, RaftctlError, UsageError
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.backup import BackupSettings, parse_settings, restic_version
@@ -30,56 +31,10 @@ from raftctl.member_files.layout import HostLayout
 # A job gets its environment from systemd. With that of a login, such as an SSH agent, a check could pass in vain.
 _UNIT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-# Later versions of restic retry for 15 minutes, even with wrong keys or without a bucket. Three attempts are an answer.
-_RUN: Final = """import json, os, pwd, select, subprocess, sys, time
-order = json.load(sys.stdin)
-variables = dict({"HOME": pwd.getpwuid(os.geteuid()).pw_dir}, **order["variables"])
-child = subprocess.Popen(
-    ["/usr/bin/env"] + sys.argv[1:], env={name.encode(): value.encode() for name, value in variables.items()}, cwd="/",
-    stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True)
-texts, end = {child.stdout: b"", child.stderr: b""}, time.monotonic() + order["seconds"]
-pipes, status = list(texts), None
-while status is None and time.monotonic() < end:
-    ended, ready = child.poll(), select.select(pipes, [], [], 0.02)[0]
-    for pipe in ready:
-        data = os.read(pipe.fileno(), 1 << 20)
-        texts[pipe] += data
-        if not data:
-            pipes.remove(pipe)
-    if not ready:
-        status = ended
-    if texts[child.stderr].count(b"Stat(<config/>) returned error") >= 3:
-        status = 1
-if child.poll() is None:
-    os.killpg(child.pid, 9)
-print(json.dumps([status] + [texts[pipe].decode(errors="replace") for pipe in (child.stdout, child.stderr)]))
-"""
+_RUN: Final = program_source("run_as_job")
 _RETRY: Final = re.compile(r"Stat\(<config/>\) returned error, retrying after \S+")
 
-# If the directory does not exist yet, its parent counts. A second argument is a data directory: act as its owner.
-# A third is the value of secure_file_priv.
-_DIRECTORY: Final = """import glob, json, os, pwd, subprocess, sys
-path = found = os.path.realpath(sys.argv[1])
-while not os.path.exists(found):
-    found = os.path.dirname(found)
-disk = os.statvfs(found)
-kind = subprocess.check_output(["stat", "-f", "-c", "%T", found]).decode().strip()
-answer = {"exists": found == path, "free_bytes": disk.f_bavail * disk.f_frsize}
-answer.update(total_bytes=disk.f_blocks * disk.f_frsize, has_keys=bool(glob.glob(glob.escape(path) + "/keys/*")))
-if kind in ("ext2/ext3", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlayfs"):
-    answer["own_disk"] = "%s %d" % (open("/proc/sys/kernel/random/boot_id").read().strip(), os.stat(found).st_dev)
-for readable in filter(os.path.isabs, sys.argv[3:]):
-    answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
-for datadir in sys.argv[2:3]:
-    answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
-    if os.geteuid() == 0:
-        owner = pwd.getpwuid(os.stat(datadir).st_uid)
-        os.initgroups(owner.pw_name, owner.pw_gid)
-        os.setgid(owner.pw_gid)
-        os.setuid(owner.pw_uid)
-answer["is_usable"] = os.path.isdir(found) and os.access(found, os.X_OK | (os.W_OK if found == path else 0))
-print(json.dumps(answer))
-"""
+_DIRECTORY: Final = program_source("backup_directory")
 
 
 class _Ended(NamedTuple):

@@ -23,6 +23,7 @@ from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own
 from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.locate import NotLocated, locate
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -42,46 +43,10 @@ GATHER_SECONDS = Patience(120.0 + PREPARE_SECONDS)
 _MEMBERS_SECONDS = Patience(20.0)
 _PORT_SECONDS = 1.0
 
-# If a directory does not exist yet, its parent is measured. The request to sock_diag(7) lists no socket.
-_MEASURE: Final = """import json, os, socket, struct, sys, time
-def space(path):
-    found = path
-    while not os.path.isdir(found):
-        found = os.path.dirname(found)
-    disk = os.statvfs(found)
-    return {"path": path, "free_bytes": disk.f_bavail * disk.f_frsize, "total_bytes": disk.f_blocks * disk.f_frsize}
-def has_tcp_diag():
-    try:
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 4) as kernel:
-            kernel.settimeout(1)
-            kernel.send(struct.pack("=IHHIIBB54x", 72, 20, 0x301, 1, 0, socket.AF_INET, socket.IPPROTO_TCP))
-            return struct.unpack_from("=4xH10xi", kernel.recv(65536)) == (3, 0)  # NLMSG_DONE, no error
-    except (AttributeError, OSError, struct.error):
-        return False
-spaces = [space(path) for path in sys.argv[1:]]
-print(json.dumps({"has_tcp_diag": has_tcp_diag(), "time": time.time(), "spaces": spaces}))
-"""
+_MEASURE: Final = program_source("measure_host")
 
 
-# Connecting a UDP socket sends nothing: the kernel only chooses the source address. If the destination is an address of
-# this host, the source is the same address.
-_OWN_ADDRESSES: Final = """import ipaddress, json, socket, sys
-def own(destination):
-    try:
-        ways = socket.getaddrinfo(destination, 9, type=socket.SOCK_DGRAM)
-    except OSError:
-        return
-    for family, kind, _, _, where in ways:
-        try:
-            with socket.socket(family, kind) as probe:
-                probe.connect(where)
-                found = ipaddress.ip_address(probe.getsockname()[0].partition("%")[0])
-        except OSError:
-            continue
-        if not found.is_loopback and not found.is_link_local:
-            yield str(found)
-print(json.dumps(next(filter(None, (list(dict.fromkeys(own(way))) for way in sys.argv[1:])), [])))
-"""
+_OWN_ADDRESSES: Final = program_source("own_addresses")
 
 
 class FreeSpace(msgspec.Struct, frozen=True):

@@ -10,54 +10,11 @@ from raftctl.bootstrap.checks.finding import Finding, failure, passed
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
 
-# mysqld blocks a host after max_connect_errors broken handshakes. So finish each with a login that it refuses.
-_CONNECT: Final = """import concurrent.futures, errno, json, socket, struct, sys, time
-def packet(stream):
-    head = stream.read(4)
-    return (head[3], stream.read(int.from_bytes(head[:3], "little"))) if len(head) == 4 else (0, b"\\xff")
-def be_refused(connection):
-    answer = struct.pack("<IIB23x", 0x88200, 1 << 24, 45) + b"raftctl_doctor\\0\\0caching_sha2_password\\0"
-    stream = connection.makefile("rb")
-    for _ in range(3):
-        number, data = packet(stream)
-        if data[:1] in (b"\\xff", b"\\0", b""):
-            return
-        connection.sendall(len(answer).to_bytes(3, "little") + bytes([number + 1]) + answer)
-        answer = b""
-def problem(place):
-    address, port, is_mysql = place
-    try:
-        connection = socket.create_connection((address, port), 3)
-    except ConnectionRefusedError:
-        return "nothing listens there" if is_mysql else ""
-    except OSError as error:
-        return error.strerror or "no answer"
-    with connection:
-        try:
-            if is_mysql:
-                be_refused(connection)
-        except OSError:
-            pass
-    return ""
-def round_trip(place):
-    times = []
-    try:
-        family, kind, _, _, address = socket.getaddrinfo(place[0], place[1], type=socket.SOCK_STREAM)[0]
-        for _ in range(3):
-            with socket.socket(family, kind) as connection:
-                connection.settimeout(1)
-                began = time.monotonic()
-                if connection.connect_ex(address) in (0, errno.ECONNREFUSED):
-                    times.append(time.monotonic() - began)
-    except OSError:
-        pass
-    return min(times, default=None)
-with concurrent.futures.ThreadPoolExecutor(32) as pool:
-    print(json.dumps(list(pool.map(round_trip if sys.argv[2:] else problem, json.loads(sys.argv[1])))))
-"""
+_CONNECT: Final = program_source("probe_ports")
 RoundTrips = Mapping[tuple[str, str], float]  # seconds from one host to another and back
 _FIX: Final = "open this port in the firewall, or correct raftctl_address or mysqld's bind_address"
 

@@ -24,6 +24,7 @@ from raftctl.errors import HostError
 from raftctl.hosts import bundle, scratch
 from raftctl.hosts.base import BUNDLE_PYTHON, OPEN_TO_OTHERS, RUNTIME_DIRECTORY, Host, python_command
 from raftctl.hosts.bundle import Bundle
+from raftctl.hosts.programs import program_source
 
 Target = TargetPython | Bundle
 
@@ -66,30 +67,8 @@ ln -sfn "$2/raftctl" "$1/.link-$$"
 mv -T "$1/.link-$$" "$1/raftctl"
 sync
 """
-# Loads the controller, and each library with machine code that has no substitute in Python.
-_TRY: Final = """import os, subprocess, sys
-os.umask(0o022)
-sys.path.insert(0, sys.argv[1] + "/lib")
-import ssl, zlib, aiohttp, bcrypt, cryptography.x509, msgspec, nacl.bindings, yaml, raftctl.controller.main
-sys.exit(subprocess.call([sys.argv[1] + "/raftctl", "--version"]))
-"""
-# A process names its release in its command line (a bundle), in PYTHONPATH, or by the libraries that it has loaded.
-_PRUNE: Final = r"""import glob, os, re, shutil, sys
-os.chdir(sys.argv[1])
-unused = {name for name in os.listdir(".") if re.fullmatch(r"\d[\w.+]*-[0-9a-f]{12}|\.(new|old)-\d+", name)}
-unused -= {sys.argv[2], os.path.dirname(os.readlink("raftctl"))}
-unused -= {name for name in unused if name[0] == "." and os.path.exists("/proc/" + name[5:])}
-for part in ("cmdline", "environ", "maps"):
-    for path in glob.glob("/proc/[0-9]*/" + part) if unused else ():
-        try:
-            with open(path, "rb") as file:
-                text = file.read()
-        except (FileNotFoundError, ProcessLookupError, PermissionError):
-            continue
-        unused = {name for name in unused if os.fsencode("/%s/" % name) not in text}
-for name in unused:
-    shutil.rmtree(name, ignore_errors=True)
-"""
+_TRY: Final = program_source("try_release")
+_PRUNE: Final = program_source("prune_releases")
 
 
 def release(target: Target) -> str:

@@ -17,6 +17,7 @@ from raftctl.bootstrap.install.wheels import TargetPython, dotted
 from raftctl.hosts import bundle
 from raftctl.hosts.base import BUNDLE_PYTHON, PACKAGE_DIRECTORY, Host
 from raftctl.hosts.bundle import Bundle
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
@@ -25,48 +26,7 @@ from raftctl.member_files.layout import HostLayout
 CALL_SECONDS: Final = 10.0
 
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
-_READ_PLATFORM: Final = """import glob, json, os, platform, re, shutil, subprocess, sys
-def show(unit, name):
-    done = subprocess.run(["systemctl", "show", "-p", name, "--value", unit], stdout=subprocess.PIPE)
-    return done.stdout.decode().strip()
-def libc():
-    try:
-        return os.confstr("CS_GNU_LIBC_VERSION") or ""
-    except (OSError, ValueError):
-        said = [subprocess.run([path], stderr=subprocess.PIPE).stderr for path in glob.glob("/lib/ld-musl-*.so.1")]
-        found = re.search("Version ([0-9]+[.][0-9]+)", str(said))
-        return "musl " + found.group(1) if found else ""
-def bundle(path):
-    try:
-        with open(path + "/bundle.json") as file:
-            said = json.load(file)
-        found = dict({key: str(said[key]) for key in ("release", "machine", "glibc")}, path=path)
-    except (OSError, ValueError, KeyError, TypeError):
-        return None
-    return found if re.fullmatch("[0-9][0-9a-z.+]*-[0-9a-f]+", found["release"]) else None
-mysqld, link, *own_units = sys.argv[1:5]
-python, program, oldest = sys.version_info[:2], sys.argv[5], int(sys.argv[6])
-if not shutil.which(program):
-    program = sys.executable
-if bundle(os.path.dirname(sys.prefix)):  # this Python is not the host's own
-    python, program = (0, 0), "python3"
-if python < (3, oldest):
-    newer = [minor for minor in range(oldest, 40) if shutil.which("python3.%d" % minor)]
-    if newer:
-        python, program = (3, newer[0]), shutil.which("python3.%d" % newer[0])
-print(json.dumps({
-    "python": python,
-    "program": program,
-    "machine": platform.machine(),
-    "libc": libc(),
-    "bundles": list(filter(None, map(bundle, [sys.argv[7], os.path.dirname(os.path.realpath(link))]))),
-    "release": os.path.basename(os.path.dirname(os.path.realpath(link))) if os.path.exists(link) else "",
-    "mysqld_unit": show(mysqld, "LoadState"),
-    "enabled": [unit for unit in own_units if show(unit, "UnitFileState") == "enabled"],
-    "outdated": [unit for unit in (mysqld, *own_units) if show(unit, "NeedDaemonReload") == "yes"],
-    "option_directory": next((path for path in sys.argv[8:] if os.path.isdir(path)), ""),
-}))
-"""
+_READ_PLATFORM: Final = program_source("read_platform")
 
 
 class Platform(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,7 +7,6 @@ SFTP is not used, because sudo does not apply to it."""
 from __future__ import annotations
 
 import functools
-import inspect
 import select
 import shlex
 import socket
@@ -18,10 +17,10 @@ from typing import Final
 
 import paramiko
 
-from raftctl import socket_owner
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult, python_command
 from raftctl.hosts.bundle import find_python
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
 from raftctl.inventory.model import PYTHON, SSHAccess
 from raftctl.waiting import Deadline
@@ -56,25 +55,7 @@ umask 022
 mkdir -p -- "$(dirname -- "$1")"
 mkdir -m "$2" -- "$1"
 """
-# Copies between standard input/output and a unix socket. Runs as root, so that MySQL's auth_socket sees root.
-# It runs after the source of `socket_owner`.
-_RELAY: Final = """import os, socket, sys, threading
-s = socket.socket(socket.AF_UNIX)
-try:
-    s.connect(sys.argv[1])
-    require_mysqld(s, sys.argv[1], sys.argv[2])
-except OSError as error:
-    sys.exit(error.strerror)
-os.write(1, b"+")
-def back():
-    for data in iter(lambda: s.recv(65536), b""):
-        while data:
-            data = data[os.write(1, data):]
-    os._exit(0)
-threading.Thread(target=back, daemon=True).start()
-for data in iter(lambda: os.read(0, 65536), b""):
-    s.sendall(data)
-"""
+_RELAY: Final = program_source("relay")
 
 _CHUNK = 1 << 16
 
@@ -194,8 +175,7 @@ class SSHHost:
 
     def dial_unix(self, path: str, *, timeout: float, unit: str = "") -> socket.socket:
         """Connect through a small Python program, which runs in its own SSH session."""
-        relay = inspect.getsource(socket_owner) + _RELAY
-        return self.dial_script(relay, path, unit, what=f"cannot reach {path}", timeout=timeout)
+        return self.dial_script(_RELAY, path, unit, what=f"cannot reach {path}", timeout=timeout)
 
     def dial_script(self, script: str, *arguments: str, what: str, timeout: float) -> socket.socket:
         return self.dial_program(python_command(self.python, script, *arguments), what=what, timeout=timeout)

@@ -5,9 +5,8 @@ RAFTCTL_TEST_PYTHON_3_6 names a real one, for example from conda-forge. Without 
 from __future__ import annotations
 
 import ast
-import importlib
-import inspect
 import os
+import pkgutil
 import re
 import shutil
 import socket
@@ -17,10 +16,9 @@ from pathlib import Path
 
 import pytest
 
-import raftctl
-from raftctl import socket_owner
 from raftctl.bootstrap.checks.host_facts import measure, own_addresses
 from raftctl.bootstrap.checks.write_rate import measure_fsync
+from raftctl.hosts import programs
 from raftctl.hosts.base import python_command
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.locate import survey
@@ -34,23 +32,20 @@ NEWER = re.compile(
 )
 
 
-def scripts() -> dict[str, str]:
-    """Every constant that starts with `import`, in the modules that run scripts on hosts."""
-    found = {"socket_owner": inspect.getsource(socket_owner)}
-    root = Path(raftctl.__file__).parent
-    for path in root.rglob("*.py"):
-        if re.search(r"\b(run_python|python_command)\b", path.read_text()):
-            module = importlib.import_module(".".join(path.relative_to(root.parent).with_suffix("").parts))
-            texts = {name: value for name, value in vars(module).items() if isinstance(value, str)}
-            found |= {f"{path.stem}.{name}": text for name, text in texts.items() if text.startswith("import ")}
-    return found
-
-
-SCRIPTS = scripts()
+SCRIPTS = {module.name: programs.program_source(module.name) for module in pkgutil.iter_modules(programs.__path__)}
 
 
 def test_the_scripts_are_found() -> None:
-    assert {"system._READ_PLATFORM", "host._RELAY", "locate._SURVEY", "host_facts._MEASURE"} <= SCRIPTS.keys()
+    assert {"read_platform", "relay", "find_servers", "hold_lock"} <= SCRIPTS.keys()
+
+
+@pytest.mark.parametrize("name", sorted(SCRIPTS))
+def test_a_script_needs_only_the_standard_library(name: str) -> None:
+    nodes = list(ast.walk(ast.parse(SCRIPTS[name])))
+    modules = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
+    modules += [node.module for node in nodes if isinstance(node, ast.ImportFrom)]
+    sent_along = {"raftctl"} if name in {"kill_mysqld", "survey_vip"} else set()
+    assert {module.partition(".")[0] for module in modules} - sys.stdlib_module_names == sent_along
 
 
 @pytest.mark.parametrize("name", sorted(SCRIPTS))
@@ -66,8 +61,8 @@ def test_a_script_uses_nothing_newer(name: str) -> None:
 def test_they_run_with_a_real_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftctl.bootstrap.checks.write_rate.WAITING_SECONDS", 8.0)  # for a busy machine
     machine = LocalHost("db1", python=OLD)
-    for script in SCRIPTS.values():
-        machine.run(python_command(OLD, "import sys; compile(sys.argv[1], 'script', 'exec')", script), timeout=30)
+    for script in SCRIPTS.values():  # this runs imports and annotations, but not main()
+        machine.run(python_command(OLD, "import sys; exec(sys.argv[1], {})", script), timeout=30)
     assert measure(machine, [str(tmp_path)]).spaces[0].total_bytes > 0
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "s"))

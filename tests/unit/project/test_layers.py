@@ -99,6 +99,8 @@ def test_imports_point_one_way(path: Path) -> None:
         return  # cli, __main__: the top may import everything; the leaves import nothing of ours
     rooms = {name.split(".")[1] for name in imports(path) if name.startswith("raftctl.") and ".old_names" not in name}
     known = {p.name.removesuffix(".py") for p in PACKAGE.iterdir()}
+    if path == PACKAGE / "hosts/programs/kill_mysqld.py":
+        here = "bootstrap"  # which sends it to a host, with the modules that it imports
     assert (rooms & known) - MAY_IMPORT[here] - EVERYBODY - {here} == set()
 
 
@@ -173,7 +175,7 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
         if room(path) == "sandbox" or path == PACKAGE / "hosts/held_process.py":
             continue
         for node in nodes(path):
-            if not isinstance(node, ast.Call):
+            if not isinstance(node, ast.Call) or ast.unparse(node.func).startswith("MysqldKiller("):
                 continue
             # `partial(services.kill, unit)` counts, too
             parts = [ast.unparse(part) for part in (node.func, *node.args)]
@@ -186,6 +188,7 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
         ("hosts/hook_process.py", "os.killpg", "process.pid"),  # a hook that hangs
         ("controller/kept_files.py", "process.kill"),  # a copy that would fill the disk
         ("backup/programs.py", "os.killpg", "self.process.pid"),  # restic, tar, or the mysqld on a copy
+        ("hosts/programs/run_as_job.py", "os.killpg", "child.pid"),  # a restic that keeps retrying
         ("hosts/local.py", "os.killpg", "process.pid"),  # a command that hangs
         ("hosts/services.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
         ("operations/restore_hosts.py", "services_of(self.host).kill", "Unit.CONTROLLER"),

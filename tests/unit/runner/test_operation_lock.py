@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import fcntl
 import os
 import signal
@@ -183,10 +182,6 @@ def test_it_writes_through_no_link(ann, tmp_path, link):
     (other := tmp_path / "other").write_text("kept")
     link(other, tmp_path / "db1" / "operation.lock")
     assert (refusal(ann), other.read_text()) == (None, "kept")
-
-
-def test_the_script_has_the_syntax_of_python_3_6():
-    assert ast.parse(lock._HOLD, feature_version=(3, 6)).body
 
 
 def test_hosts_without_a_vote_that_hang_do_not_hold_up_the_lock(ann, bob, monkeypatch):

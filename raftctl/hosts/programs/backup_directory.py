@@ -1,0 +1,40 @@
+"""Describe the directory in the first argument as a place for backups.
+
+If the directory does not exist yet, its parent counts. A second argument is a data directory: act as its owner.
+A third is the value of secure_file_priv."""
+
+import glob
+import json
+import os
+import pwd
+import subprocess
+import sys
+from typing import Dict
+
+
+def main() -> None:
+    path = found = os.path.realpath(sys.argv[1])
+    while not os.path.exists(found):
+        found = os.path.dirname(found)
+    disk = os.statvfs(found)
+    kind = subprocess.check_output(["stat", "-f", "-c", "%T", found]).decode().strip()
+    answer: Dict[str, object] = {"exists": found == path, "free_bytes": disk.f_bavail * disk.f_frsize}
+    answer.update(total_bytes=disk.f_blocks * disk.f_frsize, has_keys=bool(glob.glob(glob.escape(path) + "/keys/*")))
+    if kind in ("ext2/ext3", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlayfs"):
+        with open("/proc/sys/kernel/random/boot_id") as boot_id:
+            answer["own_disk"] = "%s %d" % (boot_id.read().strip(), os.stat(found).st_dev)
+    for readable in filter(os.path.isabs, sys.argv[3:]):
+        answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
+    for datadir in sys.argv[2:3]:
+        answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
+        if os.geteuid() == 0:
+            owner = pwd.getpwuid(os.stat(datadir).st_uid)
+            os.initgroups(owner.pw_name, owner.pw_gid)
+            os.setgid(owner.pw_gid)
+            os.setuid(owner.pw_uid)
+    answer["is_usable"] = os.path.isdir(found) and os.access(found, os.X_OK | (os.W_OK if found == path else 0))
+    print(json.dumps(answer))
+
+
+if __name__ == "__main__":
+    main()
