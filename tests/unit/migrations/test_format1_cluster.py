@@ -105,10 +105,8 @@ def test_sandbox_is_powered_off_before_its_files_change_and_only_if_it_is_old(ol
     assert configured == [3]
 
 
-def test_a_refusal_of_todays_cluster_starts_no_migration(old: Path) -> None:
-    retire_sandbox(inventory(old), lambda: None)
-    migrate_members([old / name for name in NAMES])
-    migrate_credentials(old / ".raftctl/orders")
+def test_a_refusal_of_a_new_cluster_starts_no_migration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftctl.bootstrap.run.MYSQLD_START_SECONDS", 0.0)
     with pytest.raises(RefusedError) as refused:
-        bootstrap(inventory(old), migrate=lambda *_, **__: pytest.fail("nothing is left to migrate"))
+        bootstrap(inventory(tmp_path), migrate=lambda *_, **__: pytest.fail("there is nothing to migrate"))
     assert refused.value.reason == "preflight"

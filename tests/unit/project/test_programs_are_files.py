@@ -15,7 +15,9 @@ STATEMENT = re.compile(r"(?m)^\s*(import [\w.]+( as \w+)?([,;]|$)|from [\w.]+ im
 
 def programs_in(source: str) -> list[int]:
     """Return the lines at which such strings begin."""
-    texts = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Constant) and type(node.value) is str]
+    nodes = list(ast.walk(ast.parse(source)))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}  # they may show examples
+    texts = [node for node in set(nodes) - docstrings if isinstance(node, ast.Constant) and type(node.value) is str]
     return [node.lineno for node in texts if "\n" in node.value and STATEMENT.search(node.value)]
 
 
