@@ -148,6 +148,14 @@ def test_without_a_quorum_writes_go_on_until_the_replicas_are_gone(world, own, s
     assert closes(world, 60 if own == "is dead" else world.state.settings.lease_ttl + 2 * TICK)
 
 
+def test_old_primary_that_the_failsafe_cannot_cover_stops_in_order(world):
+    world.writes = False
+    assert within(world, 10, lambda: not world.unhealed())
+    decide(world, c.BeginSwitchover, target="db2")
+    isolate(world)
+    assert (closes(world, 10), world.mysqlds["db1"].offline) == (True, False)
+
+
 def test_replica_stays_in_the_terms_while_unobserved_and_changes_them_when_rebuilt(world):
     primary = world.controllers["db1"]
     report = primary.book.all_latest()["db3"]

@@ -175,8 +175,8 @@ class MysqldReconciler:
     def report(self, *, seq: int) -> MemberReport:
         """Return the latest report about this host's mysqld. The report gets the number `seq`."""
         epoch = self._log.state.epoch
-        is_primary = self._log.state.primary == self._context.me
-        lease = self.lease.remaining(epoch, self._context.clock()) if is_primary else None
+        serves = self._log.state.serving == self._context.me
+        lease = self.lease.remaining(epoch, self._context.clock()) if serves else None
         return msgspec.structs.replace(
             self.memory.report,
             seq=seq,

@@ -31,6 +31,7 @@ Heard = Mapping[str, MemberReport]  # only of the members that are not silent
 
 _LOOKING_SHARE: Final = 0.5  # of a lease. With less left, the failsafe gathers its proof
 _LED_SHARE: Final = 0.75  # with less left, no leader has answered for an election timeout
+_LAST_SHARE: Final = 0.2  # without a proof by then, an orderly stop is better than the fence
 _AFTER_DRAIN: Final = (do.StopWriting, do.BecomePrimary)
 
 
@@ -74,6 +75,8 @@ class LocalStep:
             is_draining=self.drain.is_awaited(state, known.heard, now),
             started_read_only=self.started_read_only,
         )
+        if self.confirmed and self._serves_on(state, now):
+            known = replace(known, note="still accepts writes: the switchover waits for the controllers' quorum")
         has_ended = probe.state is MySQLState.DOWN and self.last_probe.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
             self.started_read_only = self._may_have_opened = False
@@ -165,8 +168,9 @@ class LocalStep:
 
     def _serves_on(self, state: ClusterState, now: float) -> bool:
         """Whether the old primary of a switchover keeps its writes, because nobody could promote the target now."""
-        seen, is_led = self.memory.report.observation, self.lease.left(now) >= _LED_SHARE * state.settings.lease_ttl
-        return state.steps_down(self._me) and self.terms.has_terms and not is_led and bool(seen and seen.writable)
+        seen, share = self.memory.report.observation, self.lease.left(now) / state.settings.lease_ttl
+        may_last = (self.terms.has_terms and share >= _LAST_SHARE) or self.failsafe_seconds(state, now) > 0
+        return state.steps_down(self._me) and share < _LED_SHARE and may_last and bool(seen and seen.writable)
 
     # --- what others ask -------------------------------------------------------------------------------
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,6 +18,7 @@ from raftctl.hosts import tcp_sockets
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.operations.requests import PrimaryChange
+from raftctl.sandbox.base import Target
 from raftctl.sandbox.cluster import Target
 from raftctl.waiting import retry
 from tests.support import vip
@@ -25,7 +27,7 @@ from tests.support.drivers.run import CLIENTS, READ_ONLY, run_driver
 from tests.support.namespaces import inside
 from tests.support.programs.haproxy import start_haproxy
 from tests.support.releases import Release
-from tests.support.stage import CALM, connect_soon, start_stage
+from tests.support.stage import CALM, clients_of, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
@@ -134,6 +136,23 @@ def test_a_transaction_that_is_too_long_is_named_and_then_ended(site):
         with pytest.raises(ConnectionLost):
             one.execute("COMMIT")
     assert any(names_all(entry.why) for entry in site.stage.wait_for_entries(Event.SESSIONS_ENDED, site.primary))
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_writes_go_on_if_the_quorum_is_lost_during_the_drain(site):
+    stage, others = site.stage, [name for name in site.stage.sandbox.layout.names if name != site.primary]
+    assert stage.raftctl("config", "set", "raft.election_timeout=1500ms", "--yes").returncode == 0
+    with clients_of(stage, site.primary) as client:
+        site.hold()
+        for name in others:
+            stage.sandbox.kill(name, Target.CONTROLLER)
+        end = time.monotonic() + 12.0  # two leases
+        wait_until(lambda: client.acknowledged[-1] > end, what="writes go on", timeout=SECONDS)
+        assert [site.request(way) for way in site.ways] == [site.primary] * 2
+    for name in others:
+        stage.sandbox.start(name, Target.CONTROLLER)
+    stage.wait_healthy()
+    assert stage.raftctl("config", "set", *CALM, "--yes").returncode == 0
 
 
 def test_a_long_read_is_interrupted_in_the_drain_if_the_stop_would_wait_for_it(site):
