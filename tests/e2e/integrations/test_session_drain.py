@@ -18,7 +18,6 @@ from raftctl.hosts import tcp_sockets
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.operations.requests import PrimaryChange
-from raftctl.sandbox.base import Target
 from raftctl.sandbox.cluster import Target
 from raftctl.waiting import retry
 from tests.support import vip
