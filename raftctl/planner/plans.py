@@ -55,78 +55,109 @@ class CatchUp(enum.Enum):
         return self in (CatchUp.RELAXED, CatchUp.END)
 
 
-class LocalContext(msgspec.Struct, frozen=True):
-    """What the controller knows besides the cluster state and the observation.
+class Authority(enum.Enum):
+    """How far a controller may act on its copy of the cluster state. A lease counts only once that is confirmed."""
 
-    `confirmed`: since its last start, this controller has caught up once with a Raft leader that had a majority.
-    `lease_valid`: this member has the leader's time-limited permission to accept writes (rule R7).
-    `proofs`: facts about this mysqld that the controller has already verified, such as which accounts are locked.
-    `commits_stalled`: the same commits have been waiting for replicas for a while.
-    `stall`: no write finishes on this primary. `tests_commit`: it is time to find out with an empty transaction.
-    `replica_connected`: another replica that can acknowledge has connected while commits were waiting.
-    `outside_acks`: how many acknowledgements a commit needs besides `state.source_acks`, because of outsiders.
-    `outsiders_in_the_way`: the sessions of outsiders for which commits wait, although enough members have them.
-    `held_up`: either the last action timed out waiting for a lock, or the applier has work but makes no progress.
-    `retry_applier`: the applier stopped with an error, and it is time to start it again.
-    `stays_closed`: the primary of a MySQL group stays read-only, although it has nothing left to apply.
-    `just_opened`: mysqld became writable a moment ago, so the first write is expected soon.
-    `was_super_read_only`: super_read_only was ON in the previous observation.
-    `may_join`: it is time for the next attempt to join a MySQL group.
-    `accounts_due`: it is time to check again whether all replication accounts exist.
-    `incomplete`: a CLONE into this server did not finish, or it lost power while it skipped fsyncs.
-    `unverified`: a CLONE finished, but InnoDB has not checked the data yet.
-    `errant`: transactions that somebody wrote to this server while it was a replica. The operator decides about them.
-    `disk_stalled`: for some seconds, mysqld's disk has been full or has not completed any write.
-    `password_in_use`: replication uses the current password, and also the current CA file.
-    `unfit`: this member must not acknowledge. `rebuildable`: a CLONE would cure that, and destroy nothing.
-    `epoch_seconds`: how long this controller has known the present epoch, not counting a drain.
-    `is_draining`: a switchover waits for the old primary's sessions.
-    `unsynced`, `forgot`, `lost`: as in the member's report.
-    `has_given_up`: it has writes whose loss a person has accepted (`high_water.Held`).
-    `has_twin`: another member has this server's UUID or id, and keeps it."""
+    UNCONFIRMED = "unconfirmed"  # the state may be old, so the controller may only restrict mysqld
+    CONFIRMED = "confirmed"  # since its start, it has caught up once with a Raft leader that had a majority
+    LEASED = "leased"  # confirmed, and it has the leader's time-limited permission to accept writes (rule R7)
 
-    confirmed: bool
-    lease_valid: bool
-    proofs: Proofs = Proofs()
-    commits_stalled: bool = False
-    stall: Stall | None = None
-    tests_commit: bool = False
-    replica_connected: bool = False
-    outside_acks: int = 0
-    outsiders_in_the_way: tuple[int, ...] = ()
-    held_up: bool = False
-    retry_applier: bool = False
-    stays_closed: bool = False
-    just_opened: bool = False
-    was_super_read_only: bool = True
-    may_join: bool = True
-    accounts_due: bool = False
-    incomplete: bool = False
-    unverified: bool = False
-    errant: GTIDSet = GTIDSet()
-    disk_stalled: bool = False
-    password_in_use: bool = True
-    unfit: bool = False
-    rebuildable: bool = False
-    epoch_seconds: float = 0.0
-    is_draining: bool = False
-    unsynced: bool = False
-    forgot: bool = False
-    lost: GTIDSet = GTIDSet()
-    has_given_up: bool = False
-    has_twin: bool = False
-    catch_up: CatchUp = CatchUp.DURABLE
+    @property
+    def is_confirmed(self) -> bool:
+        return self is not Authority.UNCONFIRMED
 
-    # Only in a MySQL group (`planner.group.memory`)
-    group_error: str = ""  # the last error of a member that is not ONLINE
+
+class Data(enum.Enum):
+    """Whether mysqld's data can be trusted. Only a server with WHOLE data is opened for writes."""
+
+    WHOLE = "whole"
+    UNVERIFIED = "unverified"  # a CLONE finished, but InnoDB has not checked the data yet
+    INCOMPLETE = "incomplete"  # a CLONE did not finish, or the server lost power while it skipped fsyncs
+
+
+class Suitability(enum.Enum):
+    """What a member may do as a replica. Only a FIT one acknowledges."""
+
+    FIT = "fit"
+    UNFIT = "unfit"  # it may still replicate
+    TWIN = "twin"  # it must not even replicate: another member has this server's UUID or id, and keeps it
+
+
+class Commits(enum.Enum):
+    """How the commits on a semi-sync primary get their acknowledgements."""
+
+    FLOWING = "flowing"  # none waits, or not for long yet
+    REPLICA_CONNECTED = "replica-connected"  # another replica has connected while some wait, and MySQL may overlook it
+    STALLED = "stalled"  # the same ones have waited for a while, whether or not a replica has connected
+
+
+class Closure(enum.Enum):
+    """Why the primary of a MySQL group stays read-only."""
+
+    NONE = "none"  # it is no read-only primary, or MySQL may yet open it
+    UNEXPLAINED = "unexplained"  # it has nothing left to apply. A person may have closed it, so a pause leaves it so
+    HELD = "held"  # its group had too few members. It opens when they are back, also during a pause
+
+
+class Due(msgspec.Struct, frozen=True, kw_only=True):
+    """What it is time to do. Each has its own timer, so any combination can occur."""
+
+    commit_test: bool = False  # find out with an empty transaction whether writes finish
+    applier_retry: bool = False  # start an applier again that stopped with an error
+    accounts_check: bool = False  # check that all replication accounts exist
+
+
+class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
+    """What matters only in a MySQL group."""
+
+    closure: Closure = Closure.NONE
+    error: str = ""  # the last error of a member that is not ONLINE
+    may_join: bool = True  # the pause after the last attempt to join is over
     applier_fails_for_good: bool = False  # again and again at the same transaction
-    may_rebuild: bool = True  # the pause after the last rebuild for such a failure is over
-    writes_held: bool = False  # the primary is read-only because its group had too few members
+    may_rebuild: bool = True  # the pause after the last rebuild for an applier's failure is over
     switchover_seconds: float = 0.0  # how long the change of primary has lasted
     plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
     newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
     is_poor_successor: bool = False  # it is slow, or too few members could get its binary log (rule R17)
+
+
+class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
+    """What the controller knows besides the cluster state and the observation."""
+
+    authority: Authority
+    proofs: Proofs = Proofs()  # what it has already verified about this mysqld, such as which accounts are locked
+    epoch_seconds: float = 0.0  # how long it has known the present epoch, not counting a drain
+    is_draining: bool = False  # a switchover waits for the old primary's sessions
+    due: Due = Due()
+    group: GroupContext = GroupContext()
+
+    # The data
+    data: Data = Data.WHOLE
+    errant: GTIDSet = GTIDSet()  # somebody wrote these while the server was a replica. The operator decides about them
+    unsynced: bool = False  # this and the next two: as in the member's report
+    forgot: bool = False  # also without `unsynced`, if mysqld has gone backwards (rule R16)
+    lost: GTIDSet = GTIDSet()
+    has_given_up: bool = False  # it has writes whose loss a person has accepted (`high_water.Held`)
+    catch_up: CatchUp = CatchUp.DURABLE
+
+    # The server
+    held_up: bool = False  # the last action timed out waiting for a lock, or the applier has work but makes no progress
+    disk_stalled: bool = False  # for some seconds, mysqld's disk has been full or has not completed any write
+    was_super_read_only: bool = True  # in the previous observation
+
+    # As the primary
+    commits: Commits = Commits.FLOWING
+    stall: Stall | None = None  # no write finishes
+    just_opened: bool = False  # mysqld became writable a moment ago, so the first write is expected soon
+    outside_acks: int = 0  # the acknowledgements that a commit needs besides `state.source_acks`, because of outsiders
+    outsiders_in_the_way: tuple[int, ...] = ()  # commits wait for these sessions, although enough members have them
+
+    # As a replica
+    suitability: Suitability = Suitability.FIT
+    # A CLONE would bring back the rows that a filter dropped, and destroy nothing. Such an async member is still FIT.
+    rebuildable: bool = False
+    password_in_use: bool = True  # replication uses the current password, and also the current CA file
 
 
 class LocalPlan(msgspec.Struct, frozen=True):

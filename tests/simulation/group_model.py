@@ -34,7 +34,7 @@ from raftctl.planner.group import leader, local, membership_rules
 from raftctl.planner.high_water import Held, HighWater
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import Authority, Closure, GroupContext, LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import plan_request
 from raftctl.planner.survivor_probe import SurvivorProbe
@@ -191,7 +191,11 @@ class Log:
         if key not in self._plans:
             state, seen = self.states[own.knows], observe(model, me)
             proofs, held = self.proofs[own.proofs].in_epoch(state.epoch), own.held and own.primary == me
-            context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, writes_held=held)
+            context = LocalContext(
+                authority=Authority.CONFIRMED,
+                proofs=proofs,
+                group=GroupContext(closure=Closure.HELD if held else Closure.NONE),
+            )
             plan = self.rules.decide_local(state, NAMES[me], seen, context)
             promised = self.rules.promised_epoch(state, NAMES[me], seen, context)
             report = MemberReport(

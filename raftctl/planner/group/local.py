@@ -19,7 +19,7 @@ from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import has_stalled
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import Closure, Data, LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
@@ -53,7 +53,7 @@ def _decide(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     group = view_of(seen)
     if group.is_foreign:
         return _foreign(state, me, seen, context)
-    if context.plugin_hangs and state.phase is Phase.STEADY and group.state is not GroupState.ONLINE:
+    if context.group.plugin_hangs and state.phase is Phase.STEADY and group.state is not GroupState.ONLINE:
         return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld: START or STOP GROUP_REPLICATION hangs")
     if not _is_in_group_by_role(state, me) and group.state is GroupState.OFFLINE:
         return semi_sync.decide_local(state, me, seen, context)  # an async member replicates from the primary
@@ -80,13 +80,13 @@ def _is_in_group_by_role(state: ClusterState, me: str) -> bool:
 
 
 def _because(note: str, context: LocalContext) -> str:
-    return f"{note}. Last error: {context.group_error}" if context.group_error else note
+    return f"{note}. Last error: {context.group.error}" if context.group.error else note
 
 
 def _foreign(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Take mysqld out of a second group. Its transactions there count as errant, whatever their GTIDs are."""
     group = view_of(seen)
-    if not context.confirmed:
+    if not context.authority.is_confirmed:
         return LocalPlan(note="is in an unknown group, and waits for the controllers' quorum")
     if not seen.is_read_only:
         return LocalPlan((do.Fence(SECOND_GROUP),), note=f"becomes read-only: {SECOND_GROUP}")
@@ -101,7 +101,7 @@ def _foreign(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 
 def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     group = view_of(seen)
-    if not context.confirmed:
+    if not context.authority.is_confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     if plan := _leave_or_wait(state, me, seen, context):
         return plan
@@ -114,7 +114,8 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return msgspec.structs.replace(plan, actions=plan.actions + hold)  # last: a running change may refuse it
     if hold:
         return LocalPlan(hold, note=_too_few(state, group))
-    is_due = context.writes_held or (context.stays_closed and state.is_failover_automatic)
+    closure = context.group.closure
+    is_due = closure is Closure.HELD or (closure is Closure.UNEXPLAINED and state.is_failover_automatic)
     if is_due and not is_short and state.phase is Phase.STEADY:
         return LocalPlan((do.EnableWrites(0),), note="accepts writes again")
     actions = _keep_locks(state, me, seen, context)
@@ -137,7 +138,7 @@ def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
     # A new primary that is stuck in its backlog gives way only if the others keep their majority.
-    may_end = context.writes_held or not seen.read_only or group.reachable > 2
+    may_end = context.group.closure is Closure.HELD or not seen.read_only or group.reachable > 2
     if _has_stalled(context) and may_end and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
         return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
@@ -162,7 +163,7 @@ def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """End what MySQL waits for before this server is read-only.
 
     Meanwhile, all writes of the group wait, and MySQL refuses nearly all other statements."""
-    group, seconds = view_of(seen), context.switchover_seconds
+    group, seconds = view_of(seen), context.group.switchover_seconds
     # An administrator's statement has survived offline_mode. A group of two would lose its majority by a kill.
     if seconds >= END_MYSQLD_SECONDS and seen.offline_mode and group.schema_change and group.reachable > 2:
         return LocalPlan((do.LeaveGroup(kill=True),), note=f"all writes wait for a change of {group.schema_change}")
@@ -183,17 +184,17 @@ def _keep_online_member(
     actions = keep_settings(seen)
     if checks := check_accounts(state, context):
         actions += (*checks, _unlock(state))  # somebody may have locked one by hand
-    if context.tests_commit:
+    if context.due.commit_test:
         actions += (do.FlushPendingAcks(),)  # an empty transaction tests whether the group can commit
     # A member can join only if the others log in there. No rehearsal sees the password that MySQL has stored for that.
     if not context.password_in_use or (checks and len(group.members) < len(state.sync_set)):
         actions += (do.UseGroupAccount(),)
-    is_avoided = (context.disk_stalled or context.is_poor_successor) and not group.is_primary
+    is_avoided = (context.disk_stalled or context.group.is_poor_successor) and not group.is_primary
     if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
         actions += (do.ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)
     # MySQL may be about to make a new primary writable. In a group that is too small, clients must not be there then.
-    may_open = group.is_primary and lacks_members(state, group) and not (context.writes_held or context.stays_closed)
+    may_open = group.is_primary and lacks_members(state, group) and context.group.closure is Closure.NONE
     if seen.offline_mode and not may_open:
         actions += (do.DisableOfflineMode(),)
     is_secondary = state.phase is Phase.STEADY and state.primary != me and not group.is_primary
@@ -219,7 +220,7 @@ def _is_to_leave(state: ClusterState, me: str, seen: MySQLObservation, context: 
 
     A member leaves before raftctl removes it, rebuilds it, or gives it the role `async`.
     It also leaves if its CLONE did not finish, because a failover cannot use its data."""
-    goes = _is_to_stay_out(state, me) or state.rebuilds.get(me) == seen.server_uuid or context.incomplete
+    goes = _is_to_stay_out(state, me) or state.rebuilds.get(me) == seen.server_uuid or context.data is Data.INCOMPLETE
     is_only_primary = view_of(seen).is_primary and not view_of(seen).has_several_primaries
     return goes and state.phase is Phase.STEADY and state.primary != me and not is_only_primary
 
@@ -278,7 +279,7 @@ def _outside(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
     if state.phase is Phase.FAILOVER:
         proven = context.proofs.stopped_epoch == state.epoch
         return LocalPlan(() if proven else (do.LeaveGroup(),), note="has left the group because of a failover")
-    if not context.confirmed:
+    if not context.authority.is_confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     if me in state.locked:
         proven = context.proofs.stopped_epoch == state.epoch
@@ -289,8 +290,8 @@ def _outside(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         return LocalPlan(note=f"waits for {state.target} to become the primary")
     if _is_to_stay_out(state, me):
         return _stay_out(state, context)
-    if context.newer_primary:  # MySQL would refuse both the join and a CLONE
-        versions = f"it has MySQL {seen.version}, and the group has {context.newer_primary}"
+    if context.group.newer_primary:  # MySQL would refuse both the join and a CLONE
+        versions = f"it has MySQL {seen.version}, and the group has {context.group.newer_primary}"
         return LocalPlan(note=f"cannot join: {versions}. Upgrade it, for example with playbooks/upgrade.yml")
     return _join(state, me, seen, context)
 
@@ -298,7 +299,7 @@ def _outside(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 def _found(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     if state.phase is not Phase.PROMOTING:
         return LocalPlan(note="waits for the group to elect another primary")
-    if context.incomplete or context.unverified:
+    if context.data is not Data.WHOLE:
         return LocalPlan(note="does not bootstrap the group, because this member's data may be incomplete")
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
@@ -327,11 +328,11 @@ def _stay_out(state: ClusterState, context: LocalContext) -> LocalPlan:
 def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Join the group. Rebuild this member first if its data are missing or unusable."""
     primary, group = state.primary, view_of(seen)
-    if group.is_foreign and not (context.incomplete or context.unverified):
+    if group.is_foreign and context.data is Data.WHOLE:
         return rebuild_from(primary, SECOND_GROUP)
-    if context.incomplete or state.rebuilds.get(me) == seen.server_uuid:
-        return LocalPlan((do.Rebuild(primary, INCOMPLETE if context.incomplete else "requested"),))
-    if context.unverified:
+    if context.data is Data.INCOMPLETE or state.rebuilds.get(me) == seen.server_uuid:
+        return LocalPlan((do.Rebuild(primary, INCOMPLETE if context.data is Data.INCOMPLETE else "requested"),))
+    if context.data is Data.UNVERIFIED:
         return LocalPlan(note="checks the cloned data")
     if seen.channel and seen.receiver_runs:
         # Whatever it received after the primary's answer would look errant.
@@ -346,16 +347,16 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
         return rebuild_from(primary, GIVEN_UP)
     if not seen.gtid_executed and (context.lost or not _is_new(state, context.proofs.primary_executed)):
         return rebuild_from(primary, "it has no data")
-    if context.needs_purged:  # else MySQL would run CLONE by itself, and keep nothing (rule R15)
+    if context.group.needs_purged:  # else MySQL would run CLONE by itself, and keep nothing (rule R15)
         return rebuild_from(primary, f"all others have purged binary logs that {me} needs")
     if error := _lasting_error(seen, context):
         why = f"it cannot apply the group's transactions: {error}"
-        if not context.may_rebuild:
+        if not context.group.may_rebuild:
             return LocalPlan(note=f"is rebuilt again after a pause, because {why}")
         return rebuild_from(primary, why)
     if seen.channel is not None:  # the channel is left from the time when this was an async member
         return LocalPlan(_end_channel(seen), note="applies what it has received, then joins the group")
-    join = (do.JoinGroup(),) if context.may_join else ()
+    join = (do.JoinGroup(),) if context.group.may_join else ()
     return LocalPlan(_keep_locks(state, me, seen, context) or join, note=_because("joins the group", context))
 
 
@@ -368,8 +369,8 @@ def _lasting_error(seen: MySQLObservation, context: LocalContext) -> str:
     """Return the applier's error if no retry can fix it, else ""."""
     codes = (*view_of(seen).applier_errors, *([seen.channel.applier_error_code] if seen.channel else ()))
     diverged = ", ".join(str(code) for code in codes if code in _DIVERGED)
-    if diverged or (context.applier_fails_for_good and not context.disk_stalled):
-        return view_of(seen).error or (f"applier: MySQL error {diverged}" if diverged else context.group_error)
+    if diverged or (context.group.applier_fails_for_good and not context.disk_stalled):
+        return view_of(seen).error or (f"applier: MySQL error {diverged}" if diverged else context.group.error)
     return ""
 
 
@@ -393,7 +394,7 @@ def _must_free_applier(state: ClusterState, me: str, seen: MySQLObservation, con
     if group.is_primary and group.has_majority:
         # After a switchover, the only primary is writable, but delays its clients until it has applied everything.
         return context.held_up and (seen.read_only or (has_backlog and not group.has_several_primaries))
-    if not context.confirmed:
+    if not context.authority.is_confirmed:
         return False
     if lacks_members(state, group):  # the backlog of the recovery channel is not observed
         return context.held_up or group.state is GroupState.RECOVERING
@@ -436,7 +437,7 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
     The epoch is a number that grows with each change of primary. The promise ends when the epoch changes."""
     # A member with an unfinished CLONE may promise too: the group had all its transactions when the CLONE began.
     group = view_of(seen)
-    if group.is_foreign and (group.foreign_gtids is None or not context.confirmed):
+    if group.is_foreign and (group.foreign_gtids is None or not context.authority.is_confirmed):
         return 0  # its GTIDs prove nothing until it reports which ones are errant
     proven = context.proofs.stopped_epoch == state.epoch and group.state is GroupState.OFFLINE
     goes = _is_to_stay_out(state, me) and context.proofs.primary_executed is not None

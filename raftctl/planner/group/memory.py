@@ -18,7 +18,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.local import is_closing
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import HANGING_SECONDS, Stopwatch
-from raftctl.planner.plans import LocalContext
+from raftctl.planner.plans import Closure, LocalContext
 
 STARTING_SECONDS: Final = 300.0  # a long relay log delays mysqld's first answer, and does so again after a kill
 LAST_MEMBER_SECONDS: Final = 300.0  # after a kill, a member without a majority needs the lost members to go on
@@ -96,7 +96,7 @@ class GroupMemory:
             return context
         self._group, self._is_starting, self._observed_at = group, False, now
         self._applier.note(seen, group, now)
-        self._writes.note(state, seen, group, stays_closed=context.stays_closed)
+        self._writes.note(state, seen, group, stays_closed=context.group.closure is Closure.UNEXPLAINED)
         if group.state is GroupState.ONLINE:
             self.error, self._kills = "", 0
             self._plugin_hangs.stop()
@@ -105,15 +105,16 @@ class GroupMemory:
         if group.state is GroupState.RECOVERING and not self._stop_hangs:
             self._plugin_hangs.stop()  # the start has ended, and catching up may take hours
         is_changing = (state.phase is Phase.SWITCHOVER and not context.is_draining) or is_closing(seen)
-        return msgspec.structs.replace(
-            context,
-            group_error=self.error,
+        remembered = msgspec.structs.replace(
+            context.group,
+            error=self.error,
             applier_fails_for_good=self._applier.fails_for_good,
             may_rebuild=self._applier.rebuilds.is_due(now),
-            writes_held=self._writes.is_held,
+            closure=Closure.HELD if self._writes.is_held else context.group.closure,
             switchover_seconds=self._switchover.note(is_changing, now),
             plugin_hangs=self._plugin_hangs.seconds(now) >= self._longer(PLUGIN_SECONDS),
         )
+        return msgspec.structs.replace(context, group=remembered)
 
     def must_kill(self, state: ClusterState, me: str, unanswered_seconds: float, *, killed: bool) -> bool:
         """Whether to kill a mysqld that does not answer. `killed`: that was done in this failover already.

@@ -18,7 +18,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import Closure, Commits, LocalContext, LocalPlan
 from raftctl.planner.view import version_of
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
@@ -128,14 +128,19 @@ def amend(
         return _instead_of_rebuild(plan, state, found) or plan
     lacking = found.missing - seen.holds
     taken = seen.gtid_owned | seen.gtid_reserved  # an earlier commit still waits, or a DBA has set gtid_next
-    if not lacking or not context.confirmed or lacking & taken:
+    if not lacking or not context.authority.is_confirmed or lacking & taken:
         return plan
     if any(isinstance(action, do.StartReceiver | do.JoinGroup) for action in plan.actions):
         return msgspec.structs.replace(plan, actions=(do.CommitEmpty(lacking), *plan.actions))
-    is_acknowledged = seen.semi_sync.can_commit(state.source_acks) and not context.commits_stalled
+    is_acknowledged = seen.semi_sync.can_commit(state.source_acks) and context.commits is not Commits.STALLED
     is_open = role is MySQLState.PRIMARY and state.phase is Phase.STEADY and seen.writable and not context.just_opened
     # A group that is too small waits for a member, which cannot join before this commit.
-    is_held = context.writes_held and state.phase is Phase.STEADY and seen.group is not None and seen.group.has_majority
+    is_held = (
+        context.group.closure is Closure.HELD
+        and state.phase is Phase.STEADY
+        and seen.group is not None
+        and seen.group.has_majority
+    )
     if ((is_open and is_acknowledged and not _takes_skip_for_ack(seen)) or is_held) and not plan.actions:
         return msgspec.structs.replace(plan, actions=(do.CommitEmpty(lacking, as_primary=True),))
     return plan

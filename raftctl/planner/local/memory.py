@@ -43,7 +43,18 @@ from raftctl.planner.local.stalls import (
     closed_primary,
     stalled_applier,
 )
-from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
+from raftctl.planner.plans import (
+    Authority,
+    CatchUp,
+    Closure,
+    Commits,
+    Data,
+    Due,
+    GroupContext,
+    LocalContext,
+    LocalPlan,
+    Suitability,
+)
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
 from raftctl.planner.verdict import is_slow
 from raftctl.planner.view import ClusterView, receives, version_of
@@ -105,6 +116,18 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def heard(self) -> dict[str, MemberReport]:
         return {name: report for name, report in self.reports.items() if name not in self.silent}
+
+
+def _authority(known: Circumstances) -> Authority:
+    if not known.confirmed:
+        return Authority.UNCONFIRMED
+    return Authority.LEASED if known.lease_valid else Authority.CONFIRMED
+
+
+def _data(known: Circumstances) -> Data:
+    if known.incomplete:
+        return Data.INCOMPLETE
+    return Data.UNVERIFIED if known.unverified else Data.WHOLE
 
 
 class Memory:
@@ -295,31 +318,26 @@ class Memory:
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> LocalContext:
         before = self.report.observation
-        group = seen.group if seen else None
-        primary = known.reports[state.primary].observation if state.primary in known.reports else None
         return LocalContext(
-            confirmed=known.confirmed,
-            lease_valid=known.lease_valid,
+            authority=_authority(known),
             proofs=self.proofs.in_epoch(state.epoch),
-            commits_stalled=self._commits.is_due(now),
+            commits=self._state_of_commits(now),
             stall=known.stall,
-            tests_commit=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,
-            replica_connected=self._commits.replica_connected,
+            due=Due(
+                commit_test=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,
+                applier_retry=self._applier_backoff.is_due(now),
+                accounts_check=self._since(do.CheckAccounts, now) >= ACCOUNTS_SECONDS,
+            ),
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
             held_up=self._lock_wait or self._applier.is_due(now),
-            retry_applier=self._applier_backoff.is_due(now),
-            stays_closed=self._closed.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
-            may_join=self._join_backoff.is_due(now),
-            accounts_due=self._since(do.CheckAccounts, now) >= ACCOUNTS_SECONDS,
-            incomplete=known.incomplete,
-            unverified=known.unverified,
+            data=_data(known),
             errant=known.errant | known.findings.harmless,
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
             password_in_use=known.password_in_use,
-            unfit=bool(known.fitness.unfit),
+            suitability=self._suitability(known),
             rebuildable=known.rebuildable,
             epoch_seconds=now - self._epoch_at,
             is_draining=known.is_draining,
@@ -327,8 +345,29 @@ class Memory:
             forgot=known.forgot,
             lost=self.high_water.held.lost,
             has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
-            has_twin=bool(self._twin),
             catch_up=self._catch_up(state, seen, known, now),
+            group=self._group_context(state, seen, known, now),
+        )
+
+    def _state_of_commits(self, now: float) -> Commits:
+        if self._commits.is_due(now):
+            return Commits.STALLED
+        return Commits.REPLICA_CONNECTED if self._commits.replica_connected else Commits.FLOWING
+
+    def _suitability(self, known: Circumstances) -> Suitability:
+        if self._twin:
+            return Suitability.TWIN
+        return Suitability.UNFIT if known.fitness.unfit else Suitability.FIT
+
+    def _group_context(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> GroupContext:
+        """`GroupMemory.observed` adds the rest."""
+        group = seen.group if seen else None
+        primary = known.reports[state.primary].observation if state.primary in known.reports else None
+        return GroupContext(
+            closure=Closure.UNEXPLAINED if self._closed.is_due(now) else Closure.NONE,
+            may_join=self._join_backoff.is_due(now),
             newer_primary=primary.version
             if primary and group and version_of(primary)[:2] > version_of(seen)[:2]
             else "",

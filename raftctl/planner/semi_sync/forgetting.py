@@ -111,4 +111,4 @@ def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext)
     if held is not None and held | state.required_gtids <= seen.holds:
         return (do.CaughtUp(),)
     # Ask again now and then: the answer may name a commit that the primary has lost in a crash, unacknowledged.
-    return (do.AskPrimary(state.primary),) if held is None or context.accounts_due else ()
+    return (do.AskPrimary(state.primary),) if held is None or context.due.accounts_check else ()

@@ -35,7 +35,7 @@ def keep_accounts(state: ClusterState, context: LocalContext) -> tuple[do.Action
 
 
 def check_accounts(state: ClusterState, context: LocalContext) -> tuple[do.Action, ...]:
-    if not context.accounts_due or context.proofs.accounts != state.accounts:
+    if not context.due.accounts_check or context.proofs.accounts != state.accounts:
         return ()
     return (do.CheckAccounts(with_accounts(state)),)
 

@@ -1,8 +1,8 @@
 """Decide what a controller does with its own mysqld, and when that may start (semi-sync).
 
 Actions that restrict mysqld run immediately: for example, stop receiving, become read-only, or fence.
-Actions that allow more wait for `context.confirmed`: become writable, start receiving, acknowledge writes.
-This flag is set when a majority has confirmed that this controller's state is up to date.
+Actions that allow more wait for `Authority.CONFIRMED`: become writable, start receiving, acknowledge writes.
+It means that a majority has confirmed that this controller's state is up to date.
 Without the wait, a restarted controller could use an old state and reconnect mysqld to an old primary.
 That is unsafe, because a failover may rely on this replica to stay disconnected (rule R3)."""
 
@@ -17,7 +17,7 @@ from raftctl.cluster.commands import BeginFailover, Promote
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Wait
+from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait
 from raftctl.planner.semi_sync.catch_up import with_catch_up, without_own_settings
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
@@ -58,8 +58,8 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
     if state.primary or context.proofs.stopped_epoch != state.epoch or context.catch_up.is_marked:
         return 0
     # If a person has accepted a loss, an incomplete replica counts as fenced. Its report says that it holds nothing.
-    is_excused = context.incomplete and me != state.previous_primary and accepts_failover(state)
-    if (context.incomplete or has_lost_its_data(state, me, seen)) and not is_excused:
+    is_excused = context.data is Data.INCOMPLETE and me != state.previous_primary and accepts_failover(state)
+    if (context.data is Data.INCOMPLETE or has_lost_its_data(state, me, seen)) and not is_excused:
         return 0
     if state.previous_primary == me:
         return state.epoch if seen.is_quiet else 0

@@ -11,7 +11,7 @@ from raftctl.cluster.failsafe import Quorum, Terms
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import Authority, Commits, Data, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.forgetting import sync_for_good
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
@@ -31,24 +31,25 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     if context.lost:
         note = f"stays read-only: it has lost {context.lost.count()} transactions"
         return LocalPlan((do.Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
-    if not context.confirmed:
+    if not context.authority.is_confirmed:
         return LocalPlan(note="waits for a lease")
-    if context.incomplete or context.unverified:  # after `raftctl force-members`, or a power cut (rules R10, R21)
-        return LocalPlan(note="stays read-only: " + (INCOMPLETE if context.incomplete else "checks the cloned data"))
+    if context.data is not Data.WHOLE:  # after `raftctl force-members`, or a power cut (rules R10, R21)
+        why = INCOMPLETE if context.data is Data.INCOMPLETE else "checks the cloned data"
+        return LocalPlan(note=f"stays read-only: {why}")
     if not state.required_gtids <= seen.holds:
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
     closing = _end_replication(state, seen, context)
-    if not context.lease_valid:
+    if context.authority is not Authority.LEASED:
         return closing if closing and not seen.writable else LocalPlan(note="waits for a lease")
     if closing and not seen.writable:
         return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
-    if seen.donates and context.commits_stalled and seen.semi_sync.clients < state.source_acks:
+    if seen.donates and context.commits is Commits.STALLED and seen.semi_sync.clients < state.source_acks:
         return LocalPlan((do.Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
     # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
     # and the rebuild would erase its copy.
-    if context.commits_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
+    if context.commits is Commits.STALLED and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
         return LocalPlan((do.Fence("too few replicas are allowed to acknowledge the waiting commits"),))
-    if seen.read_only and context.commits_stalled and seen.semi_sync.wait_sessions:
+    if seen.read_only and context.commits is Commits.STALLED and seen.semi_sync.wait_sessions:
         # An administrator wrote during an account change. This commit blocks the changes that let replicas in.
         if seen.semi_sync.clients < state.source_acks:
             return LocalPlan((do.Fence("a commit on the read-only primary waits for replicas that cannot connect"),))
@@ -166,7 +167,7 @@ def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalConte
     An outsider that hangs is disconnected, so that commits need not wait for it any more."""
     is_demoted = state.phase is Phase.SWITCHOVER and seen.semi_sync.wait_sessions > 0  # FLUSH works if read-only
     able = (seen.writable or is_demoted) and seen.semi_sync.clients >= state.source_acks
-    is_due = context.commits_stalled or context.replica_connected or (context.tests_commit and seen.writable)
+    is_due = context.commits is not Commits.FLOWING or (context.due.commit_test and seen.writable)
     flush = (do.FlushPendingAcks(),) if able and is_due else ()
     return (do.DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
 
@@ -184,7 +185,9 @@ def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalCon
             return counting
         free: tuple[do.Action, ...] = (do.FreeWriters(),) if context.held_up else ()
         acks = state.source_acks + context.outside_acks  # the last commits must not wait for an outsider that has left
-        fewer = (do.BecomeSource(acks),) if context.confirmed and 0 < acks < seen.semi_sync.waits_for else ()
+        fewer = (
+            (do.BecomeSource(acks),) if context.authority.is_confirmed and 0 < acks < seen.semi_sync.waits_for else ()
+        )
         return LocalPlan(
             (*fewer, *_flush_acks(state, seen, context), *free, do.StopWriting()), note="finishes its writes"
         )

@@ -10,7 +10,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import Data, LocalContext, LocalPlan, Suitability
 from raftctl.planner.semi_sync.forgetting import (
     catch_up,
     keep_syncing,
@@ -61,7 +61,7 @@ def _can_apply(channel: Channel | None, context: LocalContext) -> bool:
     A retry is safe, because MySQL skips the GTIDs that it has already applied."""
     if channel is None or channel.applier_running:
         return False
-    return channel.applier_error_code == 0 or (context.retry_applier and channel.applier_error_code not in DIVERGED)
+    return channel.applier_error_code == 0 or (context.due.applier_retry and channel.applier_error_code not in DIVERGED)
 
 
 def _was_stopped(channel: Channel | None) -> bool:
@@ -91,13 +91,14 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan((do.SourceOff(),), note="stops waiting for acknowledgements")
     if kept := keep_settings(seen):
         return LocalPlan(kept)
-    if not context.confirmed:
+    if not context.authority.is_confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
     uses_semi_sync = state.source_acks > 0 or acknowledges_ahead(state)
-    acknowledging = me in state.acknowledgers and uses_semi_sync and not context.unfit
-    if context.has_twin:  # its source would end the other member's connection, or it would skip transactions
+    acknowledging = me in state.acknowledgers and uses_semi_sync and context.suitability is Suitability.FIT
+    if context.suitability is Suitability.TWIN:
+        # Its source would end the other member's connection, or it would skip transactions.
         return LocalPlan((do.StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
-    is_sound = not (context.incomplete or (context.lost and has_lost_its_data(state, me, seen)))
+    is_sound = not (context.data is Data.INCOMPLETE or (context.lost and has_lost_its_data(state, me, seen)))
     if context.forgot and is_sound and (replacing := replace_relay_log(state, me, seen, context)):
         return replacing
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
@@ -132,12 +133,12 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     """Plan to replicate from the right source, after a rebuild if that is needed."""
     is_new = me in state.joining and me not in state.sync_set
     is_lost = _was_reset(state, seen) if context.forgot and not context.lost else has_lost_its_data(state, me, seen)
-    if context.incomplete or (is_lost and not is_new):
+    if context.data is Data.INCOMPLETE or (is_lost and not is_new):
         earlier = state.required_gtids & seen.gtid_executed
         lost = "its data were reset to an older state" if earlier else "its data are gone"
-        why = INCOMPLETE if context.incomplete else lost
+        why = INCOMPLETE if context.data is Data.INCOMPLETE else lost
         return _stop_and_rebuild(state, me, seen, why)  # the leader drops it from the sync set once it stops receiving
-    if context.unverified:
+    if context.data is Data.UNVERIFIED:
         return LocalPlan(note="checks the cloned data")
     if state.rebuilds.get(me) == seen.server_uuid and me not in state.sync_set:
         return _stop_and_rebuild(state, me, seen, "requested")

@@ -16,7 +16,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.high_water import accepting_loss
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
-from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
+from raftctl.planner.plans import Authority, Commits, LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ClusterView, Seen
@@ -178,7 +178,7 @@ class ReopenUnconfirmed(Rules):
     """R8: let a restarted controller enable writes on an unconfirmed state."""
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-        return decide_local(state, me, seen, replace(context, confirmed=True, lease_valid=True))
+        return decide_local(state, me, seen, replace(context, authority=Authority.LEASED))
 
 
 class _Dropping(Rules):
@@ -309,7 +309,7 @@ class NeverNudges(Rules):
     """Never flush, so that commits with lost acknowledgements wait for the next write."""
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-        return decide_local(state, me, seen, replace(context, commits_stalled=False, replica_connected=False))
+        return decide_local(state, me, seen, replace(context, commits=Commits.FLOWING))
 
 
 class HungUpIsLost(Rules):

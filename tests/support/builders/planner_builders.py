@@ -16,7 +16,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import LocalContext
+from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.view import ClusterView, Seen
 
 UUIDS = {letter: f"{letter * 8}-0000-0000-0000-000000000000".lower() for letter in "ABCDEF"}
@@ -175,7 +175,7 @@ def a_context(**changes: Any) -> LocalContext:
     """Confirmed, with a lease, nobody locked. `changes` are fields of the context or of its proofs."""
     proofs: dict[str, Any] = {"locked": (), "source_acks": 1, "accounts": 0}
     proofs |= {name: changes.pop(name) for name in Proofs.__struct_fields__ if name in changes}
-    return LocalContext(**({"confirmed": True, "lease_valid": True} | changes), proofs=Proofs(**proofs))
+    return LocalContext(**({"authority": Authority.LEASED} | changes), proofs=Proofs(**proofs))
 
 
 # --- reports and views ------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import LocalContext
+from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.semi_sync.local import decide_local
 from tests.simulation.cluster.mysqld import Mysqld, Transaction
 from tests.support.builders.planner_builders import a_change, a_state
@@ -59,7 +59,7 @@ class Host:
         """The actions that change something.
 
         StartApplier is also chosen if the applier runs already."""
-        context = LocalContext(confirmed=True, lease_valid=True, proofs=self.proofs)
+        context = LocalContext(authority=Authority.LEASED, proofs=self.proofs)
         actions = decide_local(self.state, self.me, self.mine.observe(clients=1, donates=False), context).actions
         return tuple(a for a in actions if not (isinstance(a, do.StartApplier) and self.mine.applier_running))
 

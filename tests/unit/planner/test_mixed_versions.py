@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import Engine, Phase
 from raftctl.planner.engines import rules_for
+from raftctl.planner.plans import Data, GroupContext
 from raftctl.planner.refusal import Reason
 from tests.support.builders.planner_builders import a_change, a_context, a_replica, a_report, a_state, a_view
 from tests.unit.planner.group.test_group_requests import RULES, STATE, seen_by
@@ -47,6 +48,6 @@ def test_the_old_series_wins_a_failover_unless_it_lacks_a_write(engine, on_db2, 
 
 
 def test_a_member_that_is_too_old_for_its_group_neither_joins_nor_clones():
-    context = a_context(newer_primary=NEW, incomplete=True)
+    context = a_context(data=Data.INCOMPLETE, group=GroupContext(newer_primary=NEW))
     plan = RULES.decide_local(STATE, "db2", a_replica(channel=None, version=OLD), context)
     assert (plan.actions, OLD in plan.note, NEW in plan.note) == ((), True, True)

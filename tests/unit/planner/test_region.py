@@ -14,7 +14,7 @@ from raftctl.errors import UsageError
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForceReason, judge_again, judge_force
 from raftctl.planner.local import actions as do
-from raftctl.planner.plans import LocalContext
+from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.region import members_in, plan_swap
 from raftctl.planner.survivor_probe import SurvivorProbe
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, replica_mysqld
@@ -80,7 +80,7 @@ def test_one_entry_swaps_roles_and_votes(engine):
 )
 def test_the_new_primary_first_leaves_the_old_one_which_may_still_write(engine, first):
     after = forced(judged(*FAR), replace(STATE, engine=engine))
-    context = LocalContext(confirmed=True, lease_valid=True)
+    context = LocalContext(authority=Authority.LEASED)
     assert rules_for(engine).decide_local(after, "db4", alive("db4").mysql, context).actions[0] == first
 
 

@@ -15,6 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.local import actions as do
+from raftctl.planner.plans import Commits
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.sync_set import BLOCKED_SECONDS, GONE_SECONDS
@@ -214,7 +215,7 @@ def test_the_sync_set_does_not_shrink_while_a_commit_could_be_acknowledged(view:
 
 def test_commits_that_no_member_can_acknowledge_end_with_an_error() -> None:
     waiting = a_source(owned="A:101", waiting=1, clients=0)
-    context = a_context(locked=("db2",), commits_stalled=True)
+    context = a_context(locked=("db2",), commits=Commits.STALLED)
     (action,) = decide_local(LOCKED, "db1", waiting, context).actions
     assert isinstance(action, do.Fence)
     lowering = a_state(data=2, locked=("db2",), settings=Settings(durability_policy="available"))

@@ -11,6 +11,7 @@ from raftctl.cluster.facts import Fitness
 from raftctl.cluster.observation import OtherChannel, ReplicationOptions
 from raftctl.cluster.state import ClusterState, MemberRole, Pause
 from raftctl.planner.local import actions as do
+from raftctl.planner.plans import Suitability
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, infeasible
 from raftctl.planner.semi_sync.local import decide_local
@@ -56,7 +57,7 @@ def actions(state: ClusterState, seen: Any, **context: Any) -> tuple[do.Action, 
 
 
 def test_it_stops_acknowledging_before_the_leader_acts() -> None:
-    assert actions(STEADY, a_replica(), unfit=True) == (do.SetAcknowledging(on=False),)
+    assert actions(STEADY, a_replica(), suitability=Suitability.UNFIT) == (do.SetAcknowledging(on=False),)
 
 
 def test_it_leaves_the_sync_set_and_goes_on_replicating_outside() -> None:
@@ -118,7 +119,7 @@ def test_a_switchover_ends_if_its_target_becomes_unfit(fitness: Fitness, command
 
 
 def test_it_is_rebuilt_unasked_only_while_writes_wait_for_it() -> None:
-    known = {"unfit": True, "rebuildable": True, "primary_executed": gtids("A:1-100")}
+    known = {"suitability": Suitability.UNFIT, "rebuildable": True, "primary_executed": gtids("A:1-100")}
     assert [type(one) for one in actions(a_state(sync_set=("db1",)), STOPPED, **known)] == [do.Rebuild]
     assert actions(ADMITTED, FOLLOWING, **known) == ()
 

@@ -14,7 +14,7 @@ from raftctl.planner.group.settings import missing_certificates, online_settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Fence
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import LocalContext
+from raftctl.planner.plans import Authority, Closure, Data, Due, GroupContext, LocalContext
 from raftctl.planner.refusal import Reason
 from tests.support.builders.planner_builders import (
     a_change,
@@ -33,9 +33,9 @@ LOST = a_change(Phase.FAILOVER, engine=Engine.GROUP)
 OUTSIDE = a_replica(channel=None)
 STATE: ClusterState = a_state(engine=Engine.GROUP)
 COMPARED = LocalContext(
-    confirmed=True, lease_valid=False, proofs=Proofs(asked_epoch=STATE.epoch, primary_executed=OUTSIDE.holds)
+    authority=Authority.CONFIRMED, proofs=Proofs(asked_epoch=STATE.epoch, primary_executed=OUTSIDE.holds)
 )
-HALF_COPIED = LocalContext(confirmed=True, lease_valid=False, incomplete=True, proofs=Proofs(stopped_epoch=LOST.epoch))
+HALF_COPIED = LocalContext(authority=Authority.CONFIRMED, proofs=Proofs(stopped_epoch=LOST.epoch), data=Data.INCOMPLETE)
 
 
 def test_a_member_with_an_unfinished_clone_reports_but_never_founds() -> None:
@@ -106,7 +106,7 @@ def test_a_client_does_not_keep_a_founder_from_applying_what_it_received() -> No
     seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=state.accounts, locked=state.locked)
     for held_up in (False, True):
-        context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, held_up=held_up)
+        context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, held_up=held_up)
         assert decide_local(state, "db1", seen, context).actions == ((do.FreeApplier(),) if held_up else ())
 
 
@@ -252,7 +252,7 @@ def test_a_member_that_joined_with_an_unfinished_clone_leaves_to_be_rebuilt() ->
 def test_an_empty_member_copies_the_data_unless_the_group_is_new(required: str, executed: str, action: type) -> None:
     state = a_state(engine=Engine.GROUP, required_gtids=gtids(required))
     proofs = Proofs(accounts=state.accounts, locked=(), primary_executed=gtids(executed))
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs)
     empty = a_replica(executed="", channel=None)
     (found,) = decide_local(state, "db3", empty, context).actions
     assert isinstance(found, action)
@@ -278,7 +278,7 @@ def actions(
     )
     proofs = Proofs(accounts=state.accounts, locked=())
     context = LocalContext(
-        confirmed=True, lease_valid=False, password_in_use=password_in_use, proofs=proofs, disk_stalled=disk_stalled
+        authority=Authority.CONFIRMED, password_in_use=password_in_use, proofs=proofs, disk_stalled=disk_stalled
     )
     return decide_local(state, "db1", msgspec.structs.replace(OUTSIDE, server_uuid="u", group=group), context).actions
 
@@ -345,7 +345,7 @@ def test_what_acknowledged_writes_depend_on_is_restored() -> None:
         persisted_settings=("super_read_only",),
     )
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, accounts_due=True)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, due=Due(accounts_check=True))
     members = tuple((name, STATE.members[name].uid) for name in STATE.members)
     assert decide_local(STATE, "db2", seen, context).actions == (
         do.KeepSettings(("sync_binlog = 0",), changed=("sync_binlog",)),
@@ -362,7 +362,7 @@ def test_clients_that_block_an_elected_primary_are_ended() -> None:
         me = GroupMember(OUTSIDE.server_uuid, "db2:3306", GroupState.ONLINE, is_primary=is_primary)
         seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
         proofs = Proofs(accounts=STATE.accounts, locked=())
-        context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, held_up=True)
+        context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, held_up=True)
         assert decide_local(STATE, "db2", seen, context).actions == ended
 
 
@@ -373,7 +373,7 @@ def test_a_member_whose_group_hangs_is_restarted_unless_failover_is_off() -> Non
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
     seen = msgspec.structs.replace(OUTSIDE, read_only=False, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, stall=Stall("commit", 60.0, ""))
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, stall=Stall("commit", 60.0, ""))
     for state, ended in ((STATE, (do.LeaveGroup(kill=True),)), (paused, ()), (by_hand, ())):
         assert decide_local(state, "db1", seen, context).actions == ended
 
@@ -384,7 +384,7 @@ def test_an_elected_primary_that_cannot_apply_gives_way_if_a_majority_is_left(si
     others = [GroupMember(f"u{n}", f"db{n}:3306", GroupState.ONLINE, is_primary=False) for n in range(2, size + 1)]
     seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me, *others)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, stall=Stall("innodb", 20.0, ""))
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, stall=Stall("innodb", 20.0, ""))
     assert (do.LeaveGroup(kill=True) in decide_local(STATE, "db1", seen, context).actions) == gives_way
 
 
@@ -393,14 +393,14 @@ def test_a_primary_finds_out_whether_its_group_works(is_due: bool) -> None:
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
     seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, tests_commit=is_due)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, due=Due(commit_test=is_due))
     assert decide_local(STATE, "db1", seen, context).actions == ((do.FlushPendingAcks(),) if is_due else ())
 
 
 @pytest.mark.parametrize("needs_purged", [True, False])
 def test_a_member_that_needs_purged_binary_logs_is_rebuilt_by_raftctl_and_not_by_mysql(needs_purged: bool) -> None:
     proofs = Proofs(accounts=STATE.accounts, locked=(), primary_executed=OUTSIDE.holds)
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, needs_purged=needs_purged)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, group=GroupContext(needs_purged=needs_purged))
     (action,) = decide_local(STATE, "db2", OUTSIDE, context).actions
     assert isinstance(action, do.Rebuild) == needs_purged
 
@@ -413,7 +413,7 @@ def test_clients_that_lock_tables_on_the_old_primary_are_ended(elected: bool) ->
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=not elected)
     group = GroupView(OUTSIDE.server_uuid, members=(me,))
     seen = msgspec.structs.replace(OUTSIDE, group=group, read_only=False, super_read_only=elected)
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=Proofs(), accounts_due=True)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=Proofs(), due=Due(accounts_check=True))
     assert decide_local(state, "db1", seen, context).actions == (do.FreeWriters(),), "MySQL refuses all others"
 
 
@@ -426,7 +426,7 @@ def test_a_backup_does_not_keep_the_last_of_two_members_from_going_on() -> None:
         for uuid, name, state in (("u1", "db1", GroupState.UNREACHABLE), ("u2", "db2", GroupState.ONLINE))
     )
     seen = msgspec.structs.replace(OUTSIDE, server_uuid="u2", group=GroupView("u2", members=members))
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=Proofs(accounts=alone.accounts, locked=()))
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=Proofs(accounts=alone.accounts, locked=()))
     assert decide_local(alone, "db2", seen, context).actions == (do.FreeAccounts(), do.LockAccounts(("db1",)))
 
 
@@ -460,7 +460,7 @@ def test_a_secondary_that_was_opened_refuses_writes_again(
     group = GroupView(OUTSIDE.server_uuid, members=(me,))
     seen = msgspec.structs.replace(OUTSIDE, group=group, read_only=read_only, super_read_only=False)
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, was_super_read_only=was_on)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, was_super_read_only=was_on)
     on = do.KeepSettings(("super_read_only = 0",), changed=("super_read_only",))
     assert decide_local(STATE, name, seen, context).actions == ((on,) if closes else ())
     change = a_change(Phase.SWITCHOVER, engine=Engine.GROUP, target="db3")
@@ -498,7 +498,9 @@ def test_a_primary_that_stays_read_only_is_opened() -> None:
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
     seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=proofs, stays_closed=True)
+    context = LocalContext(
+        authority=Authority.CONFIRMED, proofs=proofs, group=GroupContext(closure=Closure.UNEXPLAINED)
+    )
     assert decide_local(STATE, "db1", seen, context).actions == (do.EnableWrites(0),)
     paused = msgspec.structs.replace(STATE, paused=Pause("a person has closed it", "dba", 0))
     assert decide_local(paused, "db1", seen, context).actions == ()
@@ -536,7 +538,7 @@ def test_a_member_that_was_async_ends_that_replication_before_it_joins() -> None
 
 def test_what_a_replica_received_after_the_comparison_is_not_errant() -> None:
     earlier = Proofs(asked_epoch=STATE.epoch, primary_executed=gtids("A:1"), receiver_epoch=STATE.epoch)
-    context = LocalContext(confirmed=True, lease_valid=False, proofs=earlier)
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=earlier)
     assert decide_local(STATE, "db3", a_replica(), context).actions == (do.StopReceiver(),)
     stopped = a_replica(channel=a_channel(receiver="OFF"))
     assert decide_local(STATE, "db3", stopped, context).actions == (do.AskPrimary("db1"),)

@@ -21,7 +21,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings, amend
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
-from raftctl.planner.plans import LocalPlan
+from raftctl.planner.plans import Authority, Closure, GroupContext, LocalPlan
 from raftctl.planner.refusal import Reason
 from tests.support.builders.planner_builders import (
     a_change,
@@ -120,7 +120,7 @@ def test_a_lock_is_ended_first_if_writes_wait_for_the_member(
 def test_a_new_primary_ends_the_lock_that_blocks_its_backlog(confirmed: bool, read_only: bool) -> None:
     group = a_group("db2", primary="db2", gtid_received=gtids("A:1-200"))
     seen = seen_in(group, read_only=read_only, super_read_only=read_only)
-    context = replace(a_context(held_up=True), confirmed=confirmed)
+    context = a_context(authority=Authority.LEASED if confirmed else Authority.UNCONFIRMED, held_up=True)
     assert rules.decide_local(STATE, "db2", seen, context).actions[0] == do.FreeApplier()
 
 
@@ -357,7 +357,9 @@ def test_writes_are_held_if_the_target_of_a_switchover_leaves() -> None:
 @pytest.mark.parametrize("held", [True, False], ids=["held", "it applies its backlog"])
 def test_a_held_primary_whose_group_hangs_is_restarted(held: bool) -> None:
     """No member can join it otherwise."""
-    context = a_context(stall=Stall("commit", 60.0, ""), writes_held=held)
+    context = a_context(
+        stall=Stall("commit", 60.0, ""), group=GroupContext(closure=Closure.HELD if held else Closure.NONE)
+    )
     assert rules.decide_local(STATE, "db1", seen_in(ALONE, **CLOSED), context).actions == (KILL if held else ())
 
 
@@ -371,7 +373,7 @@ def test_the_leader_admits_members_to_a_primary_whose_writes_are_held() -> None:
 
 def test_a_primary_whose_writes_are_held_repairs_what_keeps_a_member_from_joining() -> None:
     flush = gtids("B:1")
-    seen, context = seen_in(ALONE, **CLOSED), a_context(writes_held=True)
+    seen, context = seen_in(ALONE, **CLOSED), a_context(group=GroupContext(closure=Closure.HELD))
     plan = amend(LocalPlan(), STATE, seen, MySQLState.FENCED, context, Findings(missing=flush))
     assert plan.actions == (do.CommitEmpty(flush, as_primary=True),)
 
@@ -477,7 +479,9 @@ def test_harmless_transactions_of_a_second_group_do_not_hold_back_the_rebuild() 
 def test_a_failover_never_takes_the_gtids_of_a_second_group_for_the_real_ones() -> None:
     state, seen = a_change(Phase.FAILOVER, engine=Engine.GROUP), outside(is_foreign=True, foreign_gtids=gtids("A:100"))
     for confirmed in (True, False):
-        context = a_context(confirmed=confirmed, stopped_epoch=state.epoch)
+        context = a_context(
+            authority=Authority.LEASED if confirmed else Authority.UNCONFIRMED, stopped_epoch=state.epoch
+        )
         has_promised = rules.promised_epoch(state, "db3", seen, context) == state.epoch
         assert has_promised == bool(rules.decide_local(state, "db3", seen, context).errant) == confirmed
 

@@ -16,7 +16,7 @@ from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Paus
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import Explanation
 from raftctl.planner.local.actions import LeaveGroup
-from raftctl.planner.plans import LocalContext, Start, Verdict
+from raftctl.planner.plans import Authority, LocalContext, Start, Verdict
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.planner.view import ClusterView
@@ -191,7 +191,7 @@ def test_a_primary_whose_disk_is_full_is_replaced() -> None:
     assert (begun.target, "has been full" in begun.why) == ("db3", True)
     changing = applied(STATE, begun)
     for full, kills in ((True, True), (False, False)):
-        context = LocalContext(confirmed=True, lease_valid=False, disk_stalled=full)
+        context = LocalContext(authority=Authority.CONFIRMED, disk_stalled=full)
         actions = RULES.decide_local(changing, "db1", seen_by("db1"), context).actions
         assert (LeaveGroup(kill=True) in actions) == kills
 

@@ -13,7 +13,7 @@ from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.controller.api.role import Verdict, replica_verdict
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import CatchUp
+from raftctl.planner.plans import CatchUp, Data
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.semi_sync.catch_up import TURN_SECONDS, Limits, Relaxation
 from raftctl.planner.semi_sync.failover import choose, consider_failover
@@ -125,7 +125,7 @@ def test_data_decide_first_then_the_backlog_then_priority(db2, db3, chosen):
 def test_a_member_with_spoiled_data_counts_as_fenced_only_for_an_accepted_loss_and_gets_no_reads():
     state, seen = a_change(Phase.FAILOVER), a_replica(channel=a_channel(receiver="OFF"))
     accepted = applied(state, failover_acceptance("db1", state.epoch, by="dba", why=""))
-    context = a_context(incomplete=True, stopped_epoch=state.epoch)
+    context = a_context(stopped_epoch=state.epoch, data=Data.INCOMPLETE)
     assert [promised_epoch(one, "db3", seen, context) for one in (state, accepted)] == [0, state.epoch]
     facts = replace(a_report("db3", state=STEADY).mysql, incomplete=True)
     assert replica_verdict(facts, 60.0, confirmed=False) is Verdict.NO

@@ -12,7 +12,7 @@ from raftctl.cluster.observation import MySQLObservation, ReplicationOptions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
-from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
+from raftctl.planner.plans import Authority, CatchUp, Commits, Data, Due, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
 from raftctl.planner.semi_sync.replica import INCOMPLETE
 from tests.support.builders.planner_builders import (
@@ -42,7 +42,7 @@ ADMITTED = a_state(sync_set=("db1", "db2"))
 SILENT = a_semi_sync(replica_enabled=False)
 JOINER = a_state(sync_set=("db1", "db2"), joining=("db3",))
 REBUILT = a_state(sync_set=("db1", "db2"), rebuilds={"db3": UUIDS["B"]})
-UNCONFIRMED = a_context(confirmed=False)
+UNCONFIRMED = a_context(authority=Authority.UNCONFIRMED)
 HANGING = {"read_only": False, "super_read_only": True}  # `SET GLOBAL super_read_only = ON` still waits
 FENCE = do.Fence
 ENABLE = (do.BecomeSource(1), do.EnableWrites(1))
@@ -99,10 +99,10 @@ CASES = {
         a_context(locked=None),
     ),
     "a primary with half copied data stays read-only": Case(
-        STEADY, "db1", a_replica(channel=None), (), a_context(incomplete=True)
+        STEADY, "db1", a_replica(channel=None), (), a_context(data=Data.INCOMPLETE)
     ),
     "a primary with unchecked cloned data stays read-only": Case(
-        STEADY, "db1", a_replica(channel=None), (), a_context(unverified=True)
+        STEADY, "db1", a_replica(channel=None), (), a_context(data=Data.UNVERIFIED)
     ),
     "a primary without acknowledging replicas stays read-only": Case(
         STEADY, "db1", a_replica(channel=None, semi_sync=SILENT), (do.BecomeSource(1),)
@@ -112,7 +112,7 @@ CASES = {
         "db1",
         a_source(waiting=1, clients=0, donates=True),
         (FENCE("a CLONE from this server waits for commits that no replica can acknowledge"),),
-        a_context(commits_stalled=True),
+        a_context(commits=Commits.STALLED),
     ),
     "a promoted member that is alone in the sync set stays read-only": Case(
         a_state(primary="db2", phase=Phase.PROMOTING, sync_set=("db2",)),
@@ -121,10 +121,10 @@ CASES = {
         (do.BecomeSource(1),),
     ),
     "waiting commits without a CLONE are not ended": Case(
-        STEADY, "db1", a_source(waiting=1, clients=0), (), a_context(commits_stalled=True)
+        STEADY, "db1", a_source(waiting=1, clients=0), (), a_context(commits=Commits.STALLED)
     ),
     "a primary without a lease stays read-only": Case(
-        STEADY, "db1", a_replica(channel=None), (), a_context(lease_valid=False)
+        STEADY, "db1", a_replica(channel=None), (), a_context(authority=Authority.CONFIRMED)
     ),
     "a primary without a confirmed state stays read-only": Case(
         STEADY, "db1", a_replica(channel=None), (), UNCONFIRMED
@@ -171,7 +171,11 @@ CASES = {
         a_context(held_up=True),
     ),
     "without a lease it only stops receiving and applies": Case(
-        AFTER_FAILOVER, "db2", a_replica(), (do.StopReceiver(), do.WaitApplied()), a_context(lease_valid=False)
+        AFTER_FAILOVER,
+        "db2",
+        a_replica(),
+        (do.StopReceiver(), do.WaitApplied()),
+        a_context(authority=Authority.CONFIRMED),
     ),
     "sessions that block account statements are ended before it enables writes": Case(
         a_state(phase=Phase.PROMOTING, primary="db2", locked=("db1",), sync_set=("db2", "db3")),
@@ -247,17 +251,17 @@ CASES = {
         OUT, "db1", a_source(), (do.LockAccounts(("db3",)),)
     ),
     "commits that wait for long are flushed": Case(
-        STEADY, "db1", a_source(waiting=1), (do.FlushPendingAcks(),), a_context(commits_stalled=True)
+        STEADY, "db1", a_source(waiting=1), (do.FlushPendingAcks(),), a_context(commits=Commits.STALLED)
     ),
     "a replica that connects while commits wait is noticed at once": Case(
-        STEADY, "db1", a_source(waiting=1), (do.FlushPendingAcks(),), a_context(replica_connected=True)
+        STEADY, "db1", a_source(waiting=1), (do.FlushPendingAcks(),), a_context(commits=Commits.REPLICA_CONNECTED)
     ),
     "the flush comes before the slow removal of the old channel": Case(
         SERVING,
         "db2",
         a_source(waiting=1, channel=a_channel(receiver="OFF")),
         (do.FlushPendingAcks(), do.ForgetSource()),
-        a_context(commits_stalled=True),
+        a_context(commits=Commits.STALLED),
     ),
     "changed durability settings are restored": Case(
         STEADY,
@@ -299,14 +303,14 @@ CASES = {
         "db1",
         a_source(),
         (LOOK_FOR_ACCOUNTS,),
-        a_context(accounts_due=True),
+        a_context(due=Due(accounts_check=True)),
     ),
     "replicas check them too, because any may be promoted": Case(
         STEADY,
         "db2",
         a_replica(),
         (LOOK_FOR_ACCOUNTS,),
-        a_context(accounts_due=True),
+        a_context(due=Due(accounts_check=True)),
     ),
     "an applier that stopped with an error is not restarted at once": Case(
         STEADY, "db2", a_replica(channel=a_channel(applier_running=False, applier_error_code=1317)), ()
@@ -316,14 +320,14 @@ CASES = {
         "db2",
         a_replica(channel=a_channel(applier_running=False, applier_error_code=1317)),
         (do.StartApplier(),),
-        a_context(retry_applier=True),
+        a_context(due=Due(applier_retry=True)),
     ),
     "an applier whose data differ from the primary's is not restarted": Case(
         STEADY,
         "db2",
         a_replica(channel=a_channel(applier_running=False, applier_error_code=1062)),
         (),
-        a_context(retry_applier=True),
+        a_context(due=Due(applier_retry=True)),
     ),
     "persisted settings are reset on a replica too": Case(
         STEADY,
@@ -361,14 +365,14 @@ CASES = {
         "db1",
         a_source(waiting=1),
         (do.FlushPendingAcks(), do.StopWriting()),
-        a_context(commits_stalled=True),
+        a_context(commits=Commits.STALLED),
     ),
     "a waiting commit is flushed on a read-only primary, too": Case(
         SWITCHOVER,
         "db1",
         a_source(waiting=1, read_only=True, super_read_only=True),
         (do.FlushPendingAcks(), do.StopWriting()),
-        a_context(commits_stalled=True),
+        a_context(commits=Commits.STALLED),
     ),
     "super_read_only alone is not enough to be quiet": Case(
         SWITCHOVER, "db1", a_source(**HANGING), (do.StopWriting(),)
@@ -568,17 +572,17 @@ CASES = {
         "db3",
         a_replica(executed="", channel=None),
         (do.SetAcknowledging(on=False),),
-        a_context(incomplete=True),
+        a_context(data=Data.INCOMPLETE),
     ),
     "before an interrupted CLONE is repeated, the member stops receiving": Case(
-        OUT, "db3", a_replica(executed="", semi_sync=SILENT), (do.StopReceiver(),), a_context(incomplete=True)
+        OUT, "db3", a_replica(executed="", semi_sync=SILENT), (do.StopReceiver(),), a_context(data=Data.INCOMPLETE)
     ),
     "an interrupted CLONE is repeated, whatever GTIDs are there": Case(
         ADMITTED,
         "db3",
         a_replica(executed="", received="A:1-100", channel=a_channel(receiver="OFF"), semi_sync=SILENT),
         (do.Rebuild("db1", INCOMPLETE),),
-        a_context(incomplete=True),
+        a_context(data=Data.INCOMPLETE),
     ),
     "extra transactions are removed by a rebuild": Case(
         ADMITTED,
@@ -713,7 +717,7 @@ CASES = {
         a_context(primary_executed=gtids("A:1-100"), receiver_epoch=1),
     ),
     "an outsider is counted at once, even without a lease": Case(
-        STEADY, "db1", a_source(), (do.RaiseAcks(2),), a_context(outside_acks=1, confirmed=False, lease_valid=False)
+        STEADY, "db1", a_source(), (do.RaiseAcks(2),), a_context(authority=Authority.UNCONFIRMED, outside_acks=1)
     ),
     "an outsider is also counted while a switchover drains the sessions": Case(
         SWITCHOVER, "db1", a_source(), (do.RaiseAcks(2),), a_context(outside_acks=1, is_draining=True)
@@ -737,14 +741,14 @@ CASES = {
         "db1",
         a_source(read_only=True, waiting=1),
         (do.FlushPendingAcks(),),
-        a_context(commits_stalled=True, locked=None),
+        a_context(locked=None, commits=Commits.STALLED),
     ),
     "a commit that keeps the replicas of a closed primary out is ended": Case(
         STEADY,
         "db1",
         a_source(read_only=True, waiting=1, clients=0),
         (FENCE("a commit on the read-only primary waits for replicas that cannot connect"),),
-        a_context(commits_stalled=True, locked=None),
+        a_context(locked=None, commits=Commits.STALLED),
     ),
     "nothing is done before the bootstrap": Case(ClusterState(), "db1", a_source(), ()),
 }
@@ -880,5 +884,5 @@ def test_errant_transactions_of_a_replica_are_never_removed() -> None:
 def test_a_new_primary_that_waits_for_replicas_checks_their_accounts() -> None:
     state = a_state(phase=Phase.PROMOTING, sync_set=("db1",))
     seen = a_source(clients=0, read_only=True, super_read_only=True)
-    plan = decide_local(state, "db1", seen, a_context(accounts_due=True))
+    plan = decide_local(state, "db1", seen, a_context(due=Due(accounts_check=True)))
     assert [type(action) for action in plan.actions] == [do.CheckAccounts]
