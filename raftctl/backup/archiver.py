@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
 from raftctl.backup import server_settings
-from raftctl.backup.catalog import Catalog, ForeignRepository, History, Segment
+from raftctl.backup.catalog import BackupHistory, Catalog, ForeignRepository, Segment
 from raftctl.backup.expiry import is_overdue
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
@@ -60,7 +60,7 @@ class Archiver:
     def __init__(self, site: Site) -> None:
         self._site, self._repository = site, site.repository
         self.catalog: Catalog = self._repository.catalog()
-        self.history: History | None = None
+        self.history: BackupHistory | None = None
         self._segment: Segment | None = None
         self._file: IO[bytes] = tempfile.TemporaryFile(dir=site.scratch, buffering=1 << 20)  # noqa: SIM115
         self._closes = Deadline(0.0)
@@ -115,7 +115,7 @@ class Archiver:
         self._store(segment)
         return not copied.is_full
 
-    def _history_for(self, order: Order, now: float) -> History:
+    def _history_for(self, order: Order, now: float) -> BackupHistory:
         if not self.catalog.history_for(order, now).snapshot and self.history is not None:
             self.reload()
         history = self.catalog.history_for(order, round(now, 6))
@@ -124,7 +124,7 @@ class Archiver:
             self.catalog.add(history := self._repository.put(history))
         return history
 
-    def _segment_after(self, history: History, archived: GTIDSet, settings: str) -> Segment:
+    def _segment_after(self, history: BackupHistory, archived: GTIDSet, settings: str) -> Segment:
         """Return the open segment if it ends with `archived` and has these settings, or else a new one."""
         segment, before = self._segment, archived - history.gtids
         if segment is None or (segment.history, segment.before | segment.gtids) != (history.history, before):

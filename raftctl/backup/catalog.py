@@ -30,7 +30,7 @@ class Stored(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     snapshot: str = ""
 
 
-class History(Stored, frozen=True, kw_only=True, tag="history"):
+class BackupHistory(Stored, frozen=True, kw_only=True, tag="history"):
     """It begins at the time `began`, with the transactions `gtids`. For the last four fields, see `Lineage`."""
 
     history: str
@@ -44,7 +44,7 @@ class History(Stored, frozen=True, kw_only=True, tag="history"):
     loss_epoch: int = 0
 
     @classmethod
-    def new(cls, lineage: Lineage, epoch: int, gtids: GTIDSet, *, began: float, parent: str = "") -> History:
+    def new(cls, lineage: Lineage, epoch: int, gtids: GTIDSet, *, began: float, parent: str = "") -> BackupHistory:
         """Two members that begin the same history give it the same name."""
         name = hashlib.sha256(f"{lineage} {epoch} {parent}".encode()).hexdigest()[:8]
         return cls(
@@ -149,7 +149,7 @@ class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
     compared_at: float = 0.0
 
 
-AnyStored = History | Copy | Base | Segment | ServerSettings | Verification
+AnyStored = BackupHistory | Copy | Base | Segment | ServerSettings | Verification
 
 
 class Window(NamedTuple):
@@ -200,7 +200,7 @@ class Catalog:
     def __init__(self, stored: Iterable[AnyStored] = (), *, is_whole: bool = True) -> None:
         self.is_whole = is_whole
         self.stored: list[AnyStored] = []
-        self.histories: dict[str, History] = {}
+        self.histories: dict[str, BackupHistory] = {}
         self.settings: dict[str, ServerSettings] = {}
         self._segments: dict[str, Segment] = {}
         self._bases: list[Base] = []
@@ -210,7 +210,7 @@ class Catalog:
 
     def add(self, one: AnyStored) -> None:
         self.stored.append(one)
-        if isinstance(one, History):
+        if isinstance(one, BackupHistory):
             # Of two members that began it at once, each has described its segments relative to its own start.
             twin = self.histories.get(one.history, one)
             self.histories[one.history] = max(twin, one, key=lambda it: (it.gtids.count(), it.began))
@@ -379,7 +379,7 @@ class Catalog:
         a lost one and its successor, or production and a drill."""
         ordered = sorted(self.histories.values(), key=lambda one: one.began)
 
-        def cluster_of(one: History) -> tuple[str, int]:
+        def cluster_of(one: BackupHistory) -> tuple[str, int]:
             if not one.founded and (parent := self.histories.get(one.parent)) and parent.cluster_id == one.cluster_id:
                 return cluster_of(parent)
             return one.cluster_id, one.founded or next(it.founded for it in ordered if it.cluster_id == one.cluster_id)
@@ -402,13 +402,13 @@ class Catalog:
             left += [self.histories[name].parent for name in new]
         return found
 
-    def current(self, among: Collection[str] | None = None) -> History | None:
+    def current(self, among: Collection[str] | None = None) -> BackupHistory | None:
         """Return the history that began last. A child counts as later than its parent, whatever the clocks said.
 
         One that another has outlived does not count: it was a restore that was cancelled. Between several clusters,
         this is only a guess: see `latest.py`."""
 
-        def rank(one: History) -> tuple[float, int]:
+        def rank(one: BackupHistory) -> tuple[float, int]:
             began, depth = rank(self.histories[one.parent]) if one.parent in self.histories else (one.began, 0)
             return max(began, one.began), depth + 1
 
@@ -417,7 +417,7 @@ class Catalog:
         alive = [self.histories[name] for name in names if ends[name] >= max(ends.values()) - _ABANDONED_SECONDS]
         return max(alive, key=rank, default=None)
 
-    def history_for(self, order: Order, now: float) -> History:
+    def history_for(self, order: Order, now: float) -> BackupHistory:
         """Return the history that a cluster with a working primary continues. A new one has no `snapshot` yet.
 
         Raises ForeignRepository: an empty cluster must not bury the backups from which it is to be restored."""
@@ -427,21 +427,21 @@ class Catalog:
         if not own:
             if not self._admits(lineage, order.required):
                 raise ForeignRepository
-            return self._after_loss(order) or History.new(lineage, order.epoch, order.kept, began=now)
+            return self._after_loss(order) or BackupHistory.new(lineage, order.epoch, order.kept, began=now)
         last = max(own, key=lambda one: (one.epoch, one.began))
         # Of its own epoch, another member may have stored more than this report shows.
         if all(one.gtids <= order.executed for one in self._of(last.history) if one.epoch < order.epoch):
             return last
         return self._child(last.history, order, order.executed)
 
-    def _of(self, history: str) -> list[History | Base | Segment]:
+    def _of(self, history: str) -> list[BackupHistory | Base | Segment]:
         return [self.histories[history], *self.bases(history), *self.segments(history)]
 
-    def _child(self, parent: str, order: Order, survived: GTIDSet) -> History:
+    def _child(self, parent: str, order: Order, survived: GTIDSet) -> BackupHistory:
         common, began = self.archived(parent) & survived, self.complete_to(parent) + 0.001
-        return History.new(order.lineage, order.epoch, common, began=round(began, 6), parent=parent)
+        return BackupHistory.new(order.lineage, order.epoch, common, began=round(began, 6), parent=parent)
 
-    def _after_loss(self, order: Order) -> History | None:
+    def _after_loss(self, order: Order) -> BackupHistory | None:
         """Only what the primary had at its promotion is the parent's: it may have used lost numbers again since."""
         own = [name for name, one in self.histories.items() if order.lineage.is_same_cluster(one.lineage)]
         if (parent := self.current(own)) is None or not set(own) <= set(self.of_same_cluster(parent.history)):
@@ -488,7 +488,7 @@ class Catalog:
             if isinstance(one, Copy):
                 base = claimed.get(one.snapshot)
                 return is_expired(base) if base else one.at < now - _UNCLAIMED_SECONDS
-            if isinstance(one, History | ServerSettings) or one.history not in self.histories.keys() - spared:
+            if isinstance(one, BackupHistory | ServerSettings) or one.history not in self.histories.keys() - spared:
                 return False
             if isinstance(one, Verification):
                 return one.at < now - keep_seconds and one.base not in kept and one.serial < max(passed, default=0)

@@ -19,7 +19,7 @@ import msgspec
 from raftctl.backup import restore
 from raftctl.backup.archiver import Archiver
 from raftctl.backup.aside import SERVER_STALL_SECONDS, Aside, Progress
-from raftctl.backup.catalog import ForeignRepository, History, Route
+from raftctl.backup.catalog import BackupHistory, ForeignRepository, Route
 from raftctl.backup.event_statuses import Events, events_at
 from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
@@ -87,7 +87,7 @@ def _require_room_for(conn: Connection, size: int) -> None:
     require_room(Path(variables.read(conn, "datadir")), size - innodb_bytes(conn))
 
 
-class Standing(msgspec.Struct, frozen=True):
+class ArchiveVerdict(msgspec.Struct, frozen=True):
     """`is_foreign`: the repository refuses this cluster's transactions. `has_gap`: it could not restore them.
 
     `history`: the last one that the cluster has there."""
@@ -97,20 +97,20 @@ class Standing(msgspec.Struct, frozen=True):
     history: str = ""
 
 
-class JudgeArchive(Job[Standing], frozen=True, kw_only=True):
+class JudgeArchive(Job[ArchiveVerdict], frozen=True, kw_only=True):
     order: Order
 
-    def run(self, site: Site, progress: Progress) -> Standing:
+    def run(self, site: Site, progress: Progress) -> ArchiveVerdict:
         progress("reading the repository", None)
         catalog = site.repository.catalog()
         try:
             history = catalog.history_for(self.order, time.time())
         except ForeignRepository:
-            return Standing(is_foreign=True)
+            return ArchiveVerdict(is_foreign=True)
         if not history.snapshot:
             own = [name for name, one in catalog.histories.items() if self.order.lineage.is_same_cluster(one.lineage)]
-            return Standing(has_gap=True, history=history.parent or (own[0] if len(own) == 1 else ""))
-        return Standing(has_gap=catalog.summary(history.history).reaches_back is None, history=history.history)
+            return ArchiveVerdict(has_gap=True, history=history.parent or (own[0] if len(own) == 1 else ""))
+        return ArchiveVerdict(has_gap=catalog.summary(history.history).reaches_back is None, history=history.history)
 
 
 class TryWriting(Job[None], frozen=True, kw_only=True):
@@ -224,7 +224,7 @@ class BeginHistory(Job[None], frozen=True, kw_only=True):
         # Another host's clock may have dated the others, and no time may belong to two histories.
         began = round(max([time.time(), *map(catalog.complete_to, catalog.histories)]) + 0.001, 6)
         parent = self.route.history if self.route.history in catalog.histories else ""  # else another cluster has it
-        history = History.new(self.lineage, 0, self.route.gtids, began=began, parent=parent)
+        history = BackupHistory.new(self.lineage, 0, self.route.gtids, began=began, parent=parent)
         if history.history not in catalog.histories:
             site.repository.put(history)
 
@@ -250,7 +250,7 @@ class Install(Job[Installed], frozen=True, kw_only=True):
                 obstacles = tuple(copies.obstacles(copy))
                 copies.drop_account(copy)
                 before, process = clone.last_clone(conn), conn.server_pid()
-                clone_mark.save(directory, clone_mark.Mark(donor=""))
+                clone_mark.save(directory, clone_mark.CloneMark(donor=""))
                 _clone(site, conn, donor, progress)
             progress("starting mysqld on the restored data", None)
             with _restarted(site, process, progress) as conn:

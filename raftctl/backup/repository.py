@@ -18,7 +18,7 @@ import msgspec
 
 from raftctl.backoff import Backoff
 from raftctl.backup import latest
-from raftctl.backup.catalog import AnyStored, Base, Catalog, Copy, History, Segment, ServerSettings, Verification
+from raftctl.backup.catalog import AnyStored, BackupHistory, Base, Catalog, Copy, Segment, ServerSettings, Verification
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
 from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError, Restic
 from raftctl.backup.tags import from_tags, tags_of
@@ -28,7 +28,7 @@ from raftctl.waiting import Deadline, Patience
 
 logger = logging.getLogger(__name__)
 
-S = TypeVar("S", History, Copy, Base, Segment, ServerSettings, Verification)
+S = TypeVar("S", BackupHistory, Copy, Base, Segment, ServerSettings, Verification)
 T = TypeVar("T")
 
 # A living restic replaces its lock every 5 minutes, which counts as progress. After 30 minutes, a lock is stale.
@@ -39,7 +39,7 @@ _REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
 _AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
 # Release 1.2.0 takes a kind that it does not know for damage. So these have another tag, which it does not ask for.
 _NOTES: Final = {ServerSettings: "settings.json", Verification: "verification.json"}
-_FILES: Final = {History: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog", **_NOTES}
+_FILES: Final = {BackupHistory: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog", **_NOTES}
 _SKIPPED: Final = re.compile(r"Ignoring|could not load snapshot")  # restic only warns, and exits with 0
 _NO_LOCK: Final = re.compile(r"(Save|List|Load)\(<?lock|unable to create lock|already locked")
 _UNINDEXED: Final = r"not found in (?:repository|index|the index)"

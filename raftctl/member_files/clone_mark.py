@@ -14,7 +14,7 @@ from raftctl.member_files.state_file import StateFile
 FILE: Final = "rebuilding"
 
 
-class Mark(msgspec.Struct, frozen=True):
+class CloneMark(msgspec.Struct, frozen=True):
     """The record of an incomplete CLONE from `donor`.
 
     `before`: the last CLONE start time that MySQL showed before this CLONE began, "" if MySQL showed none.
@@ -30,7 +30,7 @@ class Mark(msgspec.Struct, frozen=True):
     is_cleared: bool = True
 
 
-_MARK: Final = StateFile(FILE, Mark, if_damaged=Mark(donor="", is_cleared=False), must_be_readable=True)
+_MARK: Final = StateFile(FILE, CloneMark, if_damaged=CloneMark(donor="", is_cleared=False), must_be_readable=True)
 load, save, remove = _MARK.load, _MARK.save, _MARK.remove
 
 

@@ -10,7 +10,7 @@ from raftctl.member_files import clone_mark
 from raftctl.member_files.state_file import StateFile
 
 
-class Relaxed(clone_mark.Mark, frozen=True):
+class Relaxed(clone_mark.CloneMark, frozen=True):
     """`boot`: the boot of the host whose memory has these commits. `first`: the first binary log with one of them.
 
     The other fields say where mysqld's logs are, so that they can be synced while it does not answer."""

@@ -50,7 +50,7 @@ from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import load_secrets
 from raftctl.member_files.forced_log import LogEnd
-from raftctl.member_files.restore_mark import HOLD, RELEASED, Mark
+from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark, RestorePhase
 from raftctl.mysql.profile import profile_for
 from raftctl.operations import restore_plan as rules
 from raftctl.operations.backup_jobs import run_on_member
@@ -85,7 +85,8 @@ class ClusterRestore:
         self._secrets = load_secrets(cluster.credentials / "secrets.json")
         self._command = rules.command_for(target)
         self._is_latest = target.is_present and not (target.history or target.cluster)
-        self._is_foreign = self._is_open = False
+        self._is_foreign = False
+        self._phase = RestorePhase.REVERSIBLE
         self.warnings: list[str] = []
         progress("asking every host", None)
         earlier = self._survey()
@@ -97,7 +98,7 @@ class ClusterRestore:
             self.plan: Plan = (
                 from_json(opened.plan.encode(), Plan) if opened.plan else self._run(PlanRestore(target=target))
             )
-            self._is_open = True
+            self._phase = RestorePhase.REOPENED
         else:
             try:
                 self._begin()
@@ -122,9 +123,9 @@ class ClusterRestore:
 
     def steps(self) -> list[Step]:
         wait = Step(self._wait, "waiting for the members", plan=["wait until all members have the restored data"])
-        if self._is_open:
+        if self._phase is RestorePhase.REOPENED:
             return [Step(self._drop_stale_logs), Step(self._release), wait]
-        route, is_stopped = self.plan.route, bool(self._mark.plan)
+        route, is_stopped = self.plan.route, self._phase is not RestorePhase.REVERSIBLE
         build = (
             f"build the data of {timestamp(self.plan.time)} on {self.primary}, from the base backup "
             f"{route.base.copy[:8]} and {(route.gtids - route.base.gtids).count()} transactions, and prove them"
@@ -151,7 +152,7 @@ class ClusterRestore:
 
     # --- looking ---------------------------------------------------------------------------------------
 
-    def _survey(self) -> Mark | None:
+    def _survey(self) -> RestoreMark | None:
         """Return the mark of a restore that must be finished."""
         for _ in Deadline(SETTLE_SECONDS).tries(1.0):
             self._ask_hosts()
@@ -174,8 +175,8 @@ class ClusterRestore:
     def _ask_hosts(self) -> None:
         self._hosts: dict[str, RestoredHost] = {}
         self._absent: dict[str, str] = {}
-        self._holds: dict[str, Mark] = {}
-        self._released: dict[str, Mark] = {}
+        self._holds: dict[str, RestoreMark] = {}
+        self._released: dict[str, RestoreMark] = {}
 
         def ask(one: RestoredHost) -> None:
             try:
@@ -244,7 +245,7 @@ class ClusterRestore:
         self.plan = self._run(PlanRestore(target=self._target), reader)
         self._is_latest |= self._target.is_present and self.plan.route.history == archive.history
         primary, branch = self._choose_primary(), rules.branch_prefix(self._command) + random.token_hex(4)
-        self._mark = Mark(command=self._command, incarnation=state.incarnation, branch=branch, primary=primary)
+        self._mark = RestoreMark(command=self._command, incarnation=state.incarnation, branch=branch, primary=primary)
         self._run(jobs.CheckFit(route=self.plan.route))
         self._is_foreign = archive.is_foreign
         self.warnings += rules.losses(
@@ -252,11 +253,11 @@ class ClusterRestore:
         )
         self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
 
-    def _resume(self, mark: Mark) -> None:
+    def _resume(self, mark: RestoreMark) -> None:
         if mark.command != self._command:
             text = "a restore to another point has begun to replace the data"
             raise RefusedError(text, reason="restore-unfinished", hint=f"finish it first: `{mark.command}`")
-        self.plan = from_json(mark.plan.encode(), Plan)
+        self.plan, self._phase = from_json(mark.plan.encode(), Plan), mark.phase
         self._mark = replace(mark, primary=self._choose_primary(mark.primary))
         if not self._is_installed():
             self._run(jobs.CheckFit(route=self.plan.route))
@@ -294,8 +295,8 @@ class ClusterRestore:
             if (self.plan.route.history, self.plan.route.gtids) != (before.history, before.gtids):
                 self._build_copy(is_rehearsed=True)
 
-    def _store(self, mark: Mark) -> None:
-        self._mark = mark
+    def _store(self, mark: RestoreMark) -> None:
+        self._mark, self._phase = mark, mark.phase
         self._on_each(lambda one: one.write(HOLD.name, to_stored(mark)))
 
     def _hold(self) -> None:
@@ -368,11 +369,12 @@ class ClusterRestore:
         self._store(replace(self._mark, plan=to_json(self.plan).decode()))
 
     def _say_unfinished(self, error: BaseException) -> None:
-        what = "the data are restored, and the controllers go on" if self._is_open else "the cluster accepts no writes"
+        is_open = self._phase is RestorePhase.REOPENED
+        what = "the data are restored, and the controllers go on" if is_open else "the cluster accepts no writes"
         error.add_note(f"{what}. To finish the restore, run `{self._command}`")
 
     def _is_installed(self) -> bool:
-        seen = self._hosts[self.primary].observe() if self._mark.installed else None
+        seen = self._hosts[self.primary].observe() if self._phase >= RestorePhase.INSTALLED else None
         proof = self._mark.installed, self.plan.route.gtids
         return seen is not None and (seen.server_uuid, seen.gtid_executed) == proof
 
@@ -444,11 +446,11 @@ class ClusterRestore:
             run_on_host(self._hosts[name].host, "join-with-empty-log", str(self._state.incarnation), self._state.branch)
 
     def _release(self) -> None:
-        if not (self._is_open or self._is_installed()):
+        if self._phase is not RestorePhase.REOPENED and not self._is_installed():
             raise RefusedError(f"{self.primary} no longer shows the restored data", reason="not-proven")
         for name in sorted(self._hosts, key=lambda name: name == self.primary):
             self._hosts[name].release()
-        self._is_open = True
+        self._phase = RestorePhase.REOPENED
 
     def _wait(self) -> None:
         api, deadline = api_of(self._cluster), Deadline(Patience(self._timeout))

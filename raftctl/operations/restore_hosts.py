@@ -27,7 +27,7 @@ from raftctl.inventory.model import InventoryHost
 from raftctl.member_files import clone_mark, relaxed_mark
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.member_files.restore_mark import HOLD, RELEASED, Mark
+from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark
 from raftctl.mysql import fencing, restoring
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.probe import observe
@@ -60,12 +60,12 @@ class RestoredHost:
         state: ClusterState = from_json(run_on_host(self.host, "log-state"), ClusterState)
         return state
 
-    def read_mark(self, name: str) -> Mark | None:
+    def read_mark(self, name: str) -> RestoreMark | None:
         content = reach(self.host).read_file(f"{self.directory}/{name}")
         try:
-            return None if content is None else from_stored(content, Mark, name=name)
+            return None if content is None else from_stored(content, RestoreMark, name=name)
         except msgspec.DecodeError:
-            return Mark()
+            return RestoreMark()
 
     def write(self, name: str, content: bytes) -> None:
         reach(self.host).write_file(f"{self.directory}/{name}", content, mode=0o600)
@@ -125,7 +125,7 @@ class RestoredHost:
         """Let the data count as an unfinished CLONE, whatever their GTIDs are. Only another CLONE ends that.
 
         mysqld restarts without clients' locks, replication, a group or a running CLONE."""
-        self.write(clone_mark.FILE, to_stored(clone_mark.Mark(donor="")))
+        self.write(clone_mark.FILE, to_stored(clone_mark.CloneMark(donor="")))
         self.write(pre_start_protocol.NEW_UUID, b"")
         self.remove(*(file.name for file in _ABOUT_OLD_DATA))
         self.restart_mysqld()

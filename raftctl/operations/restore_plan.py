@@ -8,14 +8,14 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from raftctl.backup.catalog import timestamp
-from raftctl.backup.cluster_jobs import Standing
+from raftctl.backup.cluster_jobs import ArchiveVerdict
 from raftctl.backup.restore_point import Plan, Target
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RefusedError
-from raftctl.member_files.restore_mark import Mark
+from raftctl.member_files.restore_mark import RestoreMark, RestorePhase
 
 Seen = Mapping[str, MySQLObservation]  # only the mysqlds that answer
 
@@ -33,24 +33,26 @@ def branch_prefix(command: str) -> str:
     return f"{zlib.crc32(command.encode()):08x}"
 
 
-def past_return(state: ClusterState, present: Collection[str], holds: Mapping[str, Mark]) -> Mark | None:
+def past_return(state: ClusterState, present: Collection[str], holds: Mapping[str, RestoreMark]) -> RestoreMark | None:
     """Return the restore that has passed its point of no return, if nobody can have written since.
 
     It goes on without archiving. So the mark of a host that was away, or that a person has overlooked, must not count.
     `state`: that of the newest Raft log. `holds`: the marks that keep controllers waiting."""
 
-    def is_current(mark: Mark) -> bool:
+    def is_current(mark: RestoreMark) -> bool:
         waiting = {name for name, other in holds.items() if other.branch == mark.branch}
         if state.branch == mark.branch:
             return state.last_primary in waiting and state.sync_set == (state.last_primary,)
         return state.incarnation == mark.incarnation and set(state.sync_set) & set(present) <= waiting
 
-    marks = [mark for mark in holds.values() if mark.plan and is_current(mark)]
-    return max(marks, key=lambda mark: (mark.attempted, bool(mark.installed)), default=None)
+    marks = [mark for mark in holds.values() if mark.phase is not RestorePhase.REVERSIBLE and is_current(mark)]
+    return max(marks, key=lambda mark: (mark.attempted, mark.phase), default=None)
 
 
-def opened(state: ClusterState, command: str, holds: Collection[Mark], released: Collection[Mark]) -> Mark | None:
-    """Return the restore by this command after which the cluster has gone on. A repeat must not give up those writes.
+def opened(
+    state: ClusterState, command: str, holds: Collection[RestoreMark], released: Collection[RestoreMark]
+) -> RestoreMark | None:
+    """Return the mark of an earlier run that already reopened the cluster. A repeat would erase the writes since.
 
     Either its command did not see the end, or a host has missed it. Ask `past_return` first."""
     marks = [mark for mark in released if mark.branch == state.branch]
@@ -116,7 +118,7 @@ def still_applies(state: ClusterState, seen: Seen) -> bool:
 
 
 def losses(
-    state: ClusterState, plan: Plan, now: Written, archive: Standing, *, is_latest: bool, source: str = ""
+    state: ClusterState, plan: Plan, now: Written, archive: ArchiveVerdict, *, is_latest: bool, source: str = ""
 ) -> Iterator[str]:
     """Say what the restore gives up. `source`: the other cluster from whose backups it takes the data."""
     yield from plan.warnings

@@ -151,7 +151,7 @@ def _line(entry: HistoryEntry, severity: str) -> Line:
 
 
 @dataclasses.dataclass(frozen=True)
-class History:
+class FetchedHistory:
     """`version` names the place in the Raft log at which it was read."""
 
     version: str
@@ -232,7 +232,7 @@ class Watch:
             cluster = self._for_overview.get()
             return cluster.overview(self._timeout) if isinstance(cluster, Cluster) else cluster
 
-    def _history(self, before: History | None) -> History:
+    def _history(self, before: FetchedHistory | None) -> FetchedHistory:
         """Read the history from one controller, and only if its log has grown."""
         cluster, status = self._reachable()
         rows = [row for row in status.members if row.raft.applied_index is not None]
@@ -241,7 +241,7 @@ class Watch:
         if before is not None and before.version == version:
             return before
         entries = self._get(cluster, cluster.in_order(status)[row.name], "/v1/history", list[HistoryEntry])
-        return History(version, entries, timeline(entries))
+        return FetchedHistory(version, entries, timeline(entries))
 
     def _predictions(self, before: Predictions | None) -> Predictions:
         cluster, status = self._reachable()

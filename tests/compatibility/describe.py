@@ -69,7 +69,7 @@ STORED = {
     "members.json": "MemberList Roster",
     "incarnation.json": "CurrentIncarnation incarnation:Kept",
     "log.json": "LogOwner Begun",
-    "rebuilding": "Mark",
+    "rebuilding": "CloneMark Mark",
     "corruption.json": "Damage",
     "mysqld-files": "ServerFiles",
     "sandbox.json": "sandbox.layout:Layout",

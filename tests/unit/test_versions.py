@@ -132,7 +132,7 @@ def test_a_file_of_a_later_format_names_its_writer(name, tmp_path):
 def test_files_name_their_format(tmp_path):
     incarnation.adopt(tmp_path, 2, "b")
     incarnation.remember_log(tmp_path, incarnation.LogOwner(2, ""))
-    clone_mark.save(tmp_path, clone_mark.Mark("db1"))
+    clone_mark.save(tmp_path, clone_mark.CloneMark("db1"))
     MembersFile(tmp_path).save(MemberList(1, {}))
     found = [json.loads(path.read_text()) for path in tmp_path.iterdir()]
     assert [(one["format"], one["written_by"]) for one in found] == [(FORMAT, __version__)] * 4

@@ -41,7 +41,7 @@ On = Annotated[
     str | None,
     typer.Option("--on", metavar="NAME", parser=_not_empty, autocompletion=members, help="Work on this member's host."),
 ]
-History = Annotated[str | None, text_option("--history", "ID", "Use this history of `backup list`.")]
+HistoryId = Annotated[str | None, text_option("--history", "ID", "Use this history of `backup list`.")]
 Source = Annotated[str | None, text_option("--from", "CLUSTER", "Read the backups of this other cluster.")]
 Verifies = Annotated[
     bool, typer.Option("--verify", help="Then restore the previous one up to it, and compare the rows.")
@@ -176,7 +176,7 @@ def find(
     min_rows: MinRows = None,
     last: Last = None,
     source: Source = None,
-    history: History = None,
+    history: HistoryId = None,
     on: On = None,
 ) -> None:
     """Search the archive for transactions.
@@ -229,7 +229,7 @@ def find(
 def verify(
     options: Options,
     on: On = None,
-    history: History = None,
+    history: HistoryId = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
     dry_run: DryRun = False,

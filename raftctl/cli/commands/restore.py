@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.app import Output
-from raftctl.cli.commands.backup import BaseId, History, MysqldOptions, On, Source, text_option
+from raftctl.cli.commands.backup import BaseId, HistoryId, MysqldOptions, On, Source, text_option
 from raftctl.cli.confirmation import DryRun, Yes, approved, say_plan, show_plan, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.times import local_time, parse_time
@@ -42,7 +42,7 @@ def restore(
     into: Into = None,
     on: On = None,
     source: Source = None,
-    history: History = None,
+    history: HistoryId = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
     dry_run: DryRun = False,

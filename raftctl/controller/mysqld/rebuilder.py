@@ -33,7 +33,7 @@ from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
-from raftctl.member_files.clone_mark import Mark
+from raftctl.member_files.clone_mark import CloneMark
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.blockers import free_clone
 from raftctl.mysql.connection.client import Connection, connect
@@ -94,7 +94,7 @@ class CloneWatch:
         self.why = ""
         self.began = 0.0
         self.not_before = 0.0
-        self.replica_epoch = 0  # see `Mark`
+        self.replica_epoch = 0  # see `CloneMark`
         self._attempts = 0
         self._adopted = False  # an earlier process of the controller began the running CLONE
         self._sent = False  # before that, the transactions that only this member has are being saved
@@ -112,13 +112,13 @@ class CloneWatch:
         """Whether an earlier CLONE was allowed to erase the present data."""
         return (mark := self._load()) is not None and mark.is_cleared
 
-    def _load(self) -> Mark | None:
+    def _load(self) -> CloneMark | None:
         """Read the marker file of an incomplete CLONE. On error, return the previous result."""
         with contextlib.suppress(OSError):
             self._mark = clone_mark.load(self._directory)
         return self._mark
 
-    def _save(self, mark: Mark) -> None:
+    def _save(self, mark: CloneMark) -> None:
         clone_mark.save(self._directory, mark)
         self._mark = mark
 
@@ -129,7 +129,7 @@ class CloneWatch:
         self.donor, self.why, self.began = donor, why, now
         self.replica_epoch = 0
         if self.is_cleared:
-            self._save(Mark(donor))
+            self._save(CloneMark(donor))
         self.running, self._sent = True, False
         self._attempts += 1
         self.failed(now)
@@ -169,7 +169,7 @@ class CloneWatch:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
 
         `before`: the start time of the previous CLONE. raftctl uses it to ignore the result of that CLONE."""
-        self._save(Mark(self.donor, before=before, replica_epoch=self.replica_epoch))
+        self._save(CloneMark(self.donor, before=before, replica_epoch=self.replica_epoch))
         self._sent = True
 
     def clean_copy(self, conn: Connection) -> None:
@@ -184,7 +184,7 @@ class CloneWatch:
                 forget_copied_channel(conn, timeout=RESET_SECONDS)
             except MySQLError:
                 with contextlib.suppress(OSError):
-                    self._save(Mark(mark.donor))
+                    self._save(CloneMark(mark.donor))
                 raise
 
     def state(self, progress: CloneProgress | None, *, sound: bool | None) -> Copy:

@@ -19,7 +19,7 @@ from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.failsafe import FailsafeWatch
 from raftctl.hosts.syn_hold import SynHold
 from raftctl.hosts.vip_survey import obstacles
-from raftctl.planner.local.vip import Standing, claim_of
+from raftctl.planner.local.vip import OwnPlace, claim_of
 
 logger = logging.getLogger(__name__)
 
@@ -125,7 +125,7 @@ class VipWatch(Watcher):
         context, state = self._context, self._context.log.state
         now = context.clock()
         lease_seconds = self._mysqld.lease.left(now)
-        known = Standing(
+        known = OwnPlace(
             mysql=self._report.mysql,
             confirmed=self._mysqld.confirmed,
             has_leader=bool(context.leader()),

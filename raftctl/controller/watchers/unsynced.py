@@ -28,7 +28,7 @@ from raftctl.planner.local.memory import Circumstances, ProbeResult
 SYNC_SECONDS: Final = 1.0  # this bounds what a loss of power can take
 
 
-class Mark(msgspec.Struct, frozen=True):
+class UnsyncedMark(msgspec.Struct, frozen=True):
     """`boot`: the boot of the host whose memory has these writes, "" if they are known to be lost.
 
     The other fields say where the relay log is, so that it can be synced while mysqld does not answer."""
@@ -39,7 +39,9 @@ class Mark(msgspec.Struct, frozen=True):
     owner: int | None = None
 
 
-FILE: Final = StateFile("unsynced", Mark, if_damaged=Mark(), must_be_readable=True)  # damaged: as of an earlier boot
+FILE: Final = StateFile(
+    "unsynced", UnsyncedMark, if_damaged=UnsyncedMark(), must_be_readable=True
+)  # damaged: as of an earlier boot
 
 
 class UnsyncedRelayLog:
@@ -66,7 +68,7 @@ class UnsyncedRelayLog:
         logs = relay_log.locate(conn)
         with self._changing:
             boot = self._mark.boot if self._mark else self._boot
-            self._store(Mark(boot, datadir=str(logs.datadir), index=logs.index, owner=logs.owner))
+            self._store(UnsyncedMark(boot, datadir=str(logs.datadir), index=logs.index, owner=logs.owner))
         relay_log.sync_each_event(conn, on=False, timeout=timeout)
 
     def end(self, conn: Connection, *, timeout: float) -> None:
@@ -120,7 +122,7 @@ class UnsyncedRelayLog:
             FILE.save(self._directory, mark)
             self._mark = mark
 
-    def _store(self, mark: Mark) -> None:
+    def _store(self, mark: UnsyncedMark) -> None:
         if mark != self._mark:
             FILE.save(self._directory, mark)
             self._mark = mark

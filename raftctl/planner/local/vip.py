@@ -18,7 +18,7 @@ _FRESH_SHARE: Final = 0.85  # of a lease: no failover can end so soon after its 
 _MOMENT: Final = 0.001
 
 
-class Standing(msgspec.Struct, frozen=True, kw_only=True):
+class OwnPlace(msgspec.Struct, frozen=True, kw_only=True):
     """What a controller knows about its own place.
 
     `is_open`: mysqld is the open primary, or has just been opened.
@@ -39,7 +39,7 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     reports: Mapping[str, MemberReport] = {}
 
 
-def claim_of(state: ClusterState, me: str, known: Standing) -> Claim:
+def claim_of(state: ClusterState, me: str, known: OwnPlace) -> Claim:
     elects = state.engine.traits.elects_primary
     claim = _in_group(state, me, known) if elects else _with_lease(state, me, known)
     is_changing = known.has_leader and (elects or state.phase is not Phase.STEADY)
@@ -53,7 +53,7 @@ def claim_of(state: ClusterState, me: str, known: Standing) -> Claim:
     )
 
 
-def _with_lease(state: ClusterState, me: str, known: Standing) -> Claim:
+def _with_lease(state: ClusterState, me: str, known: OwnPlace) -> Claim:
     """The address stays as long as nothing would fence mysqld, even if that does not answer."""
     mysql = known.mysql
     seconds = max(known.lease_seconds, known.failsafe_seconds, _MOMENT if known.is_new else 0.0)
@@ -68,7 +68,7 @@ def _with_lease(state: ClusterState, me: str, known: Standing) -> Claim:
     return Claim(seconds if may_write and (state.primary == me or not known.confirmed) else 0.0)
 
 
-def _in_group(state: ClusterState, me: str, known: Standing) -> Claim:
+def _in_group(state: ClusterState, me: str, known: OwnPlace) -> Claim:
     """In multi-primary mode, the address is with the member that the log calls the primary."""
     mysql = known.mysql
     if known.confirmed and known.is_open:

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Base, Copy, History
+from raftctl.backup.catalog import BackupHistory, Base, Copy
 from raftctl.backup.repository import Repository
 from raftctl.bootstrap import repository
 from raftctl.bootstrap.backups import backup_files, settings_for
@@ -117,7 +117,7 @@ def test_a_new_member_must_open_the_repository_that_the_members_open(two):
 def test_the_backups_of_an_earlier_cluster_are_named_and_not_touched(two):
     two.create()
     stored = Repository(settings_for(two.cluster(), None), two.directory)
-    stored.put(History(history="h", began=1.0, cluster_id="id", founded=1))
+    stored.put(BackupHistory(history="h", began=1.0, cluster_id="id", founded=1))
     gtids = GTIDSet.parse("8a94f357-aab4-11f0-9a3c-02fc00000001:1-9")
     stored.put(Base(history="h", copy=stored.put(Copy(at=2.0)).snapshot, at=2.0, finished=3.0, gtids=gtids))
     before = {path: path.stat().st_mtime_ns for path in two.repository.rglob("*")}

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftctl.backup.catalog import Base, Copy, History, Segment
+from raftctl.backup.catalog import BackupHistory, Base, Copy, Segment
 from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError
 from raftctl.secret import Secret
 from tests.support.backups import silent
@@ -64,7 +64,7 @@ def test_the_same_data_can_be_stored_again_after_a_repair(tmp_path, harm, part):
 
 def test_what_is_lost_goes_only_once_a_later_base_is_whole(tmp_path):
     repository = repository_in(tmp_path)
-    repository.put(History(history="one", began=1.0))
+    repository.put(BackupHistory(history="one", began=1.0))
     segment = put(repository, Segment(history="one", name="a", to=2.0, bytes=3), b"log")
     old = base_of(repository, DATA)
     for pack in by_size(tmp_path):

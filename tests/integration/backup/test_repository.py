@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup import repository as module
-from raftctl.backup.catalog import History
+from raftctl.backup.catalog import BackupHistory
 from raftctl.backup.repository import Repository
 from raftctl.backup.restic import RepositoryError
 from raftctl.cluster.gtid import GTIDSet
@@ -17,7 +17,7 @@ from raftctl.secret import Secret
 from raftctl.waiting import Patience
 from tests.support.backups import settings_in
 
-ONE = History(history="one", began=1.0)
+ONE = BackupHistory(history="one", began=1.0)
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import itertools
 
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Base, Catalog, Copy, History, Segment
+from raftctl.backup.catalog import BackupHistory, Base, Catalog, Copy, Segment
 from raftctl.cluster.backups import Lineage
 from tests.support.builders.member_facts import UUIDS, gtids
 
@@ -20,7 +20,7 @@ class Life:
     def __init__(self):
         self.catalog, self.now, self.ids = Catalog(), 0.0, itertools.count()
         self.rows, self.content, self.states, self.open = [], {}, [], None
-        self.history = self.put(History.new(OURS, 1, gtids(0), began=0.0))
+        self.history = self.put(BackupHistory.new(OURS, 1, gtids(0), began=0.0))
 
     @property
     def name(self):
@@ -52,7 +52,7 @@ class Life:
     def restore(self, parent, rows):
         self.rows, self.open, self.now = list(rows), None, self.now + 1
         lineage = replace(OURS, branch=str(next(self.ids)))
-        self.history = self.put(History.new(lineage, 0, gtids(len(rows)), began=self.now, parent=parent))
+        self.history = self.put(BackupHistory.new(lineage, 0, gtids(len(rows)), began=self.now, parent=parent))
 
     def forget(self, *unwanted):
         self.catalog = Catalog(one for one in self.catalog.stored if one not in unwanted)

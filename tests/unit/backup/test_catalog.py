@@ -7,7 +7,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Catalog, Copy, ForeignRepository, History, Segment
+from raftctl.backup.catalog import BackupHistory, Catalog, Copy, ForeignRepository, Segment
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.cluster.backups import Lineage, Order, Schedule
 from raftctl.errors import LaterFormatError
@@ -113,7 +113,7 @@ def test_tail_that_an_old_primary_uploads_late_is_left_behind(life):
 
 
 def test_drill_on_spare_hosts_does_not_hide_what_the_cluster_wrote_later(life):
-    drill = life.put(History.new(Lineage(cluster_id="spare"), 0, gtids(10), began=life.now + 1, parent=life.name))
+    drill = life.put(BackupHistory.new(Lineage(cluster_id="spare"), 0, gtids(10), began=life.now + 1, parent=life.name))
     life.put(Segment(history=drill.history, name="drill", to=life.now + 60))
     assert life.catalog.current() == drill
     life.write()

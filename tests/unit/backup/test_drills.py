@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Base, Copy, History, Segment
+from raftctl.backup.catalog import BackupHistory, Base, Copy, Segment
 from raftctl.backup.restore_point import Target, plan_restore
 from raftctl.cluster.backups import Lineage, Order
 from raftctl.errors import RefusedError
@@ -27,7 +27,7 @@ def life():
 @pytest.fixture(params=[Lineage(cluster_id="spare", founded=2), replace(OURS, founded=2)], ids=["new CA", "same CA"])
 def copy(request, life):
     """Spare hosts were restored, have made a base backup, and worked for a minute."""
-    name = life.put(History.new(request.param, 0, gtids(12), began=life.now + 1, parent=life.name)).history
+    name = life.put(BackupHistory.new(request.param, 0, gtids(12), began=life.now + 1, parent=life.name)).history
     at = life.now + 2
     life.put(Base(history=name, copy=life.put(Copy(at=at)).snapshot, at=at, finished=at, gtids=gtids(12)))
     goes_on(life, name, 60)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Base, Copy, History
+from raftctl.backup.catalog import BackupHistory, Base, Copy
 from raftctl.backup.expiry import is_overdue, removable, removable_of_all
 from raftctl.bootstrap.backups import with_own_access
 from raftctl.bootstrap.checks.backup_checks import check_programs
@@ -46,7 +46,7 @@ def test_no_forged_snapshot_displaces_what_a_restore_needs(days_ago):
 def test_the_inventory_of_a_drill_does_not_shorten_what_production_keeps():
     life, brief = life_of(9), replace(SETTINGS, keep_seconds=DAY)
     assert removable_of_all(life.catalog, brief, life.now)[0]
-    life.put(History(history="drill", cluster_id="spare", founded=2, began=life.now - DAY, parent=life.name))
+    life.put(BackupHistory(history="drill", cluster_id="spare", founded=2, began=life.now - DAY, parent=life.name))
     assert removable_of_all(life.catalog, brief, life.now) == ([], [])
 
 

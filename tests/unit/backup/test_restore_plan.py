@@ -10,7 +10,7 @@ from raftctl.backup.restore_point import Target
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import RefusedError
-from raftctl.member_files.restore_mark import Mark
+from raftctl.member_files.restore_mark import HOLD, RestoreMark, RestorePhase
 from raftctl.operations.restore_plan import (
     branch_prefix,
     choose_primary,
@@ -23,10 +23,10 @@ from raftctl.operations.restore_plan import (
 from tests.support.builders.planner_builders import a_member, a_replica, a_state, gtids
 
 ALL = ("db1", "db2", "db3")
-BRANCH = branch_prefix(Mark().command) + "0123"
+BRANCH = branch_prefix(RestoreMark().command) + "0123"
 BEFORE = a_state(required_gtids=gtids("A:1-5"))
 AFTER = replace(BEFORE, incarnation=2, branch=BRANCH, sync_set=("db1",))
-STOPPED = Mark(incarnation=1, branch=BRANCH, primary="db1")
+STOPPED = RestoreMark(incarnation=1, branch=BRANCH, primary="db1")
 FINAL = replace(STOPPED, plan="{}")
 INSTALLED = replace(FINAL, installed="a uuid")
 
@@ -40,7 +40,9 @@ INSTALLED = replace(FINAL, installed="a uuid")
         pytest.param(BEFORE, (FINAL, None, None), None, id="a person has released a majority"),
         pytest.param(AFTER, (INSTALLED, None, None), INSTALLED, id="only the primary waits"),
         pytest.param(AFTER, (None, INSTALLED, None), None, id="the primary may have written"),
-        pytest.param(AFTER, (Mark(incarnation=2, branch="next"), FINAL, None), None, id="the next one has begun"),
+        pytest.param(
+            AFTER, (RestoreMark(incarnation=2, branch="next"), FINAL, None), None, id="the next one has begun"
+        ),
         pytest.param(replace(AFTER, incarnation=3, branch="next"), (FINAL, None, None), None, id="of long ago"),
     ],
 )
@@ -55,6 +57,19 @@ def test_it_needs_a_majority_and_every_host_that_could_become_the_primary(state,
     with pytest.raises(RefusedError) as refused:
         require_enough(state, dict.fromkeys(absent, "down"), is_stopped=is_stopped)
     assert refused.value.reason == "host-needed"
+
+
+@pytest.mark.parametrize(
+    ("stored", "phase"),
+    [
+        ('{"plan": "", "installed": ""}', RestorePhase.REVERSIBLE),
+        ('{"plan": "{}", "installed": ""}', RestorePhase.REPLACING),
+        ('{"plan": "{}", "installed": "a uuid"}', RestorePhase.INSTALLED),
+    ],
+)
+def test_the_fields_that_every_release_stores_give_the_phase(tmp_path, stored, phase):
+    (tmp_path / HOLD.name).write_text(stored)
+    assert HOLD.load(tmp_path).phase is phase
 
 
 def test_a_repeat_gives_up_nothing_that_was_written_after_the_restore():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftctl.backup.catalog import Base, Catalog, Copy, History, Segment
+from raftctl.backup.catalog import BackupHistory, Base, Catalog, Copy, Segment
 from raftctl.backup.search import Find, listing_of
 from tests.support.builders.planner_builders import gtids
 
@@ -14,7 +14,7 @@ def segment(first, last, *, history="one", **more):
 
 
 START = [
-    History(history="one", began=1, gtids=gtids("A:1")),
+    BackupHistory(history="one", began=1, gtids=gtids("A:1")),
     Copy(snapshot="c", at=1),
     Base(history="one", copy="c", at=1.0000004, finished=2, gtids=gtids("A:1")),
 ]
@@ -37,11 +37,11 @@ def test_segments_that_cannot_match_are_not_fetched():
 
 
 def test_what_a_restore_gave_up_is_not_in_the_new_history():
-    child = History(history="two", parent="one", began=30, gtids=gtids("A:1-5"))
+    child = BackupHistory(history="two", parent="one", began=30, gtids=gtids("A:1-5"))
     assert read(segment(2, 20), child, history="two") == ([gtids("A:2-5")], gtids(""))
 
 
 def test_the_ends_of_a_window_are_inside_it_and_in_no_other():
-    child = History(history="two", parent="one", began=20, gtids=gtids("A:1-5"))
+    child = BackupHistory(history="two", parent="one", began=20, gtids=gtids("A:1-5"))
     listing = listing_of(Catalog([child, segment(6, 30, history="two"), *START, segment(2, 20)]))
     assert [window[:3] for window in listing.windows] == [("one", 1.000001, 19.999999), ("two", 20.000001, 30)]

@@ -73,7 +73,7 @@ def test_the_result_of_an_earlier_clone_does_not_count(tmp_path: Path) -> None:
 def test_a_clone_that_was_not_sent_is_repeated(tmp_path: Path) -> None:
     """Unless the data are intact, because no earlier one is incomplete."""
     earlier = progress(state="Completed", began=EARLIER)
-    for before, copy in ((None, Copy.NONE), (clone_mark.Mark("db1", before="", starts=1), Copy.INCOMPLETE)):
+    for before, copy in ((None, Copy.NONE), (clone_mark.CloneMark("db1", before="", starts=1), Copy.INCOMPLETE)):
         if before:
             clone_mark.save(tmp_path, before)
         CloneWatch(tmp_path).begin(donor="db1", why="test", now=0.0)

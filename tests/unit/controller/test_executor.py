@@ -68,13 +68,13 @@ def a_new_controller(
         (None, StatementTimeout("late"), False, {pre_start_protocol.NEW_UUID, clone_mark.FILE}),
         (None, MySQLError("failed"), False, {clone_mark.FILE}),
         (None, MySQLError("busy"), True, set()),
-        (clone_mark.Mark("db2"), MySQLError("busy"), True, {clone_mark.FILE}),
+        (clone_mark.CloneMark("db2"), MySQLError("busy"), True, {clone_mark.FILE}),
         (None, NotVerified("mysqld is killed"), True, {clone_mark.FILE}),
     ],
     ids=["it goes on", "failed", "refused", "refused after a failed one", "not begun"],
 )
 def test_a_refused_clone_leaves_no_mark(
-    earlier: clone_mark.Mark | None,
+    earlier: clone_mark.CloneMark | None,
     error: MySQLError,
     refused: bool,
     marks: set[str],

@@ -30,13 +30,13 @@ def test_only_what_describes_mysqlds_data_is_kept(tmp_path: Path, monkeypatch: p
     (state / SAVED).mkdir(parents=True)
     (state / "raft").mkdir()
     (state / "lease").touch()
-    clone_mark.save(state, clone_mark.Mark("db1"))
+    clone_mark.save(state, clone_mark.CloneMark("db1"))
     monkeypatch.setattr(set_up, "reach", lambda _: LocalHost("db4"))
     unmasked = replace_services(monkeypatch)
     set_up.remove_old_controller(SimpleNamespace(directory=str(tmp_path), has_mysql=True), runs=False)
     assert unmasked == [Unit.CONTROLLER], "an interrupted `force-members` may have masked it"
     assert sorted(path.name for path in state.iterdir()) == sorted([SAVED, clone_mark.FILE])
-    assert clone_mark.load(state) == clone_mark.Mark(donor="", is_cleared=False)
+    assert clone_mark.load(state) == clone_mark.CloneMark(donor="", is_cleared=False)
 
 
 def test_others_cannot_read_the_directory_of_a_new_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

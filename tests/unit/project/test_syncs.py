@@ -130,7 +130,7 @@ def test_the_old_uuid_is_gone_for_good_before_the_binary_log_is_cut(tmp_path: Pa
 
 
 def test_the_end_of_a_clone_is_synced(tmp_path: Path) -> None:
-    clone_mark.save(tmp_path, clone_mark.Mark(donor="db2"))
+    clone_mark.save(tmp_path, clone_mark.CloneMark(donor="db2"))
     with recorded_syncs() as synced:
         clone_mark.remove(tmp_path)
     assert synced == [(tmp_path, set())]

@@ -25,7 +25,7 @@ from raftctl.controller.vip.files import Note
 from raftctl.mysql.observe.serving import Serving
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS
-from raftctl.planner.local.vip import CHANGE_SECONDS, Standing, claim_of
+from raftctl.planner.local.vip import CHANGE_SECONDS, OwnPlace, claim_of
 from tests.support.builders.member_facts import cluster_state, healthy, healthy_group, primary_mysqld, replace
 
 VIP = Vip(parse_address("192.0.2.50/24"))
@@ -40,7 +40,7 @@ DOWN, HUNG = (replace(WRITABLE, state=state) for state in (MySQLState.DOWN, MySQ
 
 
 def step(state, present, closed=0.0, **known):
-    return decide(claim_of(state, "db1", Standing(**known)), present, closed_seconds=closed)
+    return decide(claim_of(state, "db1", OwnPlace(**known)), present, closed_seconds=closed)
 
 
 def told(*, epoch=5, is_held=True):
@@ -48,7 +48,7 @@ def told(*, epoch=5, is_held=True):
 
 
 def test_the_open_primary_takes_it_and_announces_it():
-    claim = claim_of(STEADY, "db1", Standing(mysql=WRITABLE, is_open=True, lease_seconds=3.8))
+    claim = claim_of(STEADY, "db1", OwnPlace(mysql=WRITABLE, is_open=True, lease_seconds=3.8))
     assert (decide(claim, None, closed_seconds=0), claim.announces, lifetime(claim)) == (Step.TAKE, True, 4)
 
 
@@ -56,7 +56,7 @@ def test_the_open_primary_takes_it_and_announces_it():
 def test_a_primary_without_a_fresh_lease_keeps_it_but_draws_no_client_away(permission):
     known = {"mysql": WRITABLE, "is_open": True, **permission}
     assert (step(STEADY, OURS, **known), step(STEADY, None, **known)) == (Step.RENEW, Step.TAKE_IF_FREE)
-    assert not claim_of(STEADY, "db1", Standing(**known)).announces
+    assert not claim_of(STEADY, "db1", OwnPlace(**known)).announces
 
 
 @pytest.mark.parametrize("mysql", [None, WRITABLE])
@@ -90,7 +90,7 @@ def test_the_old_host_keeps_it_until_the_new_primary_has_announced_it(reports, e
 def test_without_a_successor_it_goes_after_a_bounded_time(state, has_leader, limit):
     known = {"mysql": DOWN, "has_leader": has_leader, "lease_seconds": 3.9}
     assert [step(state, OURS, closed, **known) for closed in (limit - 0.1, limit)] == [Step.LINGER, Step.RELEASE]
-    assert claim_of(state, "db1", Standing(**known)).is_dead
+    assert claim_of(state, "db1", OwnPlace(**known)).is_dead
 
 
 def test_it_goes_from_a_writable_mysqld_without_a_permission():
@@ -138,7 +138,7 @@ def test_a_group_primary_that_does_not_answer_keeps_it_until_it_is_replaced():
 )
 def test_without_a_majority_of_controllers_the_group_decides(primaries, was_holder, keeps):
     facts = healthy_group(primaries=primaries)["db1"]
-    known = Standing(mysql=facts.report.mysql, confirmed=False, has_leader=False, was_holder=was_holder)
+    known = OwnPlace(mysql=facts.report.mysql, confirmed=False, has_leader=False, was_holder=was_holder)
     assert claim_of(facts.state, "db1", known).is_open is keeps
 
 
@@ -155,7 +155,7 @@ def test_a_secondary_looks_often_while_its_group_elects():
 
 def test_a_replica_never_takes_it():
     facts = healthy()["db2"]
-    claim = claim_of(facts.state, "db2", Standing(mysql=facts.report.mysql, is_new=True))
+    claim = claim_of(facts.state, "db2", OwnPlace(mysql=facts.report.mysql, is_new=True))
     assert (claim.seconds, decide(claim, None, closed_seconds=0)) == (0.0, Step.NOTHING)
 
 

@@ -19,7 +19,7 @@ from raftctl.controller.watchers.fitness import FitnessWatch
 from raftctl.controller.watchers.progress import ProgressWatch
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.errors import MySQLError
-from raftctl.member_files.clone_mark import Mark
+from raftctl.member_files.clone_mark import CloneMark
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.planner.lease import Lease
@@ -100,17 +100,17 @@ async def test_a_doubt_about_the_data_is_synced_and_mere_progress_is_not(mysqld,
 
 @pytest.mark.parametrize("names_format", [True, False])
 def test_a_state_file_tells_missing_from_damaged(tmp_path, names_format):
-    file = StateFile("mark", Mark, if_damaged=Mark(""), names_format=names_format)
+    file = StateFile("mark", CloneMark, if_damaged=CloneMark(""), names_format=names_format)
     assert file.load(tmp_path) is None
-    assert file.try_save(tmp_path, Mark("db1"))
-    assert (file.load(tmp_path), b'"format"' in (tmp_path / "mark").read_bytes()) == (Mark("db1"), names_format)
+    assert file.try_save(tmp_path, CloneMark("db1"))
+    assert (file.load(tmp_path), b'"format"' in (tmp_path / "mark").read_bytes()) == (CloneMark("db1"), names_format)
     (tmp_path / "mark").write_bytes(b"\xff{")
-    assert file.load(tmp_path) == Mark("")
+    assert file.load(tmp_path) == CloneMark("")
 
 
 def test_an_unreadable_state_file_is_damaged_or_an_error(tmp_path):
     (tmp_path / "mark").mkdir()
-    assert StateFile("mark", Mark, if_damaged=Mark("")).load(tmp_path) == Mark("")
-    assert not StateFile("mark", Mark).try_save(tmp_path, Mark("db1"))
+    assert StateFile("mark", CloneMark, if_damaged=CloneMark("")).load(tmp_path) == CloneMark("")
+    assert not StateFile("mark", CloneMark).try_save(tmp_path, CloneMark("db1"))
     with pytest.raises(IsADirectoryError):
-        StateFile("mark", Mark, must_be_readable=True).load(tmp_path)
+        StateFile("mark", CloneMark, must_be_readable=True).load(tmp_path)
