@@ -14,6 +14,7 @@ import msgspec
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry
+from raftctl.cluster.stored_results import StoredResult, result_of
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
 from raftctl.status.advice import advice
 from raftctl.status.catalogue import Urgency, entry_of
@@ -21,11 +22,9 @@ from raftctl.status.history import (
     STEPS,
     ChangeOutcome,
     PrimaryChange,
-    StoredResult,
     accepts_failover_loss,
     changes_in,
     entry_why,
-    result_from_text,
 )
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
@@ -182,7 +181,7 @@ def _single(entry: HistoryEntry) -> Occurrence | None:
     if entry.kind in _UNTOLD:
         return None
     event = Event(entry.kind)
-    severity, result = event.severity, result_from_text(entry)
+    severity, result = event.severity, result_of(entry)
     if event is Event.HOOK:  # a refusal of `before_switchover` is shown to the person who asked
         if result is not StoredResult.ROLE_HOOK_FAILED:
             return None

@@ -8,17 +8,14 @@ A donor goes on receiving and acknowledging. Commits do not wait for its CLONE, 
 
 from __future__ import annotations
 
-from typing import Final
-
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.stored_results import asks_for_primary
 from raftctl.planner.backup_duties import Reports, whole_replicas
 from raftctl.planner.view import version_of
-
-FROM_PRIMARY: Final = ", as a copy of the primary"  # ends the reason of a request. Histories store it: never change it
 
 
 def neighbours(state: ClusterState, me: str) -> list[str]:
@@ -27,7 +24,7 @@ def neighbours(state: ClusterState, me: str) -> list[str]:
     if not zone or state.phase is not Phase.STEADY or state.members[state.primary].zone == zone:
         return []
     requests = (one.why for one in reversed(state.history) if (one.kind, one.member) == (Event.BEGIN_REBUILD, me))
-    if me in state.rebuilds and next(requests, "").endswith(FROM_PRIMARY):  # no GTID shows that rows differ
+    if me in state.rebuilds and asks_for_primary(next(requests, "")):  # no GTID shows that rows differ
         return []
     # An async member beside a MySQL group is not set up like the members in it.
     takes_async = state.engine.traits.uses_channel or me not in state.data_members

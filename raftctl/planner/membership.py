@@ -33,6 +33,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
+from raftctl.cluster.stored_results import FROM_PRIMARY, asks_for_primary
 from raftctl.planner import donors, layout
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
@@ -224,7 +225,7 @@ class Membership:
         if report.mysql.observation is None:
             return [Refusal(Reason.NOT_REPORTING, f"{name}'s controller has not read the state of mysqld yet", name)]
         uuid = report.mysql.observation.server_uuid
-        why = f"requested by {by}" + (donors.FROM_PRIMARY if from_primary else "")
+        why = f"requested by {by}" + (FROM_PRIMARY if from_primary else "")
         return BeginRebuild(based_on=state.version, member=name, server_uuid=uuid, why=why, by=by)
 
     def request_rejoin(
@@ -262,7 +263,7 @@ class Membership:
                 return self._steps_of_leaving(state, name)
             case BeginRebuild(member=name) | Record(member=name):
                 leaves = (f"{name} leaves {self.circle}",) if name in state.sync_set else ()
-                nearer = "" if decided.why.endswith(donors.FROM_PRIMARY) else _or_nearer(state, state.members[name])
+                nearer = "" if asks_for_primary(decided.why) else _or_nearer(state, state.members[name])
                 source = f"{state.primary}'s{nearer}"
                 clone = f"{name}'s data are replaced with a CLONE of {source}; rows that only {name} has are lost"
                 is_data = name in state.data_members

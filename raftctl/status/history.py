@@ -15,6 +15,7 @@ import msgspec
 from raftctl.cluster.commands import Proof
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.stored_results import StoredResult, result_of
 
 
 class ChangeKind(enum.StrEnum):
@@ -45,7 +46,6 @@ _WRITABLE: Final = (Event.OPENED, Event.FIRST_WRITE)
 _TIMED: Final = (Event.PROMOTE, *_WRITABLE, Event.REJOINED, Event.COMPLETE_PROMOTION)
 STEPS: Final = frozenset({*_STOPS, *_TIMED, *_COMPLETES})  # of a change that goes well
 _TOLD_WITH_DETAIL: Final = (Event.CHANGE_SETTINGS, Event.SET_MEMBER, Event.PAUSE, Event.DRAIN)
-_ONE_ZONE: Final = ("only in one zone", "no replica in another zone is left to acknowledge")
 # Each phase, and the entry that ends it.
 _PHASES: Final[dict[str, str]] = {
     Event.STOP_WRITES: "prepare",
@@ -244,32 +244,12 @@ def in_sync_set_after(entry: HistoryEntry, member: str | None) -> bool | None:
     return None
 
 
-class StoredResult(enum.Enum):
-    ROLE_HOOK_FAILED = enum.auto()  # `after_promote` or `after_demote`
-    NOT_FENCED = enum.auto()  # the old primary was out of reach, and no hook `fence` was tried
-    BECOMES_PASSIVE = enum.auto()  # a lockout of a replica that works
-    ONE_ZONE = enum.auto()  # no other zone is left to acknowledge
-
-
-def result_from_text(entry: HistoryEntry) -> StoredResult | None:
-    """Every release stores these results only in `why`. This is the one place that reads them from there."""
-    if entry.kind == Event.HOOK and entry.why.startswith("after_") and not entry.why.endswith(": exit status 0"):
-        return StoredResult.ROLE_HOOK_FAILED
-    if entry.kind == Event.FENCE_FROM_OUTSIDE and entry.why.startswith("not reached") and "hook" not in entry.detail:
-        return StoredResult.NOT_FENCED
-    if entry.kind == Event.LOCKOUT and entry.why.startswith(f"{entry.member} stops acknowledging"):
-        return StoredResult.BECOMES_PASSIVE
-    if entry.kind in (Event.GROW_SYNC_SET, Event.PROMOTE) and entry.why.endswith(_ONE_ZONE):
-        return StoredResult.ONE_ZONE
-    return None
-
-
 def severities(entries: Sequence[HistoryEntry]) -> list[Severity]:
     """Return each entry's severity: that of its kind, unless it only makes a replica passive or gives up a zone."""
     found: list[Severity] = []
     planned: dict[str, bool] = {}  # for each member, about its last lockout
     for entry in entries:
-        result, severity = result_from_text(entry), Event(entry.kind).severity
+        result, severity = result_of(entry), Event(entry.kind).severity
         if entry.kind == Event.LOCKOUT:
             planned[entry.member] = result is StoredResult.BECOMES_PASSIVE
         if entry.kind in (Event.LOCKOUT, Event.SHRINK_SYNC_SET) and all(map(planned.get, entry.member.split(","))):

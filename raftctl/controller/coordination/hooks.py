@@ -203,7 +203,8 @@ class RoleHooks:
     def _ended(self, outcome: Outcome | None, epoch: int | None = None) -> None:
         assert self._record is not None
         if outcome is not None:
-            self.history.add(Event.HOOK, f"{self._record.running}: {outcome.text}", epoch=epoch)
+            why = f"{self._record.running}: {outcome.text}"
+            self.history.add(Event.HOOK, why, epoch=epoch, detail={"failed": outcome.status != 0})
         self._keep(rules.ended(self._record, has_run=outcome is not None and outcome.began))
 
     # --- the file --------------------------------------------------------------------------------------

@@ -80,6 +80,7 @@ class OutsideFence:
             about = {"RAFTCTL_FENCE_MEMBER": member.name, "RAFTCTL_FENCE_ADDRESS": host}
             status, outcome, _ = await self.hooks.run("fence", state, about)
             fenced, detail["hook"] = status == 0, outcome
+        detail["fenced"] = fenced
         why = f"{'fenced' if fenced else 'not reached'}: {outcome}"
         logger.warning("tried to fence %s from another host; %s", member.name, why)
         self.history.add(Event.FENCE_FROM_OUTSIDE, why, epoch=state.epoch, member=member.name, detail=detail)

@@ -13,6 +13,7 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.stored_results import NO_OTHER_ZONE
 from raftctl.cluster.zones import is_zoned, passive_under, rank, zones_of
 from raftctl.planner.explanation import why_not_ready, work_seconds
 from raftctl.planner.forced import choose_data
@@ -255,7 +256,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
     passive = passive_under(state, target, sync_set)
     if is_zoned(state) and len(zones_of(state, sync_set)) == 1:
-        flaw += "; no replica in another zone is left to acknowledge"
+        flaw += f"; {NO_OTHER_ZONE}"
     if target in state.passive and proof is Proof.REPLICAS_FENCED and not accepts_failover(state):
         # Its zone may be failing host by host. The next failover must not wait for what nobody has acknowledged.
         holds &= _testified(state, pool)

@@ -103,6 +103,7 @@ def test_a_member_that_is_primary_again_is_not_switched_off(tmp_path: Path) -> N
     (record,) = entries_of(a_program(tmp_path, f"touch {out}"), now=again)
     assert not out.exists()
     assert "hook" not in record.detail
+    assert record.detail["fenced"] is record.why.startswith("fenced")  # earlier releases read the text
 
 
 def test_a_failed_program_is_in_the_history(tmp_path: Path) -> None:
