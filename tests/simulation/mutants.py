@@ -446,8 +446,8 @@ MUTANTS += [
     Mutant(
         "R20: fall back beside a far replica that works",
         SYNC_SET,
-        "all(_leaves(",
-        "any(_leaves(",
+        "all(m in excused(",
+        "any(m in excused(",
         SCRIPT.format("far_replica_is_lost"),
     ),
     Mutant(
