@@ -30,7 +30,7 @@ from raftctl.cluster.zones import by_zone
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.planner.plans import Authority, Commits, LocalContext, LocalPlan
 from raftctl.planner.semi_sync import local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.switchover import request_switchover
@@ -217,10 +217,9 @@ class Tables:
             return self.report_number(report, (me, number, server.mark)), LocalPlan()
         seen = observation(me, server, clients)
         context = LocalContext(
-            confirmed=True,
-            lease_valid=True,
+            authority=Authority.LEASED,
             proofs=replace(self.proofs[server.proofs].in_epoch(state.epoch), accounts=state.accounts),
-            commits_stalled=bool(server.waiting),
+            commits=Commits.STALLED if server.waiting else Commits.FLOWING,
             epoch_seconds=LONG,
             password_in_use=server.knows_login,
             **mark,
