@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 import statistics
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -150,11 +150,21 @@ BLOCKS: Final = {
     "backups": Block(("backups",), tables.backups),
     "verification": Block(("verification",), tables.verification),
 }
+# The manual shows each figure once, without targets or earlier releases. So these differ from the terminal's tables.
+IN_MANUAL: Final = BLOCKS | {
+    "throughput": Block(("throughput",), tables.throughput_in_brief),
+    "drivers": Block(("drivers",), tables.drivers_in_brief),
+    "new-login": Block(("new-login",), tables.new_login_in_brief),
+    "package": Block(("package",), tables.package_in_brief),
+    "replica-loss": Block(("replica-loss",), lambda runs: tables.without(tables.replica_loss(runs), "against")),
+    "zones": Block(("zones",), tables.zones_in_brief),
+    "backups": Block(("backups",), tables.backups_in_brief),
+}
 
 
-def block(name: str, results: Results) -> str:
+def block(name: str, results: Results, blocks: Mapping[str, Block] = BLOCKS) -> str:
     """Return a table, "" if nothing of it was measured."""
-    parts, table = BLOCKS[name]
+    parts, table = blocks[name]
     runs = [results[part] for part in parts if part in results]
     return table(runs) if runs else ""
 
@@ -162,6 +172,13 @@ def block(name: str, results: Results) -> str:
 def sources(results: Results) -> list[str]:
     """Return each command that measured these parts, with its machine."""
     return list(dict.fromkeys(f"{run.method}. {run.machine}." for run in results.values()))
+
+
+def _sources_by_machine(results: Results) -> str:
+    commands: dict[str, list[str]] = {}
+    for machine, method in dict.fromkeys((run.machine, run.method) for run in results.values()):
+        commands.setdefault(machine, []).append(f"- {method}")
+    return "\n\n".join("\n".join([f"{machine}:", "", *lines]) for machine, lines in commands.items())
 
 
 def report(results: Results) -> str:
@@ -187,13 +204,10 @@ def _comparison(name: str, results: Results, production: Run | None) -> str:
 
 def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
     """Return the pages with these results, and the plots, by their paths below `root`."""
-    texts = {name: block(name, results) for name in BLOCKS}
-    production = load(_samples_of("production", root)).get("production")
-    texts |= {name: _comparison(name, results, production) for name in _COMPARISONS}
-    texts["source"] = "\n\n".join(sources(results))
-    for part in APART:
-        own = load(_samples_of(part, root))
-        texts[part] = "\n\n".join([*sources(own), block(part, own)])
+    every = results | {part: run for name in APART for part, run in load(_samples_of(name, root)).items()}
+    texts = {name: tables.without(block(name, every, IN_MANUAL), "target", "ratio") for name in IN_MANUAL}
+    texts |= {name: _comparison(name, results, every.get("production")) for name in _COMPARISONS}
+    texts["source"] = _sources_by_machine(every)
 
     def filled(found: re.Match[str]) -> str:
         return f"<!-- {found[1]} -->\n{texts[found[1]]}\n<!-- end -->"

@@ -54,3 +54,12 @@ def test_a_row_compares_with_the_earlier_release() -> None:
         *("0.0 (12.5)", "0 (2)", "0 (1)", "0 (1)", "0 (7)"),
         *("1500 / 1500 (2500 / 4000)", "500 / 500 (2500 / 3000)", "0.20"),
     ]
+
+
+def test_the_manual_adds_the_drivers_of_this_release_up() -> None:
+    run = Run("a laptop", "a test")
+    found = drivers.figures(ATTEMPTS, SPANS) | {"lost": [7]}
+    for system in (names.WITH_VIP, names.EARLIER):
+        run.add(system, {f"{driver} vip {key}": samples for driver in DRIVERS for key, samples in found.items()})
+    rows = [row for table in tables.drivers_in_brief([run]).split("\n\n") for row in table.splitlines()[2:]]
+    assert [row.split(" | ")[2] for row in rows] == [*["12.5"] * 5, "2500 / 3000", "2500 / 4000", "10", "5", "5", "35"]

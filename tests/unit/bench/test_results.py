@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import re
 import shutil
 from functools import partial
 from pathlib import Path
@@ -60,8 +61,19 @@ def test_every_system_can_start_and_every_part_is_shown() -> None:
     assert set(START) == set(names.ALL) == {name for part in PARTS.values() for name in part.systems}
     assert PARTS.keys() <= {part for block in page.BLOCKS.values() for part in block.parts}
     text = (page.ROOT / page.PAGE).read_text()
-    published = [name for name, block in page.BLOCKS.items() if {*page.PUBLISHED, *page.APART} & {*block.parts}]
-    assert [name for name in page.BLOCKS if f"<!-- {name} -->" in text] == published
+    shown = {part for name, block in page.IN_MANUAL.items() if f"<!-- {name} -->" in text for part in block.parts}
+    assert {*page.PUBLISHED, *page.APART} <= shown
+
+
+def test_the_tables_of_the_manual_fit_a_screen() -> None:
+    found = [table.splitlines() for table in re.findall(r"(?m)(?:^\|.*\n)+", (page.ROOT / page.PAGE).read_text())]
+    assert max(lines[0].count("|") - 1 for lines in found) <= 5
+    assert max(map(len, found)) <= 15
+
+
+def test_a_column_is_removed_from_each_table_that_has_it() -> None:
+    wide, narrow = tables.markdown(["", "target", "b"], [["1", "2", ""]]), tables.markdown(["", "b"], [["1", ""]])
+    assert tables.without(f"{wide}\n\n{narrow}", "target") == f"{narrow}\n\n{narrow}"
 
 
 def test_the_pages_and_plots_show_the_stored_samples() -> None:
@@ -149,7 +161,7 @@ def test_zones_are_published_only_with_all_systems(project: Path, monkeypatch: p
     save(project / "bench.json", {"zones": zones()})
     monkeypatch.setattr(page, "publish_apart", partial(page.publish_apart, root=project))
     main(["--docs", "--part", "zones", "--rounds", "0", "--json", str(project / "bench.json")])
-    assert tables.zones([zones()]) in (project / page.PAGE).read_text()
+    assert tables.zones_in_brief([zones()]) in (project / page.PAGE).read_text()
 
 
 def test_other_parts_and_candidates_are_not_published(project: Path) -> None:
