@@ -9,6 +9,7 @@ import pytest
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
+from tests.support.programs.recovery_page import in_shell, recipe
 
 
 def test_a_replica_whose_gtids_were_reset_is_rebuilt_and_applies_nothing_twice(stage, distribution):
@@ -79,8 +80,7 @@ def test_a_failover_after_a_reset_of_the_relay_logs_needs_the_flag(stage):
     assert (refused.returncode != 0, stage.status().primary) == (True, primary), refused
     assert "--accept-data-loss" in refused.stderr
 
-    accepted = stage.raftctl("failover", "--accept-data-loss", "--yes")
-    assert accepted.returncode == 0, accepted
+    in_shell(stage, recipe("--accept-data-loss"))
     stage.raftctl("resume")
     stage.sandbox.start(primary, Target.HOST)
     stage.wait_healthy()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from raftctl.sandbox.distribution import find_or_fetch
 from raftctl.sandbox.mysqld import greets
 from tests.support.as_root import codes, roles, sql
 from tests.support.hosts.layouts import mysql_8_0
+from tests.support.programs.recovery_page import recipe
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
@@ -58,9 +60,9 @@ def kept_directory(stage, member):
 def rows_in(stage, kept, *options):
     """Start a server on the copy, with the options that docs/operate/recovery.md names."""
     socket = stage.sandbox.directory / "kept.sock"
-    own = (f"--datadir={kept.path}", f"--socket={socket}", "--skip-networking", "--mysqlx=OFF", "--skip-replica-start")
-    quiet = ("--persisted-globals-load=OFF", "--event-scheduler=OFF")
-    with subprocess.Popen([*find_or_fetch().mysqld_argv(), *own, *quiet, *options]) as server:
+    command = recipe("mysqld --no-defaults", {"COPY": kept.path, "/tmp/kept.sock": socket})
+    own = shlex.split(command.removeprefix("mysqld --no-defaults").replace("\\\n", ""))
+    with subprocess.Popen([*find_or_fetch().mysqld_argv(), *own, *options]) as server:
         try:
             wait_until(lambda: server.poll() is not None or greets(socket), what="it starts", timeout=60)
             with pymysql.connect(unix_socket=str(socket), user="root") as conn, conn.cursor() as cursor:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import connect
@@ -14,6 +15,7 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import sql
 from tests.support.dba import dba_of
+from tests.support.programs.recovery_page import in_shell, on_member, recipe
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
 
@@ -180,7 +182,7 @@ def test_a_primary_whose_gtids_were_reset_is_replaced(stage: Stage) -> None:
 
 
 def test_replicas_that_can_apply_nothing_more_do_not_replace_the_primary(stage: Stage) -> None:
-    """A DBA inserted a row without the binary log, and an application changed it.
+    """A DBA made a row and a table without the binary log, and an application changed both.
 
     No replica could ever accept writes. So the cluster waits for the primary, or until somebody helps a replica."""
     primary, *replicas = by_role(stage)
@@ -190,24 +192,43 @@ def test_replicas_that_can_apply_nothing_more_do_not_replace_the_primary(stage: 
         conn.execute(f"CREATE TABLE {stage.database}.apart (id INT PRIMARY KEY, n INT)")
         conn.execute("SET SESSION sql_log_bin = 0")
         conn.execute(f"INSERT INTO {stage.database}.apart VALUES (1, 1)")
+        conn.execute(f"CREATE TABLE {stage.database}.unlogged (id INT PRIMARY KEY)")
         conn.execute("SET SESSION sql_log_bin = 1")
         conn.execute(f"UPDATE {stage.database}.apart SET n = 2")
+        before = stage.executed(primary)
+        conn.execute(f"INSERT INTO {stage.database}.unlogged VALUES (1)")
+        hopeless = stage.executed(primary) - before
     why = "cannot apply the received transactions"
     wait_until(lambda: why in stage.raftctl("explain", primary).stdout, what="the leader knows it", timeout=30)
     stage.sandbox.kill(primary, Target.MYSQLD, restart=False)
     stage.wait(lambda s: any(why in i.text for i in s.issues), "status says why it waits")
     assert stage.status().epoch == epoch
     for member in replicas:
-        as_owner(stage, member, ["SET GLOBAL replica_exec_mode = IDEMPOTENT", "START REPLICA SQL_THREAD"])
+        on_member(stage, member, recipe("IDEMPOTENT"))
+    for member in replicas:
+        wait_until(lambda m=member: has_stopped_after(stage, m, before), what=f"{member} stops again", timeout=60)
+        on_member(stage, member, recipe("gtid_next", {"GTID": hopeless}))
     new = stage.wait_new_primary(primary).primary
     assert new
+    for member in replicas:
+        on_member(stage, member, recipe("STRICT"))
     stage.sandbox.start(primary, Target.MYSQLD)
     stage.wait_healthy()
-    for member in replicas:
-        as_owner(stage, member, ["SET GLOBAL replica_exec_mode = STRICT"])
+    rows = f"SELECT n FROM {stage.database}.apart"
+    assert (sql(stage, primary, rows), sql(stage, new, rows)) == (((2,),), ())
+    in_shell(stage, recipe("checksum"), exit_code=1)
+    in_shell(stage, recipe("member rebuild", {"NAME": primary}))
+    stage.wait_healthy()
+    in_shell(stage, recipe("checksum"))
     with connect(stage.endpoint(new), connect_timeout=10.0, timeout=30.0) as conn:
         conn.execute(f"DROP TABLE {stage.database}.apart")
     as_owner(stage, new, [f"REVOKE SYSTEM_VARIABLES_ADMIN ON *.* FROM {stage.login.user}"])
+
+
+def has_stopped_after(stage: Stage, member: str, applied: GTIDSet) -> bool:
+    with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=30.0) as conn:
+        seen = observe(conn)
+    return applied <= seen.gtid_executed and not seen.channel.applier_running
 
 
 def as_owner(stage: Stage, member: str, statements: Sequence[str]) -> None:

@@ -16,6 +16,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.replication.clone import bandwidth, clone_progress, limit_bandwidth
 from raftctl.sandbox.cluster import Target
+from tests.support.programs.recovery_page import in_shell, recipe
 from tests.support.sandboxes import mysqld_pid, wait_for_mysqld
 from tests.support.stage import Stage, connect_soon
 from tests.support.waiting import wait_until
@@ -137,7 +138,7 @@ def test_it_starts_when_no_replica_can_take_over(stage: Stage, old: Old) -> None
 
 def test_a_person_starts_it_and_limits_the_bandwidth_of_the_copy(stage: Stage, old: Old) -> None:
     def limit(text: str) -> None:
-        assert stage.raftctl("config", "set", f"rebuild.max_bandwidth={text}", "--yes").returncode == 0
+        in_shell(stage, recipe("max_bandwidth", {"100M": text}))
 
     def while_it_copies() -> int | None:
         with contextlib.suppress(MySQLError), connect(stage.own_endpoint(old.name), timeout=10.0) as conn:
@@ -156,7 +157,7 @@ def test_a_person_starts_it_and_limits_the_bandwidth_of_the_copy(stage: Stage, o
     old.stays_down()
     skip = old.directory / "state" / OPEN
     assert f"touch {skip}" in (old.directory / "log" / "mysqld.log").read_text()
-    skip.touch()
+    in_shell(stage, recipe("skip-pre-start", {"/var/lib/raftctl": old.directory}))
     wait_for_mysqld(stage.sandbox, old.name)
     stage.sandbox.heal()
     wait_until(lambda: while_it_copies() == 1, what="a limited copy", timeout=90)
@@ -172,7 +173,6 @@ def test_force_members_starts_it(stage: Stage, old: Old) -> None:
     old.cut_off_with_a_tail()
     stage.sandbox.power_off(old.others)
     old.stays_down()
-    done = stage.raftctl("force-members", old.name, "--confirm", stage.cluster.name)
-    assert done.returncode == 0, done.stderr
+    in_shell(stage, recipe("force-members", {"db4 db5": old.name}), answer=stage.cluster.name)
     assert stage.takes_a_write(old.name)
     assert not (old.directory / "state" / OPEN).exists()

@@ -22,6 +22,7 @@ from raftctl.cli.views import advised, render
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.base import CommandResult
 from tests.support.builders.member_facts import healthy, leaderless
+from tests.support.programs import recovery_page
 
 PACKAGE = Path(advised.__file__).parents[2]
 SELECTION = {"inventory": "my  hosts/it's.yaml", "cluster": "orders"}
@@ -199,6 +200,13 @@ def test_every_command_in_a_message_parses_and_keeps_the_selection() -> None:
             if SELECTION["inventory"] in arguments and not SELECTION.items() <= given.items():
                 wrong[command] = f"{found[command]}: the options mean {given}"
     assert wrong == {}
+
+
+def test_every_command_in_the_text_about_recovery_parses() -> None:
+    found = [one for one in commands(recovery_page.PAGE.read_text()) if shlex.join(["raftctl", *one]) not in NAMES]
+    assert ["member", "rejoin", "NAME"] in found
+    for arguments in found:
+        parse(arguments)
 
 
 @pytest.mark.parametrize("arguments", ["stats", "member", "member remove", "status --al", "resume db1"])

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from docs.reference.generate import DO_NOT_EDIT, HERE, PAGES, ROOT
+from tests.support.programs import recovery_page
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -28,6 +29,13 @@ def test_every_fault_of_the_page_about_mysql_groups_is_tried() -> None:
     claims = re.findall(r"^# (.+)$", page, re.MULTILINE)
     assert len(claims) > 8
     assert [claim for claim in claims if not claim.startswith(tuple(tried))] == []
+
+
+def test_a_test_runs_every_code_block_of_the_page_about_recovery() -> None:
+    files = [path for kind in ("e2e", "integration", "journeys") for path in (ROOT / "tests" / kind).rglob("test_*.py")]
+    asked = [words for path in files for words in re.findall(r'\brecipe\(\s*"([^"]+)"', path.read_text())]
+    assert asked
+    assert set(map(recovery_page.recipe, asked)) == set(recovery_page.blocks())
 
 
 def commands_in(page: Path) -> list[str]:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
-from pathlib import Path
 
 import pytest
 
@@ -16,9 +14,12 @@ from raftctl.controller.watchers.relaxed import RelaxedCommits
 from raftctl.errors import MySQLError
 from raftctl.mysql import kept_settings
 from raftctl.mysql.connection.errors import NotApplied, NotVerified
+from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication import relay_log, replica
-from tests.support.mysql_members import DEADLINE_S, start_members
+from tests.support.group_members import found_group, start_servers
+from tests.support.mysql_members import DEADLINE_S, start_members, values
+from tests.support.programs.recovery_page import on_server, recipe
 from tests.support.syncs import recorded_syncs
 from tests.support.waiting import wait_until
 
@@ -45,19 +46,33 @@ def test_a_backlog_is_kept_or_its_loss_is_told(mysqld_factory, monkeypatch):
 
 
 def test_the_recipe_for_writes_without_raftctl_applies_the_backlog(mysqld_factory):
-    page = (Path(__file__).parents[4] / "docs/operate/recovery.md").read_text()
-    *statements, _ = page.partition("mysql --force <<END")[2].partition("END")[0].split(";")
     db1, db2 = start_members(mysqld_factory, "db1", "db2")
     with db1.root() as primary, db2.root() as other:
         other.execute("STOP REPLICA SQL_THREAD")
         primary.execute("CREATE DATABASE late")
         written = observe(primary).gtid_executed
         wait_until(lambda: written <= observe(other).holds, what="a backlog")
-        for conn in (other, primary):
-            for statement in statements:
-                with contextlib.suppress(MySQLError):  # as with --force
-                    conn.execute(statement)
+        for member, conn in ((db2, other), (db1, primary)):
+            on_server(member.server.socket, recipe("mysql --force"))
             assert (observe(conn).gtid_executed, observe(conn).writable) == (written, True)
+
+
+def test_the_recipe_also_applies_the_backlog_of_a_group(mysqld_factory, writers):
+    db1, db2 = start_servers(mysqld_factory, "db1", "db2")
+    found_group(db1, db2)
+    with db1.root() as primary, db2.root() as other:
+        other.execute("LOCK TABLES t.t READ")
+        writers.write(db1, 1).result(timeout=DEADLINE_S)
+        late = observe(primary).gtid_executed - observe(other).gtid_executed
+        wait_until(lambda: late <= read_view(other).gtid_received, what="a backlog")
+        on_server(db1.server.socket, recipe("mysql --force"))
+        assert observe(primary).writable
+        db2.server.kill()
+    db2.server.start()
+    assert values(db2) == []
+    on_server(db2.server.socket, recipe("mysql --force"))
+    writers.write(db2, 2).result(timeout=DEADLINE_S)
+    assert values(db2) == [1, 2]
 
 
 def test_a_sync_does_not_grow_with_the_backlog(mysqld_factory):
