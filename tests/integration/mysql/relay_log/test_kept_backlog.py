@@ -60,8 +60,8 @@ def test_the_recipe_for_writes_without_raftctl_applies_the_backlog(mysqld_factor
 def test_the_recipe_also_applies_the_backlog_of_a_group(mysqld_factory, writers):
     db1, db2 = start_servers(mysqld_factory, "db1", "db2")
     found_group(db1, db2)
-    with db1.root() as primary, db2.root() as other:
-        other.execute("LOCK TABLES t.t READ")
+    with db1.root() as primary, db2.root() as other, db2.root() as blocker:
+        blocker.execute("LOCK TABLES t.t READ")
         writers.write(db1, 1).result(timeout=DEADLINE_S)
         late = observe(primary).gtid_executed - observe(other).gtid_executed
         wait_until(lambda: late <= read_view(other).gtid_received, what="a backlog")
