@@ -5,7 +5,10 @@ from __future__ import annotations
 import collections
 import functools
 import os
+import shutil
+import sys
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
@@ -30,6 +33,12 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
 cluster.prepare = functools.partial(cluster.prepare, overrides=LEAN)
 
 os.environ["ANSIBLE_PIPELINING"] = "true"  # half as many commands for each task
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # thousands of processes would each compile raftctl
+# Sandbox hosts start python3 for each step of a command. A launcher such as pyenv's takes longer than Python itself.
+if (_python := Path(shutil.which("python3") or sys.executable)).read_bytes().startswith(b"#!"):
+    _places = os.environ["PATH"].split(os.pathsep)
+    _places.insert([Path(place) for place in _places].index(_python.parent), f"{sys.base_prefix}/bin")
+    os.environ["PATH"] = os.pathsep.join(_places)
 
 FAST_DIRECTORIES = {"unit", "scenarios", "simulation", "compatibility"}
 SHARED_CLUSTERS = ("adopted", "shared_group")  # fixtures that serve several modules
