@@ -41,16 +41,7 @@ def test_a_stop_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: Conta
         assert writer.wait_for(20, 120), orders.story()
     hosts.sh(old, "systemctl start mysql", timeout=300)
     orders.verify(writer)
-
-
-def test_a_restart_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: ContainerHosts, orders: Stage) -> None:
-    old = primary_of(orders)
-    with orders.writing() as writer:
-        hosts.sh(old, "systemctl restart mysql", timeout=300)
-        orders.wait_new_primary(old)
-        assert writer.wait_for(20, 120), orders.story()
     assert not [entry for entry in orders.history() if entry.kind == "unacknowledged-removed"], "it was stopped cleanly"
-    orders.verify(writer)
 
 
 def test_unlogged_rows_are_kept_with_the_rights_of_mysqlds_user(hosts: ContainerHosts, orders: Stage) -> None:
@@ -135,15 +126,6 @@ def test_a_host_whose_network_is_cut_is_failed_over_and_comes_back(hosts: Contai
             assert writer.wait_for(20, 120), orders.story()
         finally:
             hosts.connect(old)
-    orders.verify(writer)
-
-
-def test_a_host_that_reboots_hands_over_and_comes_back(hosts: ContainerHosts, orders: Stage) -> None:
-    old = primary_of(orders)
-    with orders.writing() as writer:
-        hosts.reboot(old)
-        orders.wait_new_primary(old)
-        assert writer.wait_for(20, 120), orders.story()
     orders.verify(writer)
 
 

@@ -93,7 +93,9 @@ def test_the_deadline_ends_all_children_without_the_caller(hosts: ContainerHosts
 def test_after_demote_runs_while_the_host_shuts_down(hosts: ContainerHosts, hooked: None, orders: Stage) -> None:
     old = orders.healthy_primary()
     let(hosts, old, "after_demote", "sleep 3; systemctl is-system-running >> /root/demoted || true")
-    hosts.reboot(old)
-    orders.wait_new_primary(old)
-    orders.wait_healthy()
+    with orders.writing() as writer:
+        hosts.reboot(old)
+        orders.wait_new_primary(old)
+        assert writer.wait_for(20, 120), orders.story()
+    orders.verify(writer)
     assert hosts.sh(old, "rm /root/after_demote; cat /root/demoted") == "stopping"

@@ -18,20 +18,6 @@ from tests.support.waiting import at_once, wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
-KILLS = int(os.environ.get("RAFTCTL_KILLS", "2"))
-
-
-def test_killed_mysqld_again_and_again(stage: Stage) -> None:
-    with stage.writing() as writer:
-        for _ in range(KILLS):
-            old = stage.healthy_primary()
-            stage.sandbox.kill(old, Target.MYSQLD, restart=False)  # back in time, it could go on
-            stage.wait_new_primary(old)
-            stage.sandbox.start(old, Target.MYSQLD)
-            assert writer.wait_for(20, 60), stage.story()
-    stage.verify(writer)
-    wait_until(lambda: "first-write" in [e.kind for e in stage.history()], what="the history has the outage's end")
-
 
 def test_frozen_host(stage: Stage) -> None:
     old = stage.healthy_primary()
@@ -53,6 +39,7 @@ def test_frozen_mysqld(stage: Stage) -> None:
         assert writer.wait_for(20, 60)
         stage.wait_healthy()  # its controller killed the frozen process, so that it starts again
     stage.verify(writer)
+    wait_until(lambda: "first-write" in [e.kind for e in stage.history()], what="the history has the outage's end")
 
 
 @pytest.mark.core

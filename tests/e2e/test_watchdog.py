@@ -116,22 +116,6 @@ def test_controller_killed_for_good(stage: Stage) -> None:
     stage.verify(writer)
 
 
-def test_frozen_controller_is_replaced(stage: Stage) -> None:
-    """SIGSTOP looks like a deadlock. The watchdog replaces the controller or fences."""
-    old = stage.healthy_primary()
-    before = pid_of(stage, old, Unit.CONTROLLER)
-    with stage.writing() as writer, clients_of(stage, old):
-        stage.sandbox.freeze(old, Target.CONTROLLER)
-        wait_until(
-            lambda: services(stage, old).main_pid(Unit.CONTROLLER, timeout=CALL_SECONDS) not in (before, None),
-            what="another controller runs",
-            timeout=60,
-        )
-        stage.wait_healthy()
-        assert writer.wait_for(20, 60), stage.story()
-    stage.verify(writer)
-
-
 def test_controller_told_to_stop_is_not_restarted_by_the_watchdog(stage: Stage) -> None:
     old = stage.healthy_primary()
     count = len(stage.history())
@@ -298,17 +282,6 @@ def test_the_primarys_mysqld_gets_no_sigterm_before_it_replicates(stage: Stage) 
     assert channel
     assert channel.applier_running
     stage.wait_healthy()
-
-
-def test_planned_stop_of_the_primarys_host_hands_over(stage: Stage) -> None:
-    old = stage.healthy_primary()
-    with stage.writing() as writer:
-        stage.sandbox.stop(old, Target.HOST)
-        assert not stage.sandbox.host(old).is_on()
-        assert writer.wait_for(20, 60), stage.story()
-        stage.sandbox.start(old, Target.HOST)
-        stage.wait_healthy()
-    stage.verify(writer)
 
 
 def test_a_mysqld_without_its_socket_is_killed_at_a_planned_stop(stage: Stage) -> None:

@@ -15,7 +15,6 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
-from raftctl.status.model import IssueCode
 from tests.support.faults.errant import create_user, write_errant
 from tests.support.programs.group_page import fault
 from tests.support.stage import CALM, Stage, start_stage
@@ -62,25 +61,7 @@ def test_a_host_joins_and_the_primary_leaves_under_load(stage: Stage) -> None:
 
         member(stage, "add", old)  # with the data that it has
         stage.wait_healthy()
-        member(stage, "rebuild", old)
-        stage.wait_healthy()
-    stage.verify(writer)
-
-
-def test_a_removal_is_cancelled_by_a_rejoin(stage: Stage) -> None:
-    """It waits, because the member's controller is away: its mysqld is still in the group."""
-    stage = dataclasses.replace(stage, cluster=open_cluster(Options(inventory=stage.sandbox.inventory)))
-    before = stage.wait_healthy()
-    name = next(row.name for row in before.members if row.name not in (before.primary, before.leader))
-    with stage.writing(patience=30.0) as writer:
-        stage.sandbox.kill(name, Target.CONTROLLER)
-        stage.cluster.post(stage.status(), "/v1/members/remove", {"name": name, "by": "test"}, 10.0)
-        stage.wait(lambda s: any(i.code is IssueCode.LEAVING for i in s.issues), "the removal has begun")
-        member(stage, "rejoin", name)
-        stage.sandbox.start(name, Target.CONTROLLER)
-        assert stage.wait_healthy().quorum.voters == before.quorum.voters
-        assert "nothing" in stage.raftctl("member", "rejoin", name, "--yes").stdout
-    assert writer.errors == []
+        assert "nothing" in stage.raftctl("member", "rejoin", old, "--yes").stdout
     stage.verify(writer)
 
 

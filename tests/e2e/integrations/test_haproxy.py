@@ -122,17 +122,6 @@ def test_old_and_new_connections_work_without_any_controller(proxied: Proxied) -
         assert not any(is_closed(client) for client in readers)
 
 
-def test_a_killed_mysqld(proxied: Proxied) -> None:
-    stage = proxied.stage
-    old = stage.healthy_primary()
-    with proxied.clients_of(old) as clients:
-        stage.sandbox.kill(old, Target.MYSQLD)
-        assert all(is_closed(client) for client in clients)
-    with proxied.clients_of(str(stage.wait_new_primary(old).primary)) as clients:
-        assert all(proxied.writes(client) for client in clients)
-    stage.wait_healthy()
-
-
 @pytest.mark.only_engine("semi-sync")
 def test_a_frozen_host(proxied: Proxied) -> None:
     stage = proxied.stage

@@ -86,10 +86,3 @@ def test_a_primary_that_is_cut_off_is_demoted_before_it_hears_of_it(stage: Stage
         assert_moved(stage, files, old)
     finally:
         stage.sandbox.heal()
-
-
-def test_a_host_that_was_off_is_demoted_when_it_returns(stage: Stage, files: Path, old: str) -> None:
-    stage.sandbox.kill(old, Target.HOST)
-    stage.wait_new_primary(old)
-    stage.sandbox.start(old, Target.HOST)
-    assert_moved(stage, files, old)

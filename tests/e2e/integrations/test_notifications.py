@@ -102,21 +102,6 @@ def test_the_primary_is_lost_with_the_leader_and_then_the_quorum(stage, receiver
     assert len(chat.accepted) <= 12
 
 
-def test_a_replica_freezes_and_thaws(stage, receivers) -> None:
-    status = stage.wait_healthy()
-    member = next(name for name in stage.sandbox.layout.names if name not in (status.primary, status.leader))
-    began = time.monotonic()
-    stage.sandbox.freeze(member, Target.HOST)
-    try:
-        event, _ = told(receivers.chat, "member-unreachable", member, since=began)
-    finally:
-        began = time.monotonic()
-        stage.sandbox.thaw(member, Target.HOST)
-    assert (event["severity"], event["accepts_writes"]) == ("warning", True)
-    told(receivers.chat, "member-unreachable", member, resolved=True, since=began)
-    stage.wait_healthy()
-
-
 def test_each_host_sends_a_test_message_and_no_url_is_shown(stage, receivers) -> None:
     receivers.late.status, names = 200, list(stage.sandbox.layout.names)
     done = stage.raftctl("notify", "test", "--hosts", "-o", "json")

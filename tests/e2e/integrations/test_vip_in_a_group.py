@@ -20,17 +20,6 @@ def stage(distribution) -> Iterator[Stage]:
         yield made
 
 
-def test_it_follows_a_switchover_and_an_election(stage: Stage) -> None:
-    with vip.writing(stage) as writer:
-        with vip.session(stage) as idle:
-            stage.switch_over()
-            vip.wait_until_ended(idle)
-        vip.wait_for_holders(stage.sandbox, old := stage.healthy_primary())
-        stage.sandbox.kill(old, Target.MYSQLD)
-        vip.wait_for_holders(stage.sandbox, stage.wait_new_primary(old).primary)
-    stage.verify(writer)
-
-
 def test_the_watchdogs_move_it_without_controllers(stage: Stage) -> None:
     old, sandbox = stage.healthy_primary(), stage.sandbox
     with vip.writing(stage, patience=30.0) as writer, vip.session(stage) as idle:

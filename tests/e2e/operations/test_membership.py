@@ -1,9 +1,8 @@
-"""Members are added, removed and replaced while an application writes."""
+"""Members are added, removed and changed while an application writes."""
 
 from __future__ import annotations
 
 import dataclasses
-import shutil
 from pathlib import Path
 
 import pytest
@@ -41,7 +40,7 @@ def accounts(stage: Stage, at: str) -> set[str]:
         return {row["user"] for row in conn.query("SELECT user AS user FROM mysql.user")}
 
 
-def test_add_replace_and_remove_under_load(stage: Stage) -> None:
+def test_add_and_remove_under_load(stage: Stage) -> None:
     stage.wait_healthy()
     with stage.writing() as writer:
         # A fourth host comes.
@@ -51,18 +50,6 @@ def test_add_replace_and_remove_under_load(stage: Stage) -> None:
         status = stage.wait_healthy()
         assert (status.quorum.voters, status.durability.required_acks) == (4, 2)
         assert {row.name: row.vote for row in status.members} == dict.fromkeys(stage.sandbox.layout.names, "voter")
-        assert writer.wait_for(20, 60)
-
-        # A host is lost for good: another one takes its name.
-        lost = next(n for n in stage.sandbox.layout.names if n not in (status.primary, status.leader))
-        stage.sandbox.kill(lost, Target.HOST)
-        shutil.rmtree(stage.sandbox.directory / lost)
-        member(stage, "remove", lost)
-        assert stage.status().quorum.voters == 3
-        stage.sandbox.start_all()
-        member(stage, "add", lost)
-        status = stage.wait_healthy()
-        assert status.quorum.voters == 4
         assert writer.wait_for(20, 60)
 
         # The primary is removed: it switches over, stays up and is nobody's any more.

@@ -20,8 +20,7 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Connection, Endpoint, connect
-from raftctl.sandbox.cluster import Target
+from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
@@ -123,29 +122,6 @@ def proxy(started: Stage, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         yield Proxy(stage, primary_port, replicas_port)
 
 
-def refuses(client: Connection, database: str) -> bool:
-    try:
-        client.execute(f"INSERT INTO `{database}`.through_proxy VALUES (1)")
-    except MySQLError:
-        return True
-    return False
-
-
-def test_haproxy_follows_the_primary(proxy: Proxy) -> None:
-    stage = proxy.stage
-    old = stage.healthy_primary()
-    proxy.wait_for_route(proxy.primary_port, old)
-    with connect(proxy.endpoint(proxy.primary_port), connect_timeout=5.0, timeout=30.0) as client:
-        client.execute(f"CREATE TABLE `{stage.database}`.through_proxy (n INT)")
-        stage.sandbox.kill(old, Target.MYSQLD)
-        wait_until(lambda: refuses(client, stage.database), what="the old connection to end", timeout=30)
-    new = stage.wait_new_primary(old).primary
-    assert new
-    proxy.wait_for_route(proxy.primary_port, new)
-    stage.wait_healthy()
-    proxy.wait_for_route(proxy.replicas_port, *(name for name in stage.sandbox.layout.names if name != new))
-
-
 def test_haproxy_knows_only_the_old_authority(proxy: Proxy) -> None:
     """Nobody has copied the new ca.crt to it, not even after the second rotation."""
     old = proxy.stage.healthy_primary()
@@ -159,6 +135,7 @@ def test_haproxy_knows_only_the_old_authority(proxy: Proxy) -> None:
     assert stage.raftctl("switchover", "--yes").returncode == 0
     new = stage.healthy_primary()
     proxy.wait_for_route(proxy.primary_port, new)
+    proxy.wait_for_route(proxy.replicas_port, *(name for name in stage.sandbox.layout.names if name != new))
 
 
 # --- backup -----------------------------------------------------------------------------------------

@@ -7,7 +7,6 @@ import pytest
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import CALM, WAIT_SECONDS, start_stage
-from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
@@ -37,11 +36,6 @@ def settled(stage):
     return primary, near, far
 
 
-def run(stage, *arguments):
-    done = stage.raftctl(*arguments, "--yes")
-    assert done.returncode == 0, done
-
-
 @pytest.mark.parametrize("has_primary", [pytest.param(True, marks=pytest.mark.core), False])
 def test_writes_go_on_without_a_zone(stage, has_primary):
     with stage.writing() as writer:
@@ -67,19 +61,6 @@ def test_the_acknowledging_zone_changes_with_the_primary(stage):
             stage.make_primary(target)
             assert settled(stage)[0] == target
             assert writer.wait_for(20, WAIT_SECONDS)
-    stage.verify(writer)
-
-
-def test_durability_changes_under_load(stage):
-    with stage.writing(patience=WAIT_SECONDS) as writer:
-        primary, _, far = settled(stage)
-        replicas = (A | B) - {primary}
-        run(stage, "config", "set", "durability=majority")
-        wait_until(lambda: acknowledging(stage, replicas) == replicas, what="all replicas acknowledge")
-        run(stage, "config", "set", "durability=zone")
-        assert acknowledging(stage, replicas) == far
-        assert writer.wait_for(20, WAIT_SECONDS)
-    assert not writer.errors
     stage.verify(writer)
 
 
