@@ -30,7 +30,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
-SETTINGS = ()  # the default timeouts: detection is the subject here
+SETTINGS = ("failover.cooldown=1s",)  # the default timeouts: detection is the subject here
 
 WATCHDOG_MB_MAX = 25
 CONTROLLER_MB_MAX = 70

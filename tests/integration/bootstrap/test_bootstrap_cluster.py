@@ -133,11 +133,6 @@ def has_row(sandbox: Sandbox, name: str) -> bool:
     return tables == "1" and query(sandbox, name, "SELECT COUNT(*) FROM app.t") == "1"
 
 
-def test_the_accounts_are_in_no_binary_log(running: Sandbox) -> None:
-    assert query(running, "db1", "SELECT COUNT(*) FROM mysql.user WHERE user LIKE 'raftctl%'") == "7"
-    assert query(running, "db1", "SELECT @@gtid_executed") == ""
-
-
 def test_an_existing_primary_is_adopted_and_copied_while_an_application_writes(
     sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -265,6 +260,11 @@ def test_an_unfit_host_is_named_and_nothing_is_changed(untouched: Sandbox) -> No
     assert list(untouched.directory.glob("*/controller.yaml")) == []
     untouched.start("db3", Target.MYSQLD)
     wait_for_mysqld(untouched, "db3")
+
+
+def test_the_accounts_are_in_no_binary_log(running: Sandbox) -> None:
+    assert query(running, "db1", "SELECT COUNT(*) FROM mysql.user WHERE user LIKE 'raftctl%'") == "7"
+    assert query(running, "db1", "SELECT @@gtid_executed") == ""
 
 
 def test_files_that_were_lost_are_written_again_and_the_controller_restarted(running: Sandbox) -> None:

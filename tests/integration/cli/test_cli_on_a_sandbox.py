@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import datetime as dt
 import json
+import shutil
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftctl.cli.commands.demo import print_evidence
 from raftctl.cli.views.status import summary_text
+from raftctl.runner.steps import operation
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
 from raftctl.status.model import ClusterStatus
+from tests.support.program import run_program
 from tests.support.sandboxes import query
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
@@ -249,4 +253,24 @@ def test_without_any_controller(cluster: Stage):
         for name in names:
             cluster.sandbox.start(name, Target.CONTROLLER)
             cluster.sandbox.start(name, Target.WATCHDOG)
+    cluster.wait_healthy()
+
+
+def test_a_second_operator_is_refused(cluster: Stage, tmp_path: Path):
+    """While one operator runs a long operation, another one can only look, and change the primary."""
+    cluster.wait_healthy()
+    inventory = cluster.cluster.inventory
+    shutil.copytree(inventory.credentials.parent, tmp_path / ".raftctl")
+    copy = shutil.copy(inventory.path, tmp_path)
+
+    def expect(status: int, command: str) -> None:
+        done = run_program("-i", str(copy), *command.split(), "--yes", timeout=120)
+        assert (done.returncode, "(locked)" in done.stderr) == (status, status == 1), done.stderr
+
+    with operation(inventory, "restart"):
+        for command in ("bootstrap", "restart", "member add db3", "rotate passwords", "rotate certificates"):
+            expect(1, command)
+        for command in ("bootstrap --dry-run", "restart --dry-run", "switchover"):
+            expect(0, command)
+    expect(0, "rotate certificates")
     cluster.wait_healthy()
