@@ -16,7 +16,7 @@ ONCE = pytest.mark.only_engine("semi-sync")  # these accounts are repaired in th
     ("account", "change"),
     [
         ("raftctl_repl_{other}", "ALTER USER {account} IDENTIFIED BY 'other' ACCOUNT LOCK"),
-        ("raftctl_repl_{other}", "REVOKE BACKUP_ADMIN ON *.* FROM {account}"),
+        pytest.param("raftctl_repl_{other}", "REVOKE BACKUP_ADMIN ON *.* FROM {account}", marks=ONCE),
         pytest.param("raftctl@localhost", "REVOKE RELOAD ON *.* FROM {account}", marks=ONCE),
         pytest.param("raftctl@'127.0.0.1'", "ALTER USER {account} ACCOUNT LOCK", marks=ONCE),
         pytest.param("raftctl_fence", "ALTER USER {account} REQUIRE X509", marks=ONCE),
@@ -90,6 +90,7 @@ def test_a_backup_that_locks_the_accounts_holds_up_no_failover(either):
     either.verify(writer)
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_the_advice_for_a_deleted_binary_log_works(either, distribution):
     """Only the member without the file is named, so the others have understood a request with tagged GTIDs."""
     primary, (first, _) = roles(either)

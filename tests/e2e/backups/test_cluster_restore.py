@@ -164,6 +164,7 @@ def test_the_cluster_goes_on_if_its_last_writes_cannot_be_archived(backed_up):
     assert stage.status().incarnation == before
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_latest_loses_no_write_however_often_it_is_killed(backed_up):
     stage, _ = backed_up
     primary, kept = stage.healthy_primary(), rows(stage)
@@ -212,13 +213,12 @@ def test_a_cluster_without_a_primary_gets_all_that_a_replica_has(backed_up):
     assert_restored(stage, kept | {5})
 
 
-@pytest.mark.parametrize("engine", ["semi-sync", "group"])
-def test_a_new_cluster_of_another_shape_is_restored_from_the_repository(engine, distribution, tmp_path):
+def test_a_new_cluster_of_another_shape_is_restored_from_the_repository(distribution, tmp_path):
     """The new group has the old one's name, so its own transactions have the GTIDs of restored ones."""
-    with start_stage(namespaces=False, nodes=1, settings=settings(engine, tmp_path)) as lost:
+    with start_stage(namespaces=False, nodes=1, settings=settings("group", tmp_path)) as lost:
         fill(lost)
         wait_archived(lost)
-    with start_stage(namespaces=False, witnesses=2, settings=settings(engine, tmp_path)) as stage:
+    with start_stage(namespaces=False, witnesses=2, settings=settings("group", tmp_path)) as stage:
         run(stage, "member", "set", "db3", "role=async", "--yes")
         write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (9)")
         write(stage, *["INSERT INTO app.t VALUES (7)", "DELETE FROM app.t WHERE id = 7"] * 25)

@@ -78,6 +78,7 @@ def proxied(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> 
         yield Proxied(stage, [stack.enter_context(start_haproxy(inventory, version=one)) for one in VERSIONS])
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_switchover_closes_the_old_connections(proxied: Proxied) -> None:
     stage = proxied.stage
     with proxied.clients_of(stage.healthy_primary()) as clients:

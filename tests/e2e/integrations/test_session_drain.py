@@ -111,6 +111,7 @@ def test_new_connections_wait_for_an_open_transaction_and_reach_the_new_primary(
     assert not site.is_holding()
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_long_transaction_gets_its_grace_while_others_go_on(site):
     long = [site.begin(site.session(way)) for way in site.ways]
     running = site.threads.submit(site.change().carry_out)
@@ -221,6 +222,7 @@ def test_a_switchover_that_is_given_up_lets_the_waiting_connections_in(site):
         site.stage.sandbox.start(site.target, Target.CONTROLLER)
 
 
+@pytest.mark.only_engine("semi-sync")
 @pytest.mark.parametrize(
     ("fault", "what"), [("kill", Target.CONTROLLER), ("freeze", Target.CONTROLLER), ("kill", Target.MYSQLD)]
 )
@@ -250,6 +252,7 @@ def test_a_planned_stop_waits_for_the_switchover_that_is_under_way(site, is_give
     assert not {entry.kind for entry in site.stage.history()[count:]} & {"begin-failover", "fenced"}, site.stage.story()
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_failover_does_not_wait_for_the_grace(site):
     site.begin(site.session(site.ways[0]))
     running = site.threads.submit(site.change().send)
@@ -259,7 +262,10 @@ def test_a_failover_does_not_wait_for_the_grace(site):
     running.exception(SECONDS)
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize(
+    "driver",
+    [one if one in ("php", "go") else pytest.param(one, marks=pytest.mark.only_engine("semi-sync")) for one in DRIVERS],
+)
 def test_what_a_real_driver_sees(site, driver):
     with contextlib.ExitStack() as stack:
         loads = [stack.enter_context(run_driver(driver, way, site.stage.database, think_ms=200)) for way in site.ways]

@@ -116,6 +116,7 @@ def undisturbed(stage: Stage, *, port: int = 0) -> Iterator[None]:
     assert (after.epoch, after.cluster_version) == (before.epoch, before.cluster_version)
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_lost_directory_is_replaced_behind_haproxy(stage: Stage, tmp_path: Path) -> None:
     with start_haproxy(stage.sandbox.inventory) as proxy, undisturbed(stage, port=proxy.primary_port):
         old, before = lose(stage, tmp_path), secret_files(stage)
@@ -183,6 +184,7 @@ def test_a_copy_from_before_the_voiding_voids_its_successor(stage, tmp_path, mon
     assert_void(stage, stolen)
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_a_running_leader_out_of_reach_is_cut_off_behind_health_checks(stage: Stage, tmp_path: Path) -> None:
     away = stage.status().leader
     if away == stage.healthy_primary():

@@ -1,4 +1,4 @@
-"""`raftctl checksum` on a cluster of each engine."""
+"""`raftctl checksum` on a cluster. The journeys also run it on a group."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ def root_of(stage: Stage, member: str) -> Connection:
 
 
 @pytest.fixture
-def shop(either: Stage) -> Stage:
-    primary = either.healthy_primary()
-    with root_of(either, primary) as conn:
+def shop(stage: Stage) -> Stage:
+    primary = stage.healthy_primary()
+    with root_of(stage, primary) as conn:
         conn.execute("DROP DATABASE IF EXISTS shop")
         conn.execute("CREATE DATABASE shop")
         conn.execute("CREATE TABLE shop.orders (id INT PRIMARY KEY, total INT)")
         conn.execute(f"INSERT INTO shop.orders VALUES {', '.join(f'({n}, 0)' for n in range(3000))}")
-    either.wait_equal(primary)
-    return either
+    stage.wait_equal(primary)
+    return stage
 
 
 def spoil(stage: Stage, primary: str) -> None:

@@ -29,9 +29,9 @@ ENGINES = ("semi-sync", "group")
 pytestmark = pytest.mark.timeout(900)
 
 
-@pytest.fixture(scope="module", params=ENGINES)
-def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:
-    with start_stage(namespaces=False, settings=(f"engine={request.param}", *CALM)) as made:
+@pytest.fixture(scope="module")
+def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
+    with start_stage(namespaces=False, settings=CALM) as made:
         yield made
 
 
@@ -80,12 +80,12 @@ def option(stage: Stage, member: str, line: str) -> Iterator[None]:
         path.unlink()
 
 
-def test_all_members_restart_with_one_switchover(stage: Stage) -> None:
-    changes = Changes(stage)
-    with stage.writing() as writer:
-        done = restart(stage, "-o", "json")
-        assert done.returncode == 0, (done.stderr, stage.story())
-        after = stage.status()
+def test_all_members_restart_with_one_switchover(group: Stage) -> None:
+    changes = Changes(group)
+    with group.writing() as writer:
+        done = restart(group, "-o", "json")
+        assert done.returncode == 0, (done.stderr, group.story())
+        after = group.status()
         assert writer.wait_for(20, 60)
     told = json.loads(done.stdout)
     assert "warning:" not in done.stderr
@@ -93,10 +93,9 @@ def test_all_members_restart_with_one_switchover(stage: Stage) -> None:
     assert (told["before"], told["primary"], after.health) == (changes.primary, after.primary, "ok")
     assert changes.restarted() == {*changes.replicas, changes.primary}
     assert changes.of_primary() == ["begin-switchover"]
-    stage.verify(writer)
+    group.verify(writer)
 
 
-@pytest.mark.only_engine("semi-sync")
 def test_a_replica_restarts_while_paused_and_no_write_fails(stage: Stage) -> None:
     changes = Changes(stage)
     name = changes.replicas[0]
@@ -111,7 +110,6 @@ def test_a_replica_restarts_while_paused_and_no_write_fails(stage: Stage) -> Non
     assert stage.verify(writer).errors == 0
 
 
-@pytest.mark.only_engine("semi-sync")
 def test_an_unknown_option_is_found_before_anything_restarts(stage: Stage) -> None:
     changes = Changes(stage)
     with option(stage, changes.primary, "no_such_option = 1"):
@@ -121,7 +119,6 @@ def test_an_unknown_option_is_found_before_anything_restarts(stage: Stage) -> No
     assert (changes.restarted(), changes.of_primary()) == (set(), [])
 
 
-@pytest.mark.only_engine("semi-sync")
 def test_the_plan_says_if_option_files_cannot_be_checked(stage: Stage) -> None:
     before = json.loads(stage.raftctl("restart", "--dry-run", "-o", "json").stdout)["plan"]
     path = stage.cluster.inventory.credentials / "secrets.json"
@@ -135,7 +132,6 @@ def test_the_plan_says_if_option_files_cannot_be_checked(stage: Stage) -> None:
     assert sorted(added) == list(stage.sandbox.layout.names)
 
 
-@pytest.mark.only_engine("semi-sync")
 def test_a_mysqld_that_does_not_come_back_stops_the_run(stage: Stage) -> None:
     changes = Changes(stage)
     first, second = changes.replicas
@@ -165,7 +161,6 @@ def test_a_member_that_is_down_blocks_the_others_and_starts_if_named(stage: Stag
     assert (changes.restarted(), stage.status().health) == ({down}, "ok")
 
 
-@pytest.mark.only_engine("semi-sync")
 def test_ctrl_c_leaves_no_mysqld_stopped_and_says_how_to_continue(stage: Stage, tmp_path: Path) -> None:
     changes = Changes(stage)
     first, path = changes.replicas[0], tmp_path / "errors"

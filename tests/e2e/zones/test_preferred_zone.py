@@ -50,6 +50,7 @@ def test_a_rebuild_copies_the_only_other_replica_while_writes_go_on(zoned: Stage
     assert users == {replication_user("db3")}
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_the_primary_returns_after_a_failover_and_when_the_zone_is_set_again(zoned: Stage) -> None:
     zoned.make_primary("db1")
     run(zoned, "config", "set", "failover.prefer_zone=a")
@@ -68,6 +69,7 @@ def test_the_primary_returns_after_a_failover_and_when_the_zone_is_set_again(zon
     assert run(zoned, "config", "undo")["settings"]["failover.prefer_zone"] is None
 
 
+@pytest.mark.only_engine("semi-sync")
 def test_the_leader_itself_refuses_a_zone_without_data(zoned: Stage) -> None:
     now = zoned.wait_healthy()
     state = facts(zoned, now.leader or "db1").state

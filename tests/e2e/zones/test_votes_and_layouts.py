@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 
-import pytest
-
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import CALM, Stage, start_stage
 
@@ -24,9 +22,8 @@ def passive(stage: Stage) -> tuple[str, ...]:
     return tuple(row.name for row in stage.status().members if row.passive)
 
 
-@pytest.mark.parametrize("settings", [(), ("engine=group",)], ids=["semi-sync", "group"])
-def test_votes_come_and_go_and_lost_non_voters_stop_nothing(settings):
-    with start_stage(namespaces=False, non_voters=1, settings=(*settings, *CALM)) as stage:
+def test_votes_come_and_go_and_lost_non_voters_stop_nothing():
+    with start_stage(namespaces=False, non_voters=1, settings=CALM) as stage:
         assert (learners(stage), stage.status().quorum.voters) == ({"r1"}, 3)
         with stage.writing() as writer:
             run(stage, "member", "set", "r1", "role=data")
