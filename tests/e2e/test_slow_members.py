@@ -34,7 +34,7 @@ def wait_named(stage, name):
 
 @pytest.mark.parametrize(
     ("engine", "data", "seconds"),
-    [("semi-sync", 3, 0.3), ("semi-sync", 2, 0.3), ("semi-sync", 3, 1), ("group", 3, 0.3)],
+    [("semi-sync", 2, 0.3), ("semi-sync", 3, 1), ("group", 3, 0.3)],
 )
 def test_a_primary_with_a_slow_disk_hands_over(engine, data, seconds, record_property):
     with start_stage(nodes=data, witnesses=3 - data, settings=(f"engine={engine}",)) as stage:

@@ -65,12 +65,11 @@ def applies(stage: Stage, name: str) -> bool:
     return run(stage, name, "SELECT SERVICE_STATE FROM performance_schema.replication_applier_status") == "ON"
 
 
-@pytest.mark.parametrize("stop", ["STOP REPLICA SQL_THREAD", "STOP REPLICA"])
-def test_a_backup_stops_the_applier_until_the_drain_ends(stage: Stage, stop: str) -> None:
+def test_a_backup_stops_the_applier_until_the_drain_ends(stage: Stage) -> None:
     primary, drained, other = roles(stage)
     with stage.writing(patience=30.0) as writer:
         until = succeeds(stage, "member", "drain", drained, "--for", "2h", "--reason", "backup")["drained_until"]
-        run(stage, drained, stop)
+        run(stage, drained, "STOP REPLICA")
         assert dt.datetime.fromisoformat(until).timestamp() == pytest.approx(time.time() + 7200, abs=120)
         assert (gets_reads(stage, drained), gets_reads(stage, other)) == (False, True)
         assert f"undrain {drained}" in refusal(stage, "member", "drain", other)

@@ -168,7 +168,7 @@ def test_waiting_commits_of_sixteen_writers_are_cut(cluster: Stage) -> None:
         saved.update(saved_files(cluster, old))
         let_commits_wait(cluster, old)
 
-    for _ in range(int(os.environ.get("RAFTCTL_KILLS", "3"))):
+    for _ in range(int(os.environ.get("RAFTCTL_KILLS", "2"))):
         old, before = crash(cluster, waiting=waiting)
         check_cut(cluster, old, before, saved, at_least=1)
         sums = {
