@@ -83,7 +83,8 @@ def _queue_of(item: pytest.Item, directory: str) -> str:
     if directory == "journeys":
         return f"{name}-{item.callspec.id}"
     if directory == "containers":
-        return "upgrades" if name in ("upgrade", "migration", "playbooks_on_hosts") else "hosts"
+        upgrades = ("upgrade", "migration", "playbooks_on_hosts", "packages_on_hosts", "mysql_series")
+        return "upgrades" if name in upgrades else "hosts"
     return "shared-group" if "shared_group" in item.fixturenames else name
 
 
