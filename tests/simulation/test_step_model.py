@@ -152,6 +152,7 @@ def test_old_primary_that_the_failsafe_cannot_cover_stops_in_order(world):
     world.writes = False
     assert within(world, 10, lambda: not world.unhealed())
     decide(world, c.BeginSwitchover, target="db2")
+    lose_quorum(world)
     isolate(world)
     assert (closes(world, 10), world.mysqlds["db1"].offline) == (True, False)
 

@@ -59,6 +59,9 @@ def _go_on_without(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     left = len(state.unlocked_acknowledgers) - len(away)
     if not away or left >= state.source_acks or state.phase is not Phase.STEADY:
         return None
+    near = sum(is_too_near(state, m, state.primary) for m in state.acknowledgers)
+    if 0 < left <= near < state.required_acks and set(_far(state, view)) - set(away):
+        return None  # a near replica that is being locked out could acknowledge alone (rule R20)
     why = ", ".join(f"{m} {'is about to stop' if m in view.stopping else 'does not acknowledge'}" for m in away)
     return ChangeAcks(based_on=state.version, required_acks=min(state.required_acks, left), source_acks=left, why=why)
 

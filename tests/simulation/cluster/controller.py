@@ -182,7 +182,7 @@ class Controller:
         if local.drain.since is not None and now >= local.drain.since + self._world.drain_seconds:
             local.drain.ended()
         self.urgent = self.urgent or local.overdue(self.state, now)
-        if self.urgent and self._rng.random() < self._world.fencing_rate:
+        if self.urgent and self._world.rules.fences_between_probes and self._rng.random() < self._world.fencing_rate:
             fence, self.urgent = self.urgent, None
             if self.mysqld.answers:
                 self._world.trace(lambda: f"{self.name} does {fence} at once")

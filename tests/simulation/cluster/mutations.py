@@ -230,8 +230,7 @@ class LowerBeforeCommit(Rules):
     """R6: lower the primary's acknowledgements before the log has the lower k."""
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-        leavers = set(state.locked) & set(state.sync_set)
-        fewer = max(0, state.source_acks - len(leavers))
+        fewer = min(state.source_acks, seen.semi_sync.clients) if seen.writable else state.source_acks
         return decide_local(replace(state, source_acks=fewer), me, seen, context)
 
 
@@ -273,6 +272,8 @@ class NotStopped(Rules):
 
 class ReadOnlyBySuperAlone(Rules):
     """R8: treat super_read_only as in force while statements still run."""
+
+    fences_between_probes = False  # that is a second guard, which would hide the fault
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
         return decide_local(state, me, replace(seen, read_only=seen.super_read_only), context)
@@ -345,7 +346,8 @@ class UnheardSilence(Rules):
     """Let a leader count silence from before it listened."""
 
     def decide(self, state: ClusterState, view: ClusterView) -> Verdict:
-        return decide(state, replace(view, listening_seconds=float("inf")))
+        members = {name: replace(seen, heard_seconds=float("inf")) for name, seen in view.members.items()}
+        return decide(state, replace(view, members=members, listening_seconds=float("inf")))
 
 
 class StaleDecision(Rules):

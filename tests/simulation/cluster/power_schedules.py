@@ -41,7 +41,7 @@ def acker_loses_power_in_a_failover(world: World) -> Iterator[None]:
     yield from until(world, lambda: world.state.phase is Phase.FAILOVER)
     world.cut_power("db2")
     world.boot("db2")
-    yield from ticks(16)
+    yield from ticks(48)
 
 
 def power_fails_after_a_change_to_disk(world: World) -> Iterator[None]:

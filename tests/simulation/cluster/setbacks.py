@@ -48,7 +48,8 @@ class Setbacks:
                 self.restore(name, count)
                 return name
             case "gtids" if mysqld.writable and not mysqld.waiting and self._is_witnessed(name, mysqld.binlog):
-                self.reset_gtids(name)
+                if world.config.acks or world.controllers[name].running:  # else see the limit in the rule's details
+                    self.reset_gtids(name)
             case "dump" if mysqld.writable:
                 self.load_dump(name)
         return ""

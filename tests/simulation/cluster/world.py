@@ -62,6 +62,7 @@ class Rules:
     rebuild_renews_uuid = True
     locks_accounts = True
     writes_mark = True
+    fences_between_probes = True
     syncs_before_unmarking = True
     syncs_when_fenced = True
 
