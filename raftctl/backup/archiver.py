@@ -17,12 +17,13 @@ from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
 from raftctl.backup import server_settings
-from raftctl.backup.catalog import BackupHistory, Catalog, ForeignRepository, Segment
+from raftctl.backup.catalog import Catalog, ForeignRepository
 from raftctl.backup.expiry import is_overdue
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.site import Site
+from raftctl.backup.stored import BackupHistory, Segment
 from raftctl.cluster.backups import Duty, Order
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError

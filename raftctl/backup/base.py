@@ -18,13 +18,13 @@ from msgspec.structs import replace
 
 from raftctl.backup import server_settings, verification
 from raftctl.backup.aside import Aside, Progress
-from raftctl.backup.catalog import Base, Copy, Verification
 from raftctl.backup.event_statuses import keep_list
 from raftctl.backup.link import Link
 from raftctl.backup.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.site import Site
+from raftctl.backup.stored import Base, Copy, Verification
 from raftctl.cluster.backups import Order, Outcome
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError

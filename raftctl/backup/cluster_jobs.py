@@ -19,13 +19,14 @@ import msgspec
 from raftctl.backup import restore
 from raftctl.backup.archiver import Archiver
 from raftctl.backup.aside import SERVER_STALL_SECONDS, Aside, Progress
-from raftctl.backup.catalog import BackupHistory, ForeignRepository, Route
+from raftctl.backup.catalog import ForeignRepository, Route
 from raftctl.backup.event_statuses import Events, events_at
 from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restore_point import Plan
 from raftctl.backup.site import Site
+from raftctl.backup.stored import BackupHistory
 from raftctl.cluster.backups import Lineage, Order
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.names import ADMIN_USER

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftctl.backup.catalog import Base, Catalog, Route, timestamp
+from raftctl.backup.catalog import Catalog, Route, timestamp
+from raftctl.backup.stored import Base
 from raftctl.cluster.backups import Outcome
 
 

@@ -20,10 +20,10 @@ import msgspec
 from raftctl import __version__
 from raftctl.backup import base, maintenance
 from raftctl.backup.archiver import archive_continuously
-from raftctl.backup.catalog import Verification
 from raftctl.backup.jobs import Job, explained
 from raftctl.backup.link import Link
 from raftctl.backup.site import Site
+from raftctl.backup.stored import Verification
 from raftctl.backup.verification import publish, reason_of
 from raftctl.cluster.backups import Duty, Outcome
 from raftctl.cluster.codec import from_json, to_json

@@ -11,10 +11,10 @@ import msgspec
 
 from raftctl.backup import base, maintenance, verification
 from raftctl.backup.aside import Progress
-from raftctl.backup.catalog import Base, Verification
 from raftctl.backup.link import Link
 from raftctl.backup.restore_point import Plan, Target, plan_restore
 from raftctl.backup.site import Site
+from raftctl.backup.stored import Base, Verification
 from raftctl.cluster.backups import Duty
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.mysql.binlog.events import MalformedEvent

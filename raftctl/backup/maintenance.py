@@ -7,10 +7,11 @@ import time
 from typing import Final
 
 from raftctl.backup.aside import Progress
-from raftctl.backup.catalog import Base, Catalog
+from raftctl.backup.catalog import Catalog
 from raftctl.backup.link import Link
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.site import Site
+from raftctl.backup.stored import Base
 from raftctl.errors import RefusedError
 from raftctl.waiting import Deadline
 

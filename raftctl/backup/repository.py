@@ -1,4 +1,4 @@
-"""Store and fetch what `catalog.py` describes. Each thing is a snapshot of one file, with the tags of `tags.py`."""
+"""Store and fetch what `stored.py` describes. Each thing is a snapshot of one file, with the tags of `tags.py`."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ import msgspec
 
 from raftctl.backoff import Backoff
 from raftctl.backup import latest
-from raftctl.backup.catalog import AnyStored, BackupHistory, Base, Catalog, Copy, Segment, ServerSettings, Verification
+from raftctl.backup.catalog import Catalog
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
 from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError, Restic
+from raftctl.backup.stored import AnyStored, BackupHistory, Base, Copy, Segment, ServerSettings, Verification
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import BackupSettings

@@ -15,13 +15,14 @@ from typing import Final
 import msgspec
 
 from raftctl.backup.aside import Aside, Mysqld, Progress
-from raftctl.backup.catalog import Catalog, Piece, Route, ServerSettings
+from raftctl.backup.catalog import Catalog, Piece, Route
 from raftctl.backup.doubts import doubts, earlier_routes
 from raftctl.backup.programs import Stream, require_room
 from raftctl.backup.repository import Repository
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.restore_point import doubtful
 from raftctl.backup.server_settings import zone_values
+from raftctl.backup.stored import ServerSettings
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql import copies

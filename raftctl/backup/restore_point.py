@@ -8,9 +8,10 @@ from typing import Final
 import msgspec
 
 from raftctl.backup import latest
-from raftctl.backup.catalog import Catalog, Route, Segment, timestamp
+from raftctl.backup.catalog import Catalog, Route, timestamp
 from raftctl.backup.doubts import doubts
 from raftctl.backup.repository import Repository
+from raftctl.backup.stored import Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has

@@ -10,10 +10,11 @@ import msgspec
 
 from raftctl.backup import latest
 from raftctl.backup.aside import Progress
-from raftctl.backup.catalog import Base, Catalog, Piece, Segment, Window
+from raftctl.backup.catalog import Catalog, Piece, Window
 from raftctl.backup.jobs import Job
 from raftctl.backup.restic import Restic
 from raftctl.backup.site import Site
+from raftctl.backup.stored import Base, Segment
 from raftctl.cluster.backups import Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from raftctl import untrusted_files
 from raftctl.backup.aside import Aside
-from raftctl.backup.catalog import Catalog, ServerSettings
+from raftctl.backup.catalog import Catalog
 from raftctl.backup.site import Site
+from raftctl.backup.stored import ServerSettings
 from raftctl.cluster.codec import to_json
 from raftctl.mysql import copies
 

@@ -1,4 +1,4 @@
-"""Write what `catalog.py` describes as the tags of a snapshot, such as `kind=base`, and read it back.
+"""Write what `stored.py` describes as the tags of a snapshot, such as `kind=base`, and read it back.
 
 A value is percent-encoded. A list is one tag for each item, and a GTID set one for each server UUID."""
 
@@ -12,7 +12,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from raftctl import __version__
-from raftctl.backup.catalog import AnyStored
+from raftctl.backup.stored import AnyStored
 from raftctl.cluster.codec import dec_hook, enc_hook
 from raftctl.errors import LaterFormatError
 

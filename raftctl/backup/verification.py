@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from raftctl.backup import restore
 from raftctl.backup.aside import Aside, Progress
-from raftctl.backup.catalog import Base, Catalog, Route, Verification
+from raftctl.backup.catalog import Catalog, Route
 from raftctl.backup.doubts import doubts, earlier_routes
 from raftctl.backup.link import Link
 from raftctl.backup.repository import Repository
 from raftctl.backup.site import Site
+from raftctl.backup.stored import Base, Verification
 from raftctl.cluster.backups import Outcome
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.mysql import copies

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup import archiver, maintenance
-from raftctl.backup.catalog import Segment
+from raftctl.backup.stored import Segment
 from raftctl.secret import Secret
 from tests.support.backups import PASSWORD, BackedUp, silent
 from tests.support.mysql_members import start_members

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup import archiver, base, restore
-from raftctl.backup.catalog import Base, Copy
 from raftctl.backup.restic import RepositoryError
+from raftctl.backup.stored import Base, Copy
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql.connection import variables

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup import repository as module
-from raftctl.backup.catalog import BackupHistory
 from raftctl.backup.repository import Repository
 from raftctl.backup.restic import RepositoryError
+from raftctl.backup.stored import BackupHistory
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.secret import Secret
 from raftctl.waiting import Patience

@@ -7,7 +7,8 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import BackupHistory, Catalog, Copy, ForeignRepository, Segment
+from raftctl.backup.catalog import Catalog, ForeignRepository
+from raftctl.backup.stored import BackupHistory, Copy, Segment
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.cluster.backups import Lineage, Order, Schedule
 from raftctl.errors import LaterFormatError

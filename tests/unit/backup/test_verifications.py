@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import ServerSettings, Verification
 from raftctl.backup.doubts import doubts
+from raftctl.backup.stored import ServerSettings, Verification
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.backup.verification import route_to
 from raftctl.cluster.backups import Outcome, Schedule

@@ -1,0 +1,141 @@
+"""The kinds of snapshot in the repository. `catalog.py` relates them. Times are Unix seconds."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Final
+
+import msgspec
+
+from raftctl.cluster.backups import Lineage, Outcome
+from raftctl.cluster.gtid import GTIDSet
+
+USUAL_KEEP_SECONDS: Final = 14 * 86400.0
+
+
+class Stored(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+    """One of restic's snapshots. The fields are its tags, so their names never change. `snapshot` is its id."""
+
+    snapshot: str = ""
+
+
+class BackupHistory(Stored, frozen=True, kw_only=True, tag="history"):
+    """It begins at the time `began`, with the transactions `gtids`. For the last four fields, see `Lineage`."""
+
+    history: str
+    began: float
+    gtids: GTIDSet = GTIDSet()
+    parent: str = ""
+    epoch: int = 0
+    cluster_id: str = ""
+    founded: int = 0
+    branch: str = ""
+    loss_epoch: int = 0
+
+    @classmethod
+    def new(cls, lineage: Lineage, epoch: int, gtids: GTIDSet, *, began: float, parent: str = "") -> BackupHistory:
+        """Two members that begin the same history give it the same name."""
+        name = hashlib.sha256(f"{lineage} {epoch} {parent}".encode()).hexdigest()[:8]
+        return cls(
+            history=name, began=began, gtids=gtids, parent=parent, epoch=epoch, **msgspec.structs.asdict(lineage)
+        )
+
+    @property
+    def lineage(self) -> Lineage:
+        return Lineage(cluster_id=self.cluster_id, founded=self.founded, branch=self.branch, loss_epoch=self.loss_epoch)
+
+
+class Copy(Stored, frozen=True, kw_only=True, tag="copy"):
+    """A data directory as a tar file. It may be incomplete, unless a `Base` names it."""
+
+    at: float
+
+
+class Base(Stored, frozen=True, kw_only=True, tag="base"):
+    """A server has started on the snapshot `copy`, and checked its tables. All of `gtids` was committed before `at`.
+
+    `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows.
+    `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
+    `verification`: the serial of the one that is to follow it, 0 for none."""
+
+    history: str
+    copy: str
+    at: float
+    finished: float
+    member: str = ""
+    epoch: int = 0
+    gtids: GTIDSet = GTIDSet()
+    bytes: int = 0
+    mysql: str = ""
+    options: tuple[str, ...] = ()
+    emptied: tuple[str, ...] = ()
+    needs_keys: bool = False
+    is_read_back: bool = False
+    settings: str = ""
+    time_zone: str = ""  # for a restore without raftctl
+    rebuilt: float = 0.0
+    verification: int = 0
+
+    @property
+    def key_holder(self) -> str:
+        """The member whose keyring opens it, "" if it needs none. Each member has master keys of its own."""
+        return self.member if self.needs_keys else ""
+
+
+class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
+    """The transactions `gtids` in the order of their commits. They follow `before`, and those of the history's start.
+
+    An archiver stores a segment again each time that it grows, under the next `serial`. restic uploads only the new
+    part, and the earlier snapshots are then forgotten. So a day has few segments, however short the interval is.
+    `to`: nothing else was committed before this time. `last`: the time of its last commit, which may be later.
+    `statements`: how many are logged as text, such as DDL. `settings`: the name of its `ServerSettings`.
+    `rebuilt`: as in `Order`. `keep`: its cluster's `backup.keep`, which other clusters of that name respect."""
+
+    history: str
+    name: str
+    serial: int = 0
+    position: int = 0  # how many transactions came before it: for a restore without raftctl
+    member: str = ""
+    epoch: int = 0
+    before: GTIDSet = GTIDSet()
+    gtids: GTIDSet = GTIDSet()
+    to: float = 0.0
+    last: float = 0.0
+    bytes: int = 0
+    statements: int = 0
+    settings: str = ""
+    rebuilt: float = 0.0
+    keep: float = USUAL_KEEP_SECONDS
+    sha256: str = ""  # of its content, for `expiry.py`. Releases up to 1.2.0 stored none
+
+
+class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):
+    """What decides the result of a statement, and is not in the binary log. `name` is a hash of the other fields.
+
+    `time_zone`: the system's, as the variable TZ names it. `zone_file`: its rules, compressed and in base64, because
+    another machine may have none or others. `offsets`: a hash of what mysqld has made of them."""
+
+    name: str = ""
+    options: tuple[str, ...] = ()
+    time_zone: str = ""
+    zone_file: str = ""
+    offsets: str = ""
+
+
+class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
+    """The result of a trial restore that began with the copy `base`. `serial` gives their order, not the clocks.
+
+    `compared_at`: the time of the base backup with which it was to be compared; 0 if it was to compare nothing."""
+
+    history: str
+    serial: int = 0
+    at: float
+    outcome: Outcome
+    why: str = ""
+    seconds: float = 0.0
+    member: str = ""
+    base: str = ""
+    compared_at: float = 0.0
+
+
+AnyStored = BackupHistory | Copy | Base | Segment | ServerSettings | Verification
