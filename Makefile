@@ -50,7 +50,8 @@ demo: $(READY) ## a cluster on this machine that survives its primary
 
 test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
-test-all: older test docs search integration ## `make test`, the documentation, then the others that this machine can run, except those marked `long`
+test-all: older test docs search integration ## `make test`, the documentation, all other tests except those marked `long`, and the mutants
+	$(BIN)/python -m tests.simulation.mutants
 
 older: ## fetch MySQL 8.0, Python 3.6, glibc 2.17, rclone and an S3 server with micromamba; without them, some tests are skipped
 ifneq ($(shell command -v micromamba),)

@@ -23,9 +23,6 @@ settings.register_profile("untimed", deadline=None)  # a busy machine is no reas
 settings.load_profile("untimed")
 
 # A chosen port is free until its server listens. So each worker of pytest-xdist chooses among its own ports.
-# Two runs at the same time need RAFTCTL_TEST_PORTS=even and =odd.
-if half := os.environ.get("RAFTCTL_TEST_PORTS"):
-    network._PORTS = network._PORTS[("even", "odd").index(half) :: 2]
 if worker := os.environ.get("PYTEST_XDIST_WORKER"):
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     network._PORTS = network._PORTS[int(worker.removeprefix("gw")) :: workers]

@@ -230,7 +230,12 @@ def metrics_page() -> str:
         status=msgspec.structs.replace(
             status,
             members=(msgspec.structs.replace(status.members[0], verdict="well"),),
-            backup=BackupRow(last_backup="2030-01-02T00:00:00Z", restorable_from="2030-01-01T00:00:00Z"),
+            backup=BackupRow(
+                last_backup="2030-01-02T00:00:00Z",
+                restorable_from="2030-01-01T00:00:00Z",
+                last_verified="2030-01-02T00:00:00Z",
+                verify_seconds=1.0,
+            ),
         ),
     )
     rows = []

@@ -146,7 +146,7 @@ class BackupReport(msgspec.Struct, frozen=True, kw_only=True):
     `now`: its clock. `since`: when its controller began to look after backups.
     `caught_up_at`: when it last saw that all of the primary's transactions were archived.
     `failed`: how its last base jobs ended, at most two, unless one has succeeded since.
-    `rebuilt`: the member and the time of the last `member rebuild`."""
+    `rebuilt_member`, `rebuilt_at`: of the last `member rebuild`."""
 
     now: float
     since: float
@@ -157,7 +157,8 @@ class BackupReport(msgspec.Struct, frozen=True, kw_only=True):
     base: JobStatus = JobStatus()
     caught_up_at: float = 0.0
     failed: tuple[JobStatus, ...] = ()
-    rebuilt: tuple[str, float] = ("", 0.0)
+    rebuilt_member: str = ""
+    rebuilt_at: float = 0.0
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):

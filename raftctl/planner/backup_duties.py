@@ -48,7 +48,7 @@ def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
 
     The state that a controller gives to commands has no history, so these take it from the reports."""
     if not state.history:
-        told = (report.backup.rebuilt for report in reports.values() if report.backup)
+        told = ((one.backup.rebuilt_member, one.backup.rebuilt_at) for one in reports.values() if one.backup)
         return max(told, key=lambda one: one[1], default=("", 0.0))
     ends = (one for one in reversed(state.history) if one.kind == Event.COMPLETE_REBUILD)
     return next(((one.member, one.at_ms / 1000) for one in ends), ("", 0.0))

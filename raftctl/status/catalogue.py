@@ -685,7 +685,7 @@ class IssueCode(enum.StrEnum):
         meaning="a scheduled trial restore could not run or finish, for example without room or memory. It is tried "
         "again with each base backup",
         topics=(Topic.BACKUP,),
-        advice="remove the cause, and run `raftctl backup create --verify`",
+        advice="remove the cause, and run `raftctl backup create`, which then verifies too",
         begun="the backups could not be verified",
     )
     REPOSITORY_DAMAGED = Entry(

@@ -125,17 +125,6 @@ def show_listing(listing: Listing, options: Options) -> None:
 # --- searches -----------------------------------------------------------------------------------------
 
 
-def _match_value(match: Match) -> dict[str, Any]:
-    changes = [
-        {"kind": one.kind, "table": one.table and format_table(one.table), "rows": one.rows} for one in match.changes
-    ]
-    return (
-        {"gtid": match.gtid, "time": timestamp(match.time), "tables": list(map(format_table, match.tables))}
-        | {"summary": match.summary, "bytes": match.bytes, "kind": match.kind, "rows": match.rows}
-        | {"removes": match.removes, "changes": changes}
-    )
-
-
 def _match_row(match: Match) -> tuple[str, ...]:
     kinds = dict.fromkeys(one.kind for one in match.changes)
     rows = "+".join(str(rows_of(one for one in match.changes if one.kind == kind) or "-") for kind in kinds)
@@ -143,8 +132,19 @@ def _match_row(match: Match) -> tuple[str, ...]:
 
 
 def show_found(found: Found, options: Options, *, history: str, source: str = "") -> None:
+    def as_value(match: Match) -> dict[str, Any]:
+        changes = [
+            {"kind": one.kind, "table": one.table and format_table(one.table), "rows": one.rows}
+            for one in match.changes
+        ]
+        return (
+            {"gtid": match.gtid, "time": timestamp(match.time), "tables": list(map(format_table, match.tables))}
+            | {"summary": match.summary, "bytes": match.bytes, "kind": match.kind, "rows": match.rows}
+            | {"removes": match.removes, "changes": changes}
+        )
+
     if options.output is not Output.TABLE:
-        transactions = list(map(_match_value, found.matches))
+        transactions = list(map(as_value, found.matches))
         end = None if found.complete_to is None else timestamp(found.complete_to)
         render.emit({"transactions": transactions, "has_more": found.has_more, "archived_to": end}, options.output)
         return

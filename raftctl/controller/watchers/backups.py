@@ -75,6 +75,7 @@ class BackupWatch(Watcher):
         if self.settings is None and not self._problem:
             return None
         broken = JobStatus(error=self._problem) if self._problem else None
+        rebuilt, rebuilt_at = last_rebuild(self._context.log.state, {})
         return BackupReport(
             now=time.time(),
             since=self._since,
@@ -85,7 +86,8 @@ class BackupWatch(Watcher):
             base=broken or self._jobs[Duty.BASE].status,
             caught_up_at=self._caught_up_at,
             failed=self._jobs[Duty.BASE].failed,
-            rebuilt=last_rebuild(self._context.log.state, {}),
+            rebuilt_member=rebuilt,
+            rebuilt_at=rebuilt_at,
         )
 
     async def run(self) -> None:

@@ -67,7 +67,7 @@ TROUBLED = [
     ("verification-failed", {"summary": summary(verified=Verified(outcome=Outcome.DIFFERENT)), "db3": {"base": RUNS}}),
     ("verification-skipped", {"summary": summary(verified=Verified(outcome=Outcome.SKIPPED))}),
     ("verification-skipped", {"summary": summary(verified=Verified(is_unfinished=True))}),
-    ("backup-outdated", {"summary": summary(rebuilt=0.0), "rebuilt": ("db2", NOW)}),
+    ("backup-outdated", {"summary": summary(rebuilt=0.0), "rebuilt_member": "db2", "rebuilt_at": NOW}),
     ("foreign-repository", FOREIGN | {"since": NOW - 610}),
 ]
 

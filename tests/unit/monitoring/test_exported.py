@@ -11,6 +11,7 @@ import time
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
+from raftctl.cluster.backups import Verified
 from raftctl.cluster.facts import FaultTolerance, MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.controller.api import metrics, routes
@@ -20,7 +21,7 @@ from raftctl.monitoring.prometheus import rules
 from raftctl.status.history import Failover
 from raftctl.status.model import IssueCode
 from tests.support.builders.api_server import OPERATOR, asking, serving
-from tests.support.builders.backup_reports import with_backups
+from tests.support.builders.backup_reports import summary, with_backups
 from tests.support.builders.lone_leader import lone_leader
 from tests.support.builders.member_facts import (
     cut_off,
@@ -73,7 +74,7 @@ def test_rules_and_dashboard_name_only_metrics_that_exist():
     failovers = Failovers(last=Failover(0, "db1", 1.0))
     full = sample_of(
         "db2",
-        with_backups(healthy_group()),
+        with_backups(healthy_group(), summary=summary(verified=Verified(passed_at=1.0, seconds=1.0))),
         failovers=failovers,
         tolerance=FaultTolerance(),
         expiries={"controller": 0},
