@@ -27,6 +27,7 @@ _GONE: Final = r"(?i:no such file|(?:not|n't) exist|not ?found|too short|EOF|\b4
 _READ_AGAIN: Final = re.compile(rf"(Load\(<(?:data|index|snapshot)/.*\)) returned error, retrying .*: .*{_GONE}")
 _DAMAGE: Final = re.compile(
     r"ciphertext verification failed|invalid data returned|wrong data returned|returned invalid hash"
+    r"|nonce is invalid|(decrypting|decompressing) blob|ciphertext too (short|small)"
     r"|not found in (repository|the index)|no matching ID found|repository contains errors|missing in repo"
     rf"|(ReadFull\(<data/|failed to load snapshot|Load\(<index/.* failed:).*{_GONE}"
 )

@@ -92,7 +92,7 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     assert "(no-candidate)" in raftctl("backup", "create", "--on", primary).stderr
     assert not list(home.glob("s/*/copies/raftctl-verify"))
     shown = page.run_until("DROP DATABASE rescue")
-    assert re.search(r"DELETE +900 ", shown)
+    assert re.search(r" 900 .*DELETE shop.items", shown)
     prices = dict.fromkeys(range(3, 1001), 10) | {1: 20, 500: 30, 1001: 40}
     items = [str(value) for row in sorted(prices.items()) for value in row]
     wait_until(

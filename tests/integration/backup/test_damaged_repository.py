@@ -75,7 +75,7 @@ def test_what_is_lost_goes_only_once_a_later_base_is_whole(tmp_path):
     assert len(repository.catalog().stored) == 3
     put_base(repository, b"other data", 3.0)
     repository.prune(patience_seconds=60.0)
-    assert sorted(type(one).__name__ for one in repository.catalog().stored) == ["Base", "Copy", "History"]
+    assert sorted(type(one).__name__ for one in repository.catalog().stored) == ["BackupHistory", "Base", "Copy"]
     assert reason_of(read, repository, old) == "damaged"
     (tmp_path / "repository").rename(tmp_path / "unmounted")
     assert reason_of(read, repository, old) == "no-repository"

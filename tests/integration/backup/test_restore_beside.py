@@ -96,7 +96,8 @@ def test_the_ends_of_a_listed_window_can_be_restored(lost, home):
 def test_a_repository_without_this_cluster_is_no_error(home):
     inventory = home / "inventory.yaml"
     inventory.write_text(inventory.read_text().replace('"orders"', '"other"'))
-    assert value_of("backup", "list") == {"backups": [], "windows": [], "archived_gtid_set": "", "history": None}
+    unknown = dict.fromkeys(("history", "last_verified", "verify_seconds", "verify_error"))
+    assert value_of("backup", "list") == {"backups": [], "windows": [], "archived_gtid_set": "", **unknown}
     assert value_of("backup", "find")["transactions"] == []
     assert refusal("backup", "verify") == "no-backup"
 
