@@ -111,13 +111,15 @@ def packs(repository: Path) -> set[Path]:
 
 
 def flip_bits(among: set[Path]) -> None:
-    """Damage the largest of these packs in many places, but not its table of contents."""
-    pack = max(among, key=lambda path: path.stat().st_size)
-    data = bytearray(pack.read_bytes())
-    for part in range(1, 40):
-        data[len(data) * part // 50] ^= 1
-    pack.chmod(0o600)
-    pack.write_bytes(data)
+    """Damage the large ones of these packs in many places, but not their tables of contents."""
+    large = [pack for pack in among if pack.stat().st_size > 200_000]
+    assert large
+    for pack in large:
+        data = bytearray(pack.read_bytes())
+        for at in range(100, len(data) - 50_000, 20_000):
+            data[at] ^= 1
+        pack.chmod(0o600)
+        pack.write_bytes(data)
 
 
 def silent(*_):
