@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import shutil
 import socket
 import time
 from collections.abc import Iterator
@@ -44,6 +45,7 @@ from raftctl.mysql.observe.files import innodb_bytes
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.replica import Source
+from raftctl.untrusted_files import acting_as
 from raftctl.waiting import WATCHED_SECONDS, Deadline, retry
 
 _NAME: Final = "restore"
@@ -306,6 +308,8 @@ class Discard(Job[None], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> None:
         progress("waiting: the copy is deleted", None)
         with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
-            aside = site.aside(_NAME)
-            if not self.unless_built or restore.is_unfinished(aside):
-                aside.remove()
+            if self.unless_built and not restore.is_unfinished(site.aside(_NAME)):
+                return
+            place = Path(site.settings.work_dir, f"raftctl-{_NAME}")  # `site.aside` would need a running mysqld
+            with contextlib.suppress(FileNotFoundError), acting_as(place.lstat().st_uid):
+                shutil.rmtree(place, ignore_errors=True)

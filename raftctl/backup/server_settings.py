@@ -32,7 +32,7 @@ def record(site: Site, catalog: Catalog) -> ServerSettings:
     with site.connect() as conn:
         name, rules = _zone_of(conn.server_pid())
         found = ServerSettings(
-            options=copies.read_setup(conn).statements,
+            options=copies.statement_options(conn),
             time_zone=name,
             zone_file=base64.urlsafe_b64encode(zlib.compress(rules)).decode() if rules else "",
             offsets=copies.zone_offsets(conn),

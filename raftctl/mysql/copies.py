@@ -5,7 +5,7 @@ All raises MySQLError. https://dev.mysql.com/doc/refman/8.4/en/clone-plugin-loca
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -45,6 +45,7 @@ _OF_THE_HOST: Final = (
     *("basedir", "plugin_dir", "lc_messages_dir", "character_sets_dir", "innodb_use_native_aio", "mecab_rc_file"),
     *("keyring_vault_config", "keyring_okv_conf_dir"),
 )
+_VARIABLES: Final = "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables"
 _PLUGINS: Final = """SELECT PLUGIN_LIBRARY, PLUGIN_TYPE FROM information_schema.PLUGINS
 WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_LIBRARY IS NOT NULL"""
 _TABLES: Final = """
@@ -72,12 +73,9 @@ class Keyring(NamedTuple):
 
 
 class Setup(NamedTuple):
-    """The options that another mysqld needs for a copy of this server's `data`, and on its `host`.
-
-    `statements`: the part of `data` that may change in the life of a data directory."""
+    """The options that another mysqld needs for a copy of this server's `data`, and on its `host`."""
 
     data: tuple[str, ...]
-    statements: tuple[str, ...]
     host: tuple[str, ...]
     keyring: Keyring | None
 
@@ -91,28 +89,32 @@ class Table(NamedTuple):
         return f"{self.db}.{self.name}"
 
 
+def _options(values: Mapping[str, str], names: Iterable[str]) -> list[str]:
+    return [f"--loose-{name}={values[name]}" for name in names if values.get(name)]
+
+
+def statement_options(conn: Connection) -> tuple[str, ...]:
+    """Return the part of `Setup.data` that may change in the life of a data directory."""
+    values, plugins = variables.pairs(conn, _VARIABLES), variables.pairs(conn, _PLUGINS)
+    # mysqld does not start with a named zone that its tables lack, and they may have been loaded after the base backup.
+    zone = [f"--default-time-zone={values['time_zone']}"] if re.fullmatch(r"SYSTEM|[-+].*", values["time_zone"]) else []
+    loaded = [f"--plugin-load-add={name}" for name, kind in plugins.items() if kind in ("FTPARSER", "AUTHENTICATION")]
+    return (*_options(values, _OF_STATEMENTS), *zone, *loaded)
+
+
 def read_setup(conn: Connection) -> Setup:
-    values = variables.pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.global_variables")
+    """Call it seldom: a server without a keyring logs a warning each time."""
+    values, plugins = variables.pairs(conn, _VARIABLES), variables.pairs(conn, _PLUGINS)
     # CLONE puts all files into one directory. With the member's paths, the other mysqld would write to its files.
     values["innodb_data_file_path"] = re.sub(r"[^;]*/", "", values["innodb_data_file_path"])
-    files, statements, host = (
-        [f"--loose-{n}={values[n]}" for n in names if values.get(n)]
-        for names in (_OF_THE_FILES, _OF_STATEMENTS, _OF_THE_HOST)
-    )
-    # mysqld does not start with a named zone that its tables lack, and they may have been loaded after the base backup.
-    zone = values["time_zone"]
-    (statements if re.fullmatch(r"SYSTEM|[-+].*", zone) else files).append(f"--default-time-zone={zone}")
-    plugins = variables.pairs(conn, _PLUGINS)
-    statements += [
-        f"--plugin-load-add={name}" for name, kind in plugins.items() if kind in ("FTPARSER", "AUTHENTICATION")
-    ]
+    data = [*_options(values, _OF_THE_FILES), f"--default-time-zone={values['time_zone']}", *statement_options(conn)]
     component = variables.pairs(
         conn, "SELECT STATUS_KEY, STATUS_VALUE FROM performance_schema.keyring_component_status"
     )
     plugin = next((name for name, kind in plugins.items() if kind == "KEYRING"), "")
     file = values.get("keyring_file_data") or component.get("Data_file", "")
     keyring = Keyring(plugin, file, values["datadir"], values["plugin_dir"]) if plugin or component else None
-    return Setup((*files, *statements), tuple(statements), tuple(host), keyring)
+    return Setup(tuple(dict.fromkeys(data)), tuple(_options(values, _OF_THE_HOST)), keyring)
 
 
 def zone_offsets(conn: Connection) -> str:

@@ -11,6 +11,7 @@ last: as long as that one waits, nobody has written, and every step may be repea
 
 from __future__ import annotations
 
+import contextlib
 import secrets as random
 import time
 from collections.abc import Callable
@@ -420,6 +421,9 @@ class ClusterRestore:
         on_all(RestoredHost.give_up_data, others)
         on_all(RestoredHost.forget_transactions, [one for one in others if one.name in self._seen])
         self._run(jobs.Discard())
+        for one in others:  # an earlier attempt may have built its copy there
+            with contextlib.suppress(RaftctlError):
+                self._run(jobs.Discard(), one.name)
 
     def _continue_log(self) -> None:
         ends: dict[str, LogEnd] = self._on_each(lambda one: from_json(run_on_host(one.host, "log-end"), LogEnd))

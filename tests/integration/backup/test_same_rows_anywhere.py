@@ -80,3 +80,9 @@ def test_replay_follows_changed_settings_and_names_what_will_block_applications(
         expected = state(conn)
     assert one.restored(state) == expected
     assert all(name in text for name, text in zip(("'order-7'", "t/lax", "'dba'"), expected[2], strict=True))
+
+
+def test_recording_the_settings_leaves_nothing_in_the_error_log(one):
+    before = one.member.server.error_log
+    one.archive()
+    assert one.member.server.error_log == before

@@ -37,6 +37,7 @@ def count(conn):
 def damaged_base(one):
     """Make a base backup with rows that no earlier one has, and damage only it."""
     one.sql(*(sql.format("noise") for sql in NOISE))
+    one.sql("FLUSH TABLES t.noise FOR EXPORT", "UNLOCK TABLES")  # so every later copy has the same pages
     one.archive()
     before, made = packs(one.directory / "repository"), one.back_up()
     flip_bits(packs(one.directory / "repository") - before)
