@@ -15,7 +15,7 @@ import msgspec
 from raftctl.backup.aside import Aside
 from raftctl.backup.catalog import Route
 from raftctl.backup.site import Site
-from raftctl.cluster.codec import from_json
+from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.mysql import scheduled_events as sql
@@ -24,8 +24,10 @@ from raftctl.mysql.binlog.reader import has
 from raftctl.mysql.binlog.segments import HEADER, has_checksums, transactions
 from raftctl.mysql.connection.client import Connection
 from raftctl.planner.local.scheduled_events import statuses
+from raftctl.waiting import Deadline
 
 FILE: Final = "scheduled-events.json"  # in the controller's directory, and in a base backup
+_LIST_SECONDS: Final = 10.0
 _START_BYTES: Final = 16384  # an event's status stands before its body
 
 
@@ -37,11 +39,19 @@ class Events(msgspec.Struct, frozen=True):
 
 
 def keep_list(site: Site, aside: Aside) -> None:
-    """Put the controller's list into the copy for a base backup. Raises OSError."""
-    with contextlib.suppress(FileNotFoundError):
-        content = Path(site.scratch.parent, FILE).read_bytes()
-        with aside.new_file(aside.data / FILE) as file:
-            file.write(content)
+    """Put the controller's list into the copy for a base backup. Raises OSError and MySQLError.
+
+    The list is a few seconds old, and the archive lacks an event that was created just before it began. So wait."""
+    with site.connect() as conn:
+        names = {event.name for event in sql.read_events(conn)}
+    for _ in Deadline(_LIST_SECONDS).tries(0.5):
+        known = EventList()
+        with contextlib.suppress(FileNotFoundError, msgspec.DecodeError):
+            known = from_json(Path(site.scratch.parent, FILE).read_bytes(), EventList)
+        if names <= dict(known.events).keys():
+            break
+    with aside.new_file(aside.data / FILE) as file:
+        file.write(to_json(known))
 
 
 def events_at(site: Site, route: Route, time: float, aside: Aside, conn: Connection) -> Events:

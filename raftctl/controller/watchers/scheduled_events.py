@@ -69,10 +69,7 @@ class ScheduledEventsWatch(Watcher):
         self._error, self._retry = "", Backoff(ROUND_SECONDS / 2, RETRY_SECONDS_MAX)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
-        old = before.primary
-        if before.phase is Phase.SWITCHOVER:
-            old = before.previous_primary  # it stays writable for most of that phase
-        if old not in ("", self._context.me, after.primary):
+        if before.serving not in ("", self._context.me, after.primary):
             self._primary_ended = time.time()
 
     def answer(self) -> EventList | None:
