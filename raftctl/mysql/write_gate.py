@@ -35,6 +35,7 @@ from raftctl.mysql.connection.sessions import WATCHER, kill
 from raftctl.waiting import retry
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
+_TURN: Final = "raftctl write gate"
 _STATE: Final = "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = %s"
 _OTHERS: Final = """SELECT COUNT(*) FROM performance_schema.metadata_locks
 WHERE OBJECT_TYPE = %s AND LOCK_TYPE = %s AND LOCK_STATUS = %s
@@ -68,7 +69,7 @@ class WriteGate:
 
     def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
         """Like `Connection.execute`. Raises LockWaitTimeout if a backup or a long statement is in the way."""
-        with ThreadPoolExecutor(4, thread_name_prefix="gate") as threads:
+        with self._turn(), ThreadPoolExecutor(4, thread_name_prefix="gate") as threads:
             self.holder.execute("LOCK INSTANCE FOR BACKUP")
             started: list[Future[int]] = []
 
@@ -110,6 +111,18 @@ class WriteGate:
                 if self.conn.is_open:
                     self.conn.execute("UNLOCK TABLES")
             closing.result()
+
+    @contextlib.contextmanager
+    def _turn(self) -> Iterator[None]:
+        """Let another gate finish first: each would take the other's backup lock for a backup, and both would fail.
+
+        Any account can hold a named lock, so the change also goes ahead without it."""
+        self.holder.execute("DO GET_LOCK(%s, %s)", (_TURN, int(_QUEUE_SECONDS)))
+        try:
+            yield
+        finally:
+            if self.holder.is_open:
+                self.holder.execute("DO RELEASE_LOCK(%s)", (_TURN,))
 
     def _park(self, session: Connection, running: Future[int]) -> None:
         self._await(session, _FOR_BACKUP_LOCK, running)

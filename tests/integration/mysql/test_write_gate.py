@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -10,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql import accounts
+from raftctl.mysql import accounts, write_gate
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly
 from raftctl.mysql.group import plugin
@@ -53,6 +54,25 @@ def test_root_never_writes_while_accounts_change(closed: MySQLMember) -> None:
         assert (job.successes, job.errors) == (0, {READ_ONLY})
         assert admin.scalar("SELECT account_locked FROM mysql.user WHERE user = 'raftctl_repl_db9'") == "Y"
     assert executed(closed) == before
+
+
+def test_two_gates_do_not_take_each_other_for_a_backup(closed: MySQLMember) -> None:
+    """A command and the controller change accounts at the same moment."""
+    together = threading.Barrier(2, timeout=30)
+
+    def create(prefix: str) -> None:
+        with closed.admin() as admin, accounts.changing_accounts(admin) as changes:
+            for number in range(10):
+                together.wait()
+                changes.execute(f"CREATE USER twin_{prefix}{number}")
+
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(create, "ab"))
+    with closed.root() as root:
+        assert root.scalar("SELECT COUNT(*) FROM mysql.user WHERE LEFT(user, 5) = 'twin_'") == 20
+        assert root.scalar("SELECT GET_LOCK(%s, 30)", (write_gate._TURN,)) == 1
+        with closed.admin() as admin, accounts.changing_accounts(admin) as changes:
+            changes.execute("DROP USER twin_a0")  # a client that holds the gates' lock stops no change
 
 
 def test_the_gate_of_another_session_leads_to_no_change_without_a_gate(closed: MySQLMember, monkeypatch) -> None:
