@@ -7,8 +7,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
+
+from tests.support import archives
 
 RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
 
@@ -20,8 +21,7 @@ class Release:
         self.version = version
         self.tree = directory / f"raftctl-{version}"
         if not self.tree.exists():
-            with tarfile.open(RELEASES / version / "source.tar.xz") as archive:
-                archive.extractall(self.tree, filter="data")
+            archives.unpack(RELEASES / version / "source.tar.xz", self.tree)
 
     @property
     def environment(self) -> dict[str, str]:

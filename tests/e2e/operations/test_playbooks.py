@@ -11,7 +11,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,6 +23,7 @@ from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
+from tests.support import archives
 from tests.support.programs.haproxy import HAProxy, haproxy_command, missing, running
 from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
@@ -144,8 +144,7 @@ def test_haproxy_knows_only_the_old_authority(proxy: Proxy) -> None:
 @contextlib.contextmanager
 def restored(archive: Path, directory: Path, mysqld: str) -> Iterator[Endpoint]:
     """Start a mysqld on the archive's data."""
-    with tarfile.open(archive) as packed:
-        packed.extractall(directory / "data", filter="data")
+    archives.unpack(archive, directory / "data")
     place = directory / "r.sock"
     command = [mysqld, "--no-defaults", "--user=root", f"--datadir={directory}/data", f"--socket={place}"]
     command += ["--skip-networking", "--mysqlx=OFF", "--skip-replica-start", f"--log-error={directory}/r.log"]
