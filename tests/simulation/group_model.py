@@ -5,6 +5,7 @@ majority, or nothing happens. What MySQL does in a partition follows measurement
 member that was cut off takes servers of a new group for its own, as long as it can log in there.
 
 All delays are as bad as possible: a member that takes no step is slow, and every waiting time is over at once.
+No gate holds an action back: a controller that is cut off also opens its server by the last state that it knows.
 """
 
 from __future__ import annotations
@@ -452,8 +453,6 @@ def _marked(model: Model, log: Log, me: int) -> Model:
 def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
     own = model.servers[me]
     state = log.states[own.knows]
-    if isinstance(action, do.OPENING) and own.knows != model.state:
-        return model  # the controller confirms the state first
     answer = None
     match action:
         case do.KeepAccounts(_, members, locked):
