@@ -98,6 +98,8 @@ def site(behind):
     with contextlib.ExitStack() as closing:
         made = Site(*behind, closing)
         made.set_grace("10m")
+        # A member that has announced its stop is no target for some seconds.
+        retry(lambda: made.change().plan(), RefusedError, timeout=SECONDS, every=0.2)
         yield made
 
 
