@@ -83,7 +83,7 @@ search: $(READY) ## the simulations that compute for long
 
 # Each worker has one cluster at a time. The longest files come first, by tests/durations.tsv.
 REAL := tests/journeys tests/containers tests/chaos tests/e2e tests/compatibility tests/integration
-WORKERS ?= 2
+WORKERS ?= 3
 ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --durations 5
 # A test on a cluster waits for most of its time, so two cores have room for four. That needs 16 GB of memory.
 integration: WORKERS = 4

@@ -90,7 +90,10 @@ class GTIDSet:
 
     def __init__(self, intervals: Iterable[Interval] = ()) -> None:
         """Build the union of non-empty `intervals`, which may overlap or be unsorted."""
-        self._keep((_collect(intervals),) if intervals else ())
+        self._blocks: dict[str, _Block] = {}
+        self._starts: tuple[str, ...] = ()
+        if intervals:
+            self._keep((_collect(intervals),))
 
     def _keep(self, blocks: Iterable[_Block]) -> None:
         self._blocks = {next(iter(block))[0]: block for block in blocks if block}

@@ -106,8 +106,9 @@ def test_running_sandbox_of_0_1_0_keeps_data_settings_history_and_certificates(t
         fails_over(stage)
 
 
-def test_running_sandbox_of_1_0_0_gets_this_release_without_its_flags(tmp_path: Path) -> None:
-    release = Release("1.0.0", tmp_path)
+@pytest.mark.parametrize("version", ["1.0.0", "1.2.0"])
+def test_running_sandbox_gets_this_release_without_its_flags(tmp_path: Path, version: str) -> None:
+    release = Release(version, tmp_path)
     with made_by(release, "--nodes", "1") as stage:
         query(stage.sandbox, "db1", "CREATE TABLE app.rows_kept (n INT PRIMARY KEY) SELECT 42 AS n")
         history = stage.history()

@@ -15,7 +15,7 @@ from pathlib import Path
 HOST_FILE = Path(__file__).resolve().parents[2] / "raftctl" / "sandbox" / "host.Dockerfile"
 BARE_FILE = Path(__file__).with_name("bare_host.Dockerfile")
 VERSION = hashlib.sha256(HOST_FILE.read_bytes() + BARE_FILE.read_bytes()).hexdigest()[:12]
-BASE = "raftctl-test-base:1"  # a change of what follows needs another number
+BASE = "raftctl-test-base:2"  # a change of what follows needs another number
 IMAGE = f"raftctl-test-host:{VERSION}"
 BARE_IMAGE = f"raftctl-test-bare:{VERSION}"  # without MySQL, which can be installed from a directory
 WITHOUT_PYTHON = b"""ARG HOST
@@ -26,7 +26,6 @@ RUN dpkg --purge --force-depends $(dpkg-query -W -f '${db:Status-Status} ${Packa
 """
 NO_PYTHON_IMAGE = f"raftctl-test-no-python:{hashlib.sha256(VERSION.encode() + WITHOUT_PYTHON).hexdigest()[:12]}"
 SUITE, MIRROR = "trixie", "http://deb.debian.org/debian"
-PACKAGES = "systemd,systemd-sysv,dbus,openssh-server,python3,sudo,iproute2,ca-certificates"
 BUILD_SECONDS, CALL_SECONDS = 1800.0, 120.0
 
 
@@ -57,7 +56,7 @@ def make_images(*, also: str = IMAGE) -> None:
 def _make_base() -> None:
     with tempfile.TemporaryDirectory(prefix="raftctl-image-") as directory:
         root = Path(directory) / "root"
-        command = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(root), MIRROR]
+        command = ["debootstrap", "--variant=minbase", SUITE, str(root), MIRROR]
         subprocess.run(command, check=True, timeout=BUILD_SECONDS, stdout=subprocess.DEVNULL)
         tar = subprocess.Popen(["tar", "-C", str(root), "-c", "."], stdout=subprocess.PIPE)
         subprocess.run(["docker", "import", "-", BASE], stdin=tar.stdout, check=True, timeout=BUILD_SECONDS)

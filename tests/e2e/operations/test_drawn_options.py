@@ -22,9 +22,8 @@ from tests.support.stage import WAIT_SECONDS, run_raftctl, stage_of, start_serve
 
 pytestmark = [pytest.mark.mysql]
 
-CORE_SEEDS = (5, 8)
-GROUP_SEED = 1  # too slow for `core`
-LONG_SEEDS = [seed for seed in range(33) if seed not in (*CORE_SEEDS, GROUP_SEED)]
+SEEDS = (5, 8, 1)
+LONG_SEEDS = [seed for seed in range(33) if seed not in SEEDS]
 # raftctl may replace these values, and no others.
 FOR_SAFETY = re.compile(
     r"(super_)?read_only|skip_replica_start|log_replica_updates|binlog_format|sync_binlog|sync_relay_log"
@@ -39,8 +38,7 @@ def seeds():
     if chosen := os.environ.get("RAFTCTL_OPTION_SEEDS"):
         ranges = [part.split("-") for part in chosen.split(",")]
         return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
-    core = [pytest.param(seed, marks=pytest.mark.core) for seed in CORE_SEEDS]
-    return [*core, GROUP_SEED, *(pytest.param(seed, marks=pytest.mark.long) for seed in LONG_SEEDS)]
+    return [*SEEDS, *(pytest.param(seed, marks=pytest.mark.long) for seed in LONG_SEEDS)]
 
 
 @pytest.fixture(scope="module")
@@ -60,9 +58,9 @@ def test_the_seeds_cover_what_they_must(draw_for_mysqld):
     assert 0.7 * len(drawn) <= len(usable) < len(drawn)
     assert {(one.engine, one.past) for one in usable} == {(engine, past) for engine in Engine for past in Past}
     assert {one.engine for one in usable if one.has_own_certificates} == set(Engine)
-    core = {one.engine: one for one in map(draw_for_mysqld, (*CORE_SEEDS, GROUP_SEED)) if not one.has_obstacle}
-    assert core[Engine.GROUP].has_own_certificates
-    assert core[Engine.SEMI_SYNC].past is Past.REPLICATION
+    usual = {one.engine: one for one in map(draw_for_mysqld, SEEDS) if not one.has_obstacle}
+    assert usual[Engine.GROUP].has_own_certificates
+    assert usual[Engine.SEMI_SYNC].past is Past.REPLICATION
 
 
 @pytest.mark.parametrize("seed", seeds())
