@@ -30,10 +30,11 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark
 from raftctl.mysql import fencing, restoring
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import ConnectFailed, ConnectionLost
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile
 from raftctl.mysql.replication.replica import reset_binary_logs
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, retry
 
 HOST_SECONDS: Final = 30.0
 # With these, the controller would take the restore for a loss of data (rules R13, R15, R16, R21).
@@ -156,7 +157,12 @@ class RestoredHost:
 
     def forget_transactions(self) -> None:
         """After `give_up_data`: delete relay logs and GTIDs, which the controller would save or repair as errant."""
-        self.keep_clients_out()
-        with self._log_in() as conn:
-            restoring.forget_channels(conn, timeout=_DELETE_SECONDS)
-            reset_binary_logs(conn, timeout=_DELETE_SECONDS)
+
+        def forget() -> None:
+            self.keep_clients_out()
+            with self._log_in() as conn:
+                restoring.forget_channels(conn, timeout=_DELETE_SECONDS)
+                reset_binary_logs(conn, timeout=_DELETE_SECONDS)
+
+        # The cluster is closed, so a lost session must not end the restore. The watchdog may kill a slow mysqld.
+        retry(forget, (ConnectionLost, ConnectFailed), timeout=RESTART_SECONDS)
