@@ -11,7 +11,9 @@ from raftctl.sandbox.writer import Writer
 
 BUSY_PAUSE_SECONDS = 0.003  # a write is under way most of the time
 CALM_PAUSE_SECONDS = 0.03
+SLOW_PAUSE_SECONDS = 0.12  # calm writes double the processor time of a cluster, which a long operation needs
 BUSY_SECONDS = 1.5
+CALM_SECONDS = 10.0
 RETRY_SECONDS = 0.3  # to find the primary, it asks every controller
 
 
@@ -31,4 +33,6 @@ class PacedWriter(Writer):
 
     def _acknowledge(self, number: int) -> None:
         super()._acknowledge(number)
-        self._pause = BUSY_PAUSE_SECONDS if time.monotonic() < self._busy_until else CALM_PAUSE_SECONDS
+        since = time.monotonic() - self._busy_until
+        calm = CALM_PAUSE_SECONDS if since < CALM_SECONDS else SLOW_PAUSE_SECONDS
+        self._pause = BUSY_PAUSE_SECONDS if since < 0 else calm
