@@ -36,7 +36,8 @@ def with_old_fields(value: object) -> Any:
     def add(typed: Any, plain: Any) -> None:
         if isinstance(typed, msgspec.Struct) and isinstance(plain, dict):
             for name, item in plain.items():
-                add(getattr(typed, name, None), item)
+                if item and type(item) in (dict, list, tuple):  # most are plain values, and each status walks them all
+                    add(getattr(typed, name, None), item)
             plain |= {old: plain[new] for old, new in _FIELDS.get(type(typed).__name__, {}).items()}
         elif isinstance(typed, dict):
             for pair in zip(typed.values(), plain.values(), strict=True):
