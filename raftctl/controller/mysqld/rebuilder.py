@@ -45,6 +45,7 @@ from raftctl.mysql.replication.clone import (
     clone_progress,
     discard_prepared_xa,
     forget_copied_channel,
+    is_donor_busy,
 )
 from raftctl.planner.donors import near_donor, neighbours
 from raftctl.planner.high_water import Held
@@ -154,10 +155,12 @@ class CloneWatch:
         self._adopted = self._progress is not None
         return self._adopted
 
-    def failed(self, now: float, *, writes_wait: bool = False) -> None:
+    def failed(self, now: float, *, writes_wait: bool = False, is_queued: bool = False) -> None:
         """Delay the next attempt, longer each time.
 
-        Not if writes wait and nothing was copied: the donor may only have to apply its backlog first."""
+        Not if writes wait and nothing was copied: the donor may only have to apply its backlog first. Nor if this
+        member `is_queued`: a donor serves one CLONE at a time, and must not stand idle after each."""
+        self._attempts = 1 if is_queued else self._attempts
         most = RETRY_SECONDS if writes_wait and not self._sent else RETRY_SECONDS_MAX
         self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=most)
 
@@ -292,7 +295,8 @@ class Rebuilder:
             if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
-            self.clone_watch.failed(self.context.clock(), writes_wait=self.context.log.state.is_short_of_replicas())
+            writes_wait = self.context.log.state.is_short_of_replicas()
+            self.clone_watch.failed(self.context.clock(), writes_wait=writes_wait, is_queued=is_donor_busy(error))
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):

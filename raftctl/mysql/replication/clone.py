@@ -26,6 +26,8 @@ from raftctl.secret import Secret
 _RESTART_FAILED = 3707  # ER_RESTART_SERVER_FAILED: cloned, but nothing restarts mysqld
 _XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account without XA_RECOVER_ADMIN
 _STATEMENT_SECONDS = 5.0
+_DONOR_ERROR = 3862  # ER_CLONE_DONOR
+_TOO_MANY_CLONES = 3634  # ER_CLONE_TOO_MANY_CONCURRENT_CLONES
 DROP_DATA = "DROP DATA"  # the first stage
 BANDWIDTH_MAX: Final = 4095  # MiB a second. MySQL accepts more, but converts it to bytes in 32 bits
 
@@ -238,3 +240,8 @@ def restore_debian_password(conn: Connection) -> None:
     except AccessDenied:
         with changing_accounts(conn) as change:
             change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (DEBIAN_USER, password))
+
+
+def is_donor_busy(error: Exception) -> bool:
+    """Whether the donor serves another CLONE. MySQL gives the donor's error number only within its message."""
+    return isinstance(error, MySQLError) and error.code == _DONOR_ERROR and f": {_TOO_MANY_CLONES} :" in str(error)

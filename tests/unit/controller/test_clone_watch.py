@@ -7,14 +7,16 @@ from pathlib import Path
 import pytest
 
 from raftctl.controller.mysqld.rebuilder import (
+    RETRY_SECONDS,
     RETRY_SECONDS_MAX,
     STALL_SECONDS,
     STALL_SECONDS_LOCAL,
     CloneWatch,
     Copy,
 )
+from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
-from raftctl.mysql.replication.clone import CloneProgress
+from raftctl.mysql.replication.clone import CloneProgress, is_donor_busy
 
 EARLIER, THIS = "2026-01-01 00:00:00.000", "2026-01-02 00:00:00.000"
 
@@ -215,4 +217,20 @@ def test_a_donor_that_is_not_ready_is_asked_again_soon_while_writes_wait(tmp_pat
         if has_copied:
             watch.sending("")
         watch.failed(0, writes_wait=writes_wait)
+    assert watch.not_before == pause
+
+
+@pytest.mark.parametrize(
+    ("said", "pause"),
+    [
+        ("Clone Donor Error: 3634 : Too many concurrent clone operations. Maximum allowed - 1..", RETRY_SECONDS),
+        ("Clone Donor Error: 1016 : Can't open file: './shop/t3634.ibd'.", RETRY_SECONDS_MAX),
+    ],
+)
+def test_waiting_for_another_members_clone_does_not_lengthen_the_pause(tmp_path, said, pause):
+    watch = CloneWatch(tmp_path)
+    for _ in range(10):
+        watch.begin(donor="db1", why="", now=0)
+        watch.sending("")
+        watch.failed(0, is_queued=is_donor_busy(MySQLError(said, code=3862)))
     assert watch.not_before == pause

@@ -15,6 +15,7 @@ ALLOWED = {
     "cluster/stored_results.py": "the log's format, which earlier releases share",
     "hosts/ssh/host.py": "avoids naming the host twice in a message",
     "member_files/config.py": "the text is msgspec's",
+    "mysql/replication/clone.py": "the text is MySQL's",
 }
 
 
