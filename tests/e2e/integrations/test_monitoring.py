@@ -11,7 +11,7 @@ import pytest
 
 from raftctl.sandbox.cluster import Target
 from raftctl.status.history import timed
-from tests.support.backups import sandbox_settings
+from tests.support.backups import answer, sandbox_settings
 from tests.support.programs.prometheus import generated, promtool, start_prometheus
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.mysql, pytest.mark.usefixtures("distribution")]
 
 SECONDS = 90.0
-OF_BACKUPS = {"Archive lag", "Last verified backup", "A restore reaches back"}  # empty without a repository
+OF_BACKUPS = {"Archive lag", "Last backup", "Restore verified", "A restore reaches back"}  # empty without a repository
 
 
 def wait_for(prometheus, condition, what):
@@ -119,6 +119,7 @@ def test_an_election_in_a_mysql_group_with_backups(tmp_path):
     with start_stage(namespaces=False, settings=settings) as stage, start_prometheus(stage.sandbox.inventory) as prom:
         began, old = time.time(), stage.healthy_primary()
         stage.wait(lambda now: now.backup and now.backup.restorable_from, "the first backup", timeout=300)
+        answer(stage, "backup", "create", "--verify", "--yes")
         wait_for(prom, lambda: prom.values("raftctl_restorable_from_timestamp_seconds"), "the backup is scraped")
         wait_quiet(prom)
         stage.sandbox.kill(old, Target.HOST)

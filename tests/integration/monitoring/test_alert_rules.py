@@ -184,8 +184,16 @@ def test_what_fires(tmp_path, story):
 def test_every_issue_fires_its_own_alert_unless_its_cause_does(tmp_path, absent, quiet):
     codes = set(IssueCode) - {IssueCode.QUORUM_UNKNOWN, IssueCode.NO_QUORUM, IssueCode.PAUSED, absent}
     status = replace(sample_of("db2", WELL).status, issues=tuple(Issue(code, "db3", "") for code in codes))
-    expected = [f"{code.title().replace('-', '')} db3" for code in codes - {quiet}]
+    expected = [f"{code.title().replace('-', '')} db3" for code in codes - {quiet, IssueCode.BACKUP_OUTDATED}]
     assert_fires(tmp_path, [(310, views(WELL, status=status))], expected)
+
+
+def test_an_outdated_backup_is_pending_while_the_next_one_may_be_running(tmp_path):
+    status = replace(sample_of("db2", WELL).status, issues=(Issue(IssueCode.BACKUP_OUTDATED, None, ""),))
+    pending = {"labels": selector("", {"alertname": "RaftctlBackupOutdated", "alertstate": "pending"}), "value": 1}
+    check = {"expr": "count by (alertname, alertstate) (ALERTS)", "eval_time": "305s", "exp_samples": [pending]}
+    series = input_series("orders", [(310, views(WELL, status=status))])
+    run_rules(tmp_path, {"input_series": series, "promql_expr_test": [check]})
 
 
 def test_an_alert_names_cluster_member_and_command(tmp_path):
