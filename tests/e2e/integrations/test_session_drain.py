@@ -36,8 +36,8 @@ QUERY_INTERRUPTED = 1317
 
 
 class Site:
-    def __init__(self, stage, ways, closing):
-        self.stage, self.ways, self.closing = stage, ways, closing
+    def __init__(self, stage, proxy, ways, closing):
+        self.stage, self.proxy, self.ways, self.closing = stage, proxy, ways, closing
         self.primary = stage.healthy_primary()
         self.target = next(name for name in stage.sandbox.layout.names if name != self.primary)
         self.threads = closing.enter_context(ThreadPoolExecutor(4))
@@ -90,7 +90,8 @@ def behind(request, distribution):
     with start_stage(settings=settings, vip=True) as stage, start_haproxy(stage.sandbox.inventory) as proxy:
         with connect_soon(stage) as conn:
             conn.execute("CREATE TABLE drained (n BIGINT AUTO_INCREMENT PRIMARY KEY)")
-        yield stage, [dataclasses.replace(stage.login, host="127.0.0.1", port=proxy.primary_port), vip.endpoint(stage)]
+        through_proxy = dataclasses.replace(stage.login, host="127.0.0.1", port=proxy.primary_port)
+        yield stage, proxy, [through_proxy, vip.endpoint(stage)]
 
 
 @pytest.fixture
@@ -207,6 +208,10 @@ def test_a_schema_change_is_not_ended_for_a_switchover(site):
 
 @pytest.mark.only_engine("semi-sync")
 def test_haproxy_holds_connections_with_the_configuration_of_the_last_release(site, tmp_path):
+    """The controller tells proxies apart by their addresses, so the other one must not answer for this one."""
+    site.proxy.processes[-1].kill()
+    site.closing.callback(site.proxy.load)
+    site.proxy.processes.pop().wait()
     with start_haproxy(site.stage.sandbox.inventory, release=Release("1.1.0", tmp_path)) as proxy:
         site.ways = [dataclasses.replace(site.ways[0], port=proxy.primary_port)]
         transaction, (waiting,) = site.hold()
