@@ -290,6 +290,19 @@ async def test_strangers_do_not_disturb(start: Start) -> None:
     assert {"certificate", "oversized-frame", "malformed"} <= {*a.reasons(NodeEventKind.CONNECTION_REFUSED)}
 
 
+async def test_a_connection_that_is_closed_twice_is_opened_again(start: Start) -> None:
+    """Both sides renew their certificates at the same moment."""
+    peers = addresses("db1", "db2")
+    a, b = await start("db1", peers), await start("db2", peers)
+    await until(lambda: connected(a, b))
+    connection = a.transport._peers["db2"].connection
+    connection.close("renewed")
+    connection.close("renewed")
+    await until(lambda: a.history.count("+db2") == 2 and connected(a, b), timeout=10)
+    assert a.send("db2", b"x")
+    await until(lambda: b.received == [("db1", b"x")])
+
+
 async def test_a_silent_connection_is_closed(start: Start) -> None:
     peers = addresses("db1", "db2")
     a = await start("db1", peers)
