@@ -239,7 +239,7 @@ class Listener:
 
     def _disconnect(self, incoming: Incoming) -> None:
         self._forget(incoming)
-        if incoming.transport is not None:
+        if incoming.transport is not None and not incoming.transport.is_closing():  # closed twice, it cannot abort
             incoming.transport.abort()
         elif incoming.handshake is not None:
             with contextlib.suppress(OSError):  # asyncio notices the end of the connection and closes it
