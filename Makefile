@@ -87,7 +87,6 @@ WORKERS ?= 2
 ON_CLUSTERS = $(BIN)/pytest $(REAL) -q -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --durations 5
 # A test on a cluster waits for most of its time, so two cores have room for four. That needs 16 GB of memory.
 integration: WORKERS = 4
-quick core: WORKERS = 3
 
 quick: $(READY) ## the tests on real MySQL and real clusters that belong to `make test`; no root, no Docker. MYSQL=8.4: on this version
 	$(ON_CLUSTERS) -m quick
