@@ -94,7 +94,11 @@ def site_of(distribution, *more_options, engine=Engine.SEMI_SYNC, **shape):
 
 
 def pending(site):
-    return {row["name"]: row["mysql"]["restart_pending"] for row in site.status()["members"] if row["mysql"]}
+    def observed():
+        found = {row["name"]: row["mysql"]["restart_pending"] for row in site.status()["members"] if row["mysql"]}
+        return None not in found.values() and found
+
+    return wait_until(observed, what="status has an observation of every server", timeout=60)
 
 
 @quick_on_8_0
