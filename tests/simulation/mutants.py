@@ -563,7 +563,8 @@ def noticed_by_tests(copy: Path, mutant: Mutant) -> str:
     places = ["tests/unit/consensus", "tests/scenarios/raft"]
     if mutant.module.startswith("raftnode/"):
         places = ["tests/unit/raftnode", POWER_CUT]
-    output = run(copy, "pytest", "-q", "-x", *([mutant.tests] if mutant.tests else places))
+    # No tracebacks: Python 3.11.2 can fail while pytest parses the source for one.
+    output = run(copy, "pytest", "-q", "-x", "--tb=no", *([mutant.tests] if mutant.tests else places))
     failed = next((line for line in output.splitlines() if line.startswith("FAILED")), _last(output))
     return failed.removeprefix("FAILED ").partition(" - ")[0].rpartition("/")[2]
 
