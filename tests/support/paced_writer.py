@@ -11,7 +11,7 @@ from raftctl.sandbox.writer import Writer
 
 BUSY_PAUSE_SECONDS = 0.003  # a write is under way most of the time
 CALM_PAUSE_SECONDS = 0.03
-SLOW_PAUSE_SECONDS = 0.12  # calm writes double the processor time of a cluster, which a long operation needs
+SLOW_PAUSE_SECONDS = 0.12  # in a long operation: at the calm pace, writes double what an idle cluster costs
 BUSY_SECONDS = 1.5
 CALM_SECONDS = 10.0
 RETRY_SECONDS = 0.3  # to find the primary, it asks every controller
