@@ -244,6 +244,24 @@ class Credential(msgspec.Struct, frozen=True):
     granted_ms: int = 0
 
 
+class SourceTLS(enum.StrEnum):
+    """The values of MySQL's `ssl-mode` that never fall back to plain text."""
+
+    REQUIRED = "REQUIRED"
+    VERIFY_CA = "VERIFY_CA"
+    VERIFY_IDENTITY = "VERIFY_IDENTITY"
+
+
+class SourceLogin(msgspec.Struct, frozen=True):
+    """How to reach an outside MySQL, without the password. `authorities`: the certificates of `ssl-ca`, in PEM."""
+
+    host: str
+    port: int
+    user: str
+    tls: SourceTLS = SourceTLS.REQUIRED
+    authorities: str = ""
+
+
 class HistoryEntry(msgspec.Struct, frozen=True):
     """One line of `raftctl history`.
 
