@@ -1,0 +1,1 @@
+"""An outside MySQL that the cluster follows."""
