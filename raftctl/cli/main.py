@@ -14,7 +14,7 @@ import typer
 
 from raftctl import __version__
 from raftctl.cli.app import App, Group
-from raftctl.cli.commands import access, backup, config, controller, generate, member, notify, rotate
+from raftctl.cli.commands import access, backup, config, controller, generate, member, notify, rotate, source
 from raftctl.cli.commands.bootstrap import bootstrap, doctor, playbooks
 from raftctl.cli.commands.change_primary import failover, switchover
 from raftctl.cli.commands.check import CheckCommand, check, unknown
@@ -139,6 +139,7 @@ _GROUPS = {
     "member": member,
     "notify": notify,
     "rotate": rotate,
+    "source": source,
 }
 for name, group in ((name, module.app) for name, module in _GROUPS.items()):
     group.callback()(with_options(lambda _: None))

@@ -9,7 +9,7 @@ from raftctl.cluster.maintenance import NO_END
 from raftctl.planner.estimates import about, backlog_text
 from raftctl.status.advice import problems
 from raftctl.status.issues import zone_text
-from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow
+from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow, SourceRow
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
@@ -99,6 +99,11 @@ def needed_zones(status: ClusterStatus) -> list[str]:
 def without_zone(status: ClusterStatus) -> list[str]:
     names = ", ".join(row.name for row in status.members if row.is_voter and not row.zone)
     return [f"{names}: no zone is set, so raftctl assumes a place outside all zones"] if names and status.zones else []
+
+
+def source_text(row: SourceRow) -> str:
+    lag = "" if row.lag_seconds is None else f" on {row.member}, {row.lag_seconds:.1f} s behind"
+    return f"source {row.name} ({row.address}): {row.state}{lag}"
 
 
 def backup_text(backup: BackupRow) -> str:

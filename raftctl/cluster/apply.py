@@ -11,11 +11,12 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.cluster import access, group, maintenance, membership, semi_sync, timers
+from raftctl.cluster import access, group, maintenance, membership, semi_sync, sources, timers
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.commands import Handler, RaiseVersion, Rejection
 from raftctl.cluster.durability import are_valid_settings
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import (
     FIRST_CLUSTER_VERSION,
     HISTORY_LIMIT,
@@ -137,6 +138,8 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
     if not set(command.promoted) <= survivors or survivors & set(command.demoted):
         return Rejection.INVALID_SET
     state = access.without(_with_forced_roles(state, command), command.revoked)
+    if command.is_restore:
+        state = replace(state, sources={}, copied_gtids=GTIDSet())
     if command.settings is not None:
         if not are_valid_settings(command.settings, state.data_members, state.engine):
             return Rejection.INVALID_SETTINGS
@@ -203,6 +206,8 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.NOTHING_TO_DO
     if command.settings.group_name != state.settings.group_name:  # the running MySQL group uses it
         return Rejection.INVALID_SETTINGS
+    if state.sources and not sources.has_one_writer(state, command.settings):
+        return Rejection.INVALID_SETTINGS
     if timers.version_for(state, command.settings) > state.cluster_version:  # as 1.0.0 rejected new timers
         return Rejection.INVALID_SETTINGS
     if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
@@ -246,6 +251,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     **membership.HANDLERS,
     c.RaiseVersion: _raise_version,
     **access.HANDLERS,
+    **sources.HANDLERS,
     **maintenance.HANDLERS,
     c.LearnCertificate: _learn_certificate,
     c.Record: _record,

@@ -18,6 +18,7 @@ from raftctl.cluster.state import (
     ACCESS_VERSION,
     FIRST_CLUSTER_VERSION,
     MAINTENANCE_VERSION,
+    SOURCES_VERSION,
     TIMERS_VERSION,
     ZONES_VERSION,
     ClusterState,
@@ -25,6 +26,7 @@ from raftctl.cluster.state import (
     Engine,
     Member,
     MemberRole,
+    OutsideSource,
     ServerCertificate,
     Settings,
 )
@@ -229,6 +231,7 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     demoted: tuple[str, ...] = ()  # lost members that lose their vote, and the role `data`
     settings: Settings | None = None  # instead of settings that these roles cannot meet
     revoked: tuple[str, ...] = ()  # the uids of credentials whose revocation this log may lack
+    is_restore: bool = False  # it ends all sources, which would bring back what the restore has left out
 
     @property
     def needs_version(self) -> int:
@@ -425,6 +428,41 @@ class RevokeAccess(Command, frozen=True, kw_only=True, tag="revoke-access"):
         return ACCESS_VERSION
 
 
+class SetSource(Command, frozen=True, kw_only=True, tag="set-source"):
+    """Add a source, or replace the one whose uid is `replaces`. `copied` is added to `ClusterState.copied_gtids`."""
+
+    source: OutsideSource
+    replaces: str = ""
+    copied: GTIDSet = GTIDSet()
+
+    @property
+    def needs_version(self) -> int:
+        return SOURCES_VERSION
+
+    @property
+    def why(self) -> str:
+        one = self.source
+        what = f"{'copies' if one.loaded is None else 'follows'} {', '.join(one.databases) or 'all databases'}"
+        return f"the cluster {what} of the source {one.name} ({one.address})"
+
+
+class RemoveSource(Command, frozen=True, kw_only=True, tag="remove-source"):
+    """A cutover names the `epoch` whose primary has all of the source's transactions, and is stale in any other."""
+
+    name: str
+    epoch: int | None = None
+
+    @property
+    def needs_version(self) -> int:
+        return SOURCES_VERSION
+
+    @property
+    def why(self) -> str:
+        return (
+            f"the cluster {'no longer follows' if self.epoch is None else 'has cut over from'} the source {self.name}"
+        )
+
+
 class Record(Command, frozen=True, kw_only=True, tag="record"):
     """Add an action of a member to the history: a fencing step, a rejoin, a rebuild."""
 
@@ -469,6 +507,8 @@ AnyCommand = (
     | LearnCertificate
     | GrantAccess
     | RevokeAccess
+    | SetSource
+    | RemoveSource
     | Record
 )
 
@@ -499,6 +539,7 @@ class Rejection(enum.StrEnum):
     INVALID_CREDENTIAL = "invalid-credential"
     ALREADY_GRANTED = "already-granted"
     TOO_MANY_CREDENTIALS = "too-many-credentials"
+    INVALID_SOURCE = "invalid-source"
 
 
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]  # applies one kind of command

@@ -66,6 +66,8 @@ class Event(enum.StrEnum):
     RAISE_VERSION = "raise-version", Severity.INFO
     GRANT_ACCESS = "grant-access", Severity.INFO
     REVOKE_ACCESS = "revoke-access", Severity.INFO
+    SET_SOURCE = "set-source", Severity.INFO
+    REMOVE_SOURCE = "remove-source", Severity.INFO
 
     # What members report with the command `Record`
     OPENED = "opened", Severity.INFO, "accepts writes"

@@ -366,3 +366,4 @@ class MemberFacts(msgspec.Struct, frozen=True):
     primary_long_ago: GTIDSet = GTIDSet()
     kept: tuple[Kept, ...] = ()
     still_seconds: float | None = None
+    source_errors: dict[str, str] = {}  # by channel: why this member could not follow that source, "" if it could

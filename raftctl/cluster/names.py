@@ -23,6 +23,7 @@ _DIGEST_LENGTH: Final = 10
 ADMIN_USER = "raftctl"
 FENCER_USER = "raftctl_fence"
 READER_USER = "raftctl_read"
+SOURCE_CHANNEL_PREFIX: Final = "raftctl_source_"
 REPLICATION_USERS_LIKE = REPLICATION_USER_PREFIX.replace("_", r"\_") + "%"
 # A catch-up without fsyncs (rule R21). Both logs still reach the page cache, so a crash of mysqld alone loses nothing.
 RELAXED: Final = ("sync_binlog = 0", "innodb_flush_log_at_trx_commit = 2")

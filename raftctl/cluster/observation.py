@@ -126,8 +126,27 @@ class Channel(msgspec.Struct, frozen=True):
         return self.receiver is ReceiverState.ON and heard is not None and heard < deaf_seconds
 
 
+class SourceChannel(msgspec.Struct, frozen=True):
+    """The channel from an outside source. `lag_seconds` is None unless both threads run."""
+
+    name: str
+    receiver: ReceiverState
+    applies: bool
+    receiver_error: str = ""
+    applier_error: str = ""
+    lag_seconds: float | None = None
+
+    @property
+    def runs(self) -> bool:
+        return self.applies or self.receiver is not ReceiverState.OFF
+
+    @property
+    def is_started(self) -> bool:
+        return self.applies and self.receiver is not ReceiverState.OFF
+
+
 class OtherChannel(msgspec.Struct, frozen=True):
-    """A named replication channel. raftctl uses only the default one. `runs`: one of its threads is started."""
+    """A named replication channel that a DBA has made. `runs`: one of its threads is started."""
 
     name: str
     source: str
@@ -205,9 +224,10 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     group: GroupView | None = None  # engine `group`: this server's view of its group
     uptime_seconds: int = 0
     restart_pending: tuple[str, ...] = ()  # settings that mysqld gets only at its next start
-    gtid_reserved: GTIDSet = GTIDSet()  # idle sessions have set gtid_next to these; they are not in `gtid_owned`
+    gtid_reserved: GTIDSet = GTIDSet()  # of idle sessions, or a source's applier before its commit; not in `gtid_owned`
     by_hand: ReplicationOptions = ReplicationOptions()  # only a controller reads it, and only with semi-sync
     certificate_expires: int | None = None  # of the TLS certificate that mysqld shows, in Unix seconds
+    sources: tuple[SourceChannel, ...] = ()
 
     @property
     def holds(self) -> GTIDSet:
@@ -257,7 +277,8 @@ class MySQLObservation(msgspec.Struct, frozen=True):
 
         More commits can still follow: an abandoned session of the controller may yet enable writes.
         For a proof that writes have ended, the action StopWriting must also have succeeded."""
-        return self.is_read_only and self.semi_sync.wait_sessions == 0 and not self.gtid_owned
+        may_commit = self.semi_sync.wait_sessions or self.gtid_owned or any(one.applies for one in self.sources)
+        return self.is_read_only and not may_commit
 
     @property
     def has_no_client_waiting(self) -> bool:

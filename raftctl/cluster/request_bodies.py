@@ -8,9 +8,10 @@ from typing import Annotated
 
 import msgspec
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import SECONDS_MAX
 from raftctl.cluster.membership import PRIORITY_MAX
-from raftctl.cluster.state import Credential, Member, MemberRole, Settings
+from raftctl.cluster.state import Credential, Member, MemberRole, OutsideSource, Settings
 
 _Name = Annotated[str, msgspec.Meta(min_length=1)]
 _Reason = Annotated[str, msgspec.Meta(max_length=10_000)]
@@ -115,6 +116,30 @@ class RevokeRequest(_Body, frozen=True):
     """POST /v1/access/revoke."""
 
     name: str
+
+
+class TrySourceRequest(_Body, frozen=True):
+    """POST /v1/sources/try. This member logs in to the source, and keeps the `password` if the log then gets it.
+
+    Without a password, it tries the known source of that name."""
+
+    source: OutsideSource
+    password: str = ""
+
+
+class SetSourceRequest(_Body, frozen=True):
+    """POST /v1/sources/set. `replaces`: the uid of the source with this name. `copied`: the GTIDs of a loaded copy."""
+
+    source: OutsideSource
+    replaces: str = ""
+    copied: GTIDSet = GTIDSet()
+
+
+class RemoveSourceRequest(_Body, frozen=True):
+    """POST /v1/sources/remove. With `epoch`, only in that epoch."""
+
+    name: str
+    epoch: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)] | None = None
 
 
 class RecoveredRequest(_Body, frozen=True):

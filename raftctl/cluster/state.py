@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX, join_address
 
 
 class MemberRole(enum.StrEnum):
@@ -115,6 +116,7 @@ TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
 MAINTENANCE_VERSION = 3  # the same for a drain, and for a pause with an end
 ZONES_VERSION = 4  # the same for `durability: zone`, a preferred zone, and members that do not vote
 ACCESS_VERSION = 4  # the same for the credentials of viewers and operators
+SOURCES_VERSION = 5  # the same for outside sources
 ZONE_DURABILITY: Final = "zone"
 # The cluster version that any value but the default needs.
 SETTING_VERSIONS = {
@@ -262,6 +264,32 @@ class SourceLogin(msgspec.Struct, frozen=True):
     authorities: str = ""
 
 
+class OutsideSource(msgspec.Struct, frozen=True):
+    """A server that the primary follows (rule R22). `databases`: only these; none means all.
+
+    `uid` is new with each login, so a channel's name tells whether it is up to date.
+    `loaded`: the cluster's transactions at the end of the copy. None until then, and empty without a copy."""
+
+    name: str
+    uid: str
+    login: SourceLogin
+    databases: tuple[str, ...] = ()
+    loaded: GTIDSet | None = GTIDSet()
+    server_id: int = 0
+    server_uuid: str = ""
+
+    @property
+    def channel(self) -> str:
+        return f"{SOURCE_CHANNEL_PREFIX}{self.name.lower()}_{self.uid}"
+
+    @property
+    def address(self) -> str:
+        return join_address(self.login.host, self.login.port)
+
+    def is_loaded_in(self, executed: GTIDSet) -> bool:
+        return self.loaded is not None and self.loaded <= executed
+
+
 class HistoryEntry(msgspec.Struct, frozen=True):
     """One line of `raftctl history`.
 
@@ -328,6 +356,9 @@ class ClusterState(msgspec.Struct, frozen=True):
     drains: dict[str, Drain] = {}  # members that get no reads, and are promoted only as a last resort
     passive: tuple[str, ...] = ()  # replicas of the sync set that cannot acknowledge to this primary (rule R20)
     credentials: dict[str, Credential] = {}  # of viewers and operators, by name
+    sources: dict[str, OutsideSource] = {}
+    # The sources' transactions whose rows came by a copy. Each member adds them to its gtid_purged, however late.
+    copied_gtids: GTIDSet = GTIDSet()
 
     @property
     def accounts(self) -> int:

@@ -29,6 +29,7 @@ from raftctl.mysql import fencing as steps
 from raftctl.mysql.connection import admin_port
 from raftctl.mysql.connection.client import Connection, Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
+from raftctl.mysql.sources.threads import applies
 
 CONNECT_SECONDS: Final = 0.5
 QUERY_SECONDS: Final = 0.5
@@ -124,7 +125,8 @@ class FencingEscalation:
         If mysqld is not running at all, return False."""
         try:
             self._connect()
-            return not steps.is_read_only(self._open, timeout=QUERY_SECONDS)
+            is_read_only = steps.is_read_only(self._open, timeout=QUERY_SECONDS)
+            return not is_read_only or applies(self._open, timeout=QUERY_SECONDS)
         except ServerGone:
             return if_silent and self.killer.is_holding
         except MySQLError:
@@ -149,6 +151,7 @@ class FencingEscalation:
         return self._step(outcomes, "super-read-only", self._read_only)
 
     def _read_only(self) -> None:
+        steps.end_sources(self._open, timeout=SESSIONS_SECONDS)
         if not steps.set_super_read_only(self._open, timeout=READ_ONLY_SECONDS):
             raise MySQLError("cannot set super_read_only: running commits did not finish in time")
         steps.require_no_waiting_commit(self._open, timeout=SESSIONS_SECONDS)

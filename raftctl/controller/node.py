@@ -22,6 +22,7 @@ from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFac
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest
+from raftctl.cluster.sources import in_brief
 from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
 from raftctl.cluster.versions import CLUSTER_VERSION
@@ -50,6 +51,7 @@ from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.durable_file import sync_directory
 from raftctl.hosts.services import local_services
 from raftctl.member_files import incarnation, restore_mark
@@ -210,6 +212,7 @@ class Node:
             password=self._password,
             held_by=self.questions.held_by,
             events_of=self.questions.events_of,
+            password_of=self.questions.password_of,
             ask_leader=self.requests.ask,
             report_now=self._mysqld_changed,
             reports=self.leader.book.all_latest,
@@ -221,6 +224,7 @@ class Node:
         reconciler = MysqldReconciler(context, lease=self.lease, returns=self._current.incarnation > incarnation.FIRST)
         self.questions.events = reconciler.watcher(ScheduledEventsWatch).answer
         self.questions.transactions = reconciler.drain.open_transactions
+        self.questions.password = reconciler.watcher(SourceWatch).password_for
         self.questions.holdings = reconciler.holdings
         self._bandwidth = CloneBandwidth(context, lambda: reconciler.last_probe)
         self.log.listen(lambda _before, _after: self._bandwidth.poke())
@@ -466,7 +470,7 @@ class Node:
             ),
             report=msgspec.structs.replace(report, knows_version=CLUSTER_VERSION, unheard=unheard),
             state=msgspec.structs.replace(
-                state, history=(), credentials={}, settings=with_times(state.settings, *wanted)
+                state, history=(), credentials={}, sources=in_brief(state), settings=with_times(state.settings, *wanted)
             ),
             connected=status.connected,
             quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,
@@ -479,6 +483,7 @@ class Node:
             outlook=self.leader.fault_tolerance(),
             executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
             primary_long_ago=self.leader.book.executed_long_ago(state.primary),
+            source_errors=self.reconciler.watcher(SourceWatch).errors if self.reconciler else {},
             kept=self.reconciler.keeper.kept if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
         )

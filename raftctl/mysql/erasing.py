@@ -5,6 +5,7 @@
     prepared XA transactions           XA ROLLBACK, during that CLONE          clone.py
     the relay log                      RESET REPLICA; a change of the source   replica.py, existing_setup.py
     the relay log from before a CLONE  RESET REPLICA                           clone.py
+    a source's relay log               RESET REPLICA                           sources/channel.py
     the end of the binary log          truncating the file                     unacknowledged.py
     binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
     expired, archived binary logs      PURGE BINARY LOGS                       expiry.py

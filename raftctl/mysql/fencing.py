@@ -16,6 +16,7 @@ from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import kill
+from raftctl.mysql.sources import threads
 from raftctl.waiting import Deadline
 
 # Replicas are excluded by account, because they look like clients until their dump starts.
@@ -63,6 +64,12 @@ def end_client_sessions(conn: Connection, *, timeout: float) -> int:
             raise NotVerified(f"{conn.endpoint}: killed only {done} of {len(sessions)} sessions in {timeout:g} s")
         kill(conn, session)
     return len(sessions)
+
+
+def end_sources(conn: Connection, *, timeout: float) -> None:
+    """End the channels from outside sources, which write to a read-only server too (rule R22). Raises NotVerified."""
+    if threads.applies(conn, timeout=timeout) and not threads.end_channels(conn, seconds=timeout):
+        raise NotVerified(f"{conn.endpoint}: the applier of a source has not ended within {timeout:g} s")
 
 
 def set_super_read_only(conn: Connection, *, timeout: float) -> bool:

@@ -22,6 +22,7 @@ _AS_THE_RECIPIENT: Final = (
 
 def close_to_clients(conn: Connection, *, timeout: float) -> None:
     """Fence the server (rule R8). After an error, the caller must kill it."""
+    fencing.end_sources(conn, timeout=timeout)
     fencing.set_super_read_only(conn, timeout=timeout)  # running commits need the replicas, which go with the clients
     fencing.set_offline(conn, timeout=timeout)
     fencing.end_client_sessions(conn, timeout=timeout)

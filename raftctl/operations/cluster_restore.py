@@ -441,6 +441,7 @@ class ClusterRestore:
             certificate=self.plan.route.gtids,
             why=f"`raftctl restore` has brought the cluster to {timestamp(self.plan.time)}",
             branch=self._mark.branch,
+            is_restore=True,
         )
         run_on_host(self._hosts[donor].host, "become-sole-voter", data=to_json(command))  # first: one log must remain
         join = "join-with-empty-log", str(incarnation), command.branch

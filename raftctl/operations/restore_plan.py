@@ -149,5 +149,7 @@ def losses(
         "lost for good: errant transactions, rows written with sql_log_bin = 0 since the base backup, rows of tables "
         "that do not use InnoDB, and replication channels or delays that were set by hand"
     )
+    if state.sources:
+        yield f"the cluster stops following {', '.join(state.sources)}, which would bring the later writes back"
     if wanted_acks(state, state.data_members):
         yield "until the replicas are rebuilt, new writes are only on the primary: let applications wait for the end"

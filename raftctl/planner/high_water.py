@@ -149,7 +149,7 @@ class HighWater:
 def unreplicated(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> GTIDSet:
     """Return what the primary `seen` has outside its binary logs, and no replica of the sync set has."""
     others = [reports[m] for m in state.sync_set if m != me and m in reports]
-    alone = seen.gtid_purged if any(report.observation for report in others) else GTIDSet()
+    alone = seen.gtid_purged - state.copied_gtids if any(report.observation for report in others) else GTIDSet()
     for report in others:
         if alone and (theirs := report.observation):
             alone = alone - theirs.gtid_executed - theirs.gtid_received - report.harmless

@@ -61,6 +61,10 @@ def twin(state: ClusterState, me: str, seen: MySQLObservation | None, reports: M
 
     A replica gives way to the primary, an async member to a data member, and else the later name to the earlier."""
     primary = state.last_primary
+    for source in state.sources.values():
+        if seen is not None and seen.server_id == source.server_id:
+            fix = "give it another one, and rebuild it"
+            return f"it has the server_id of the source {source.name}, and skips its transactions. To fix it: {fix}"
     if seen is None or state.engine.traits.vets_members or me not in state.members:  # a group refuses the second one
         return ""
 

@@ -37,6 +37,7 @@ from raftctl.status.model import (
     RaftRow,
     VipRow,
 )
+from raftctl.status.sources import judge_sources
 from raftctl.status.verdicts import Verdicts, judge_members
 
 Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], FaultTolerance]
@@ -71,10 +72,12 @@ def build_status(
     readers = _outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
     issues = find_issues(evidence, rows, readers, verdicts)
     tolerance = _tolerance(evidence, foresee, is_calm=not issues)
+    sources, of_sources = judge_sources(evidence)
     backup, of_backups = judge_backups(evidence)
     issues += (
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
+    issues += of_sources
     issues += slow_failover(state, tolerance.forecast)
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
@@ -101,6 +104,7 @@ def build_status(
         group_mode=_group_mode(evidence),
         vip=_vip_row(evidence),
         backup=backup,
+        sources=sources,
         zones=tolerance.zones or _unjudged_zones(evidence),
         failover_forecast_seconds=tolerance.forecast.seconds if tolerance.forecast else None,
     )

@@ -22,7 +22,8 @@ class Topic(enum.StrEnum):
     LAG = "lag"
     CONTROLLERS = "controllers"
     BACKUP = "backup"
-    AVAILABILITY = "availability"  # all but `backup`, the forecast and slow members
+    SOURCE = "source"
+    AVAILABILITY = "availability"  # all but `backup`, `source`, the forecast and slow members
 
 
 class Urgency(enum.Enum):
@@ -94,7 +95,7 @@ class Entry:
     @property
     def concerns_availability(self) -> bool:
         """If not, no operation waits for the issue's end, or is refused because of it."""
-        return Topic.BACKUP not in self.topics and not self.is_about_speed
+        return {Topic.BACKUP, Topic.SOURCE}.isdisjoint(self.topics) and not self.is_about_speed
 
     def belongs_to(self, topic: Topic) -> bool:
         return self.concerns_availability if topic is Topic.AVAILABILITY else topic in (Topic.ALL, *self.topics)
@@ -635,6 +636,27 @@ class IssueCode(enum.StrEnum):
         "`server-cert.pem` and `server-key.pem` in the data directory, and restart mysqld. The replicas accept the "
         "new certificate by themselves",
         urgency=Urgency.URGENT,
+    )
+
+    # Outside sources
+    SOURCE_FAILING = Entry(
+        "source-failing",
+        meaning="the primary gets nothing from an outside source, or cannot apply it. If a member is named, the "
+        "channel still runs, but that member could not start it. Failovers work as usual",
+        topics=(Topic.SOURCE, Topic.REPLICATION),
+        advice="remove the cause before the source purges its binary logs; raftctl goes on trying. "
+        "For a new password or address, add the source again",
+        begun="a source cannot be followed",
+        ended="the source can be followed again",
+    )
+    SOURCE_LAGGING = Entry(
+        "source-lagging",
+        meaning="the primary is more than 10 s behind an outside source",
+        topics=(Topic.SOURCE, Topic.LAG),
+        advice="wait, if it is catching up after a copy. Otherwise look for large transactions and tables without a "
+        "primary key, and compare the two clocks",
+        begun="the cluster is behind a source",
+        ended="the cluster has caught up with the source",
     )
 
     # Backups

@@ -256,6 +256,25 @@ class BackupRow(msgspec.Struct, frozen=True):
     verifying: str | None = None
 
 
+class SourceState(enum.StrEnum):
+    COPYING = "copying"  # the copy runs, or was interrupted
+    STARTING = "starting"  # also while the cluster has no writable primary
+    FOLLOWING = "following"
+    FAILING = "failing"
+
+
+class SourceRow(msgspec.Struct, frozen=True):
+    """An outside server that the primary, `member`, follows. `databases`: only these; none means all."""
+
+    name: str
+    address: str
+    member: str | None
+    state: SourceState
+    lag_seconds: float | None = None
+    error: str | None = None
+    databases: tuple[str, ...] = ()
+
+
 class ClusterStatus(msgspec.Struct, frozen=True):
     """The status of the whole cluster.
 
@@ -289,10 +308,11 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     backup: BackupRow | None = None  # None if no member that answers has backups turned on
     zones: tuple[ZoneTolerance, ...] = ()
     failover_forecast_seconds: float | None = None
+    sources: tuple[SourceRow, ...] = ()
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:
-        """The issues that an operation may wait for: all but those of backups, speed and the layout of zones."""
+        """The issues that an operation may wait for: all but those of backups, sources, speed and zones."""
         issues = (issue for issue in self.issues if issue.code is not IssueCode.ZONE_CANNOT_BE_LOST)
         return tuple(issue for issue in issues if issue.code.entry.concerns_availability)
 

@@ -131,6 +131,9 @@ def figures(status: ClusterStatus) -> list[Figure]:
     if vip := status.vip:
         holder = f"on {vip.holder or 'no known host'}"
         found.append(Figure("VIP", vip.address, holder, Tone.PLAIN if vip.holder else Tone.BAD))
+    for row in status.sources:
+        value = row.state if row.lag_seconds is None else f"{row.lag_seconds:.1f} s behind"
+        found.append(Figure(f"Source {row.name}", value, row.address, Tone.WARNING if row.error else Tone.PLAIN))
     return found + _backups(status)
 
 

@@ -16,7 +16,10 @@ from raftctl.migrations.old_names import check_arguments
 if TYPE_CHECKING:
     from raftctl.cli.views.nagios import CheckResult
 
-CHECKS = "quorum, primary, replication, lag, controllers, backup, availability (all but backup and forecast) or all"
+CHECKS = (
+    "quorum, primary, replication, lag, controllers, backup, source, "
+    "availability (all but backup, source and forecast) or all"
+)
 _LAG = "Limit for the replication lag, in seconds"
 
 

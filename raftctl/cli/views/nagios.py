@@ -9,7 +9,7 @@ import enum
 import math
 from collections.abc import Iterable, Sequence
 
-from raftctl.client.wording import backup_text, zones_text
+from raftctl.client.wording import backup_text, source_text, zones_text
 from raftctl.cluster.facts import MySQLState
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import UsageError
@@ -106,6 +106,9 @@ def judge(
         problems += _thin_quorum(status)
     if topic in (*_BROAD, Topic.LAG):
         problems += _lagging(status, warning, critical, unknown_is_problem=topic is Topic.LAG)
+    for name, lag in _source_lags(status, topic).items():
+        if critical.alerts(lag) or warning.alerts(lag):
+            problems.append((Level.CRITICAL if critical.alerts(lag) else Level.WARNING, f"{lag:.1f} s behind {name}"))
     if topic is Topic.BACKUP and status.backup is None and status.quorum.ok:
         problems.append((Level.WARNING, "backups are off: set backup.repository, and run `raftctl bootstrap`"))
     problems.sort(key=lambda problem: -problem[0])
@@ -120,7 +123,7 @@ def judge(
 
 def _issues(status: ClusterStatus, topic: Topic) -> Iterable[tuple[Level, str]]:
     for issue in status.issues:
-        if issue.code is IssueCode.REPLICA_LAGGING:  # -w and -c decide about lag
+        if issue.code in (IssueCode.REPLICA_LAGGING, IssueCode.SOURCE_LAGGING):  # -w and -c decide about lag
             continue
         lacks_quorum = issue.code in (IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN)
         if lacks_quorum or issue.code.entry.belongs_to(topic):
@@ -169,6 +172,8 @@ def _healthy_text(status: ClusterStatus, topic: Topic) -> str:
             return f"largest lag {max(_lags(status).values(), default=0.0):.1f} s"
         case Topic.CONTROLLERS:
             return f"{_controllers(status)} of {len(status.members)} controllers answer"
+        case Topic.SOURCE:
+            return "; ".join(map(source_text, status.sources)) or "no source"
         case Topic.BACKUP if status.backup:
             return backup_text(status.backup)
         case _:
@@ -188,6 +193,11 @@ def _lags(status: ClusterStatus) -> dict[str, float]:
     """Return the lag of each replica for which it is known."""
     found = {row.name: row.mysql.lag_seconds for row in _replicas(status) if row.mysql is not None}
     return {name: lag for name, lag in found.items() if lag is not None}
+
+
+def _source_lags(status: ClusterStatus, topic: Topic) -> dict[str, float]:
+    rows = status.sources if IssueCode.SOURCE_LAGGING.entry.belongs_to(topic) else ()
+    return {row.name: row.lag_seconds for row in rows if row.lag_seconds is not None}
 
 
 def _controllers(status: ClusterStatus) -> int:
@@ -215,6 +225,8 @@ def _perfdata(status: ClusterStatus, topic: Topic, warning: Range, critical: Ran
         yield f"failover_forecast={'U' if forecast is None else f'{forecast:.1f}s'};;;0"
     if every or topic is Topic.CONTROLLERS:
         yield f"controllers={_controllers(status)};;;0;{len(status.members)}"
+    for name, lag in _source_lags(status, topic).items():
+        yield f"source_{name}_behind={lag:.3f}s;{warning};{critical};0"
     if status.backup and topic in (Topic.ALL, Topic.BACKUP):
         behind = status.backup.archive_lag_seconds
         yield f"archive_behind={'U' if behind is None else f'{behind:.3f}s'};;;0"  # NAME_lag is a member's

@@ -121,7 +121,8 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
     has_zones = status.zones and status.primary
     zones = [prose(f"{wording.zones_text(status)}; {wording.acknowledgers_text(status)}")] if has_zones else []
     forecast = [Text(text)] if (text := wording.forecast_text(status)) else []
-    return Group(summary, *zones, *backup, *forecast, note, Text(""), members, *([Text(""), *below] if below else []))
+    above = [summary, *zones, *backup, *(Text(wording.source_text(row)) for row in status.sources), *forecast, note]
+    return Group(*above, Text(""), members, *([Text(""), *below] if below else []))
 
 
 def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:

@@ -183,6 +183,7 @@ class _Families(Collector):
     def collect(self) -> Iterator[Metric]:
         for part in (_of_status, _of_tolerance, _of_failovers, _of_backups, _of_controller, _of_mysqld, _of_group):
             yield from part(self._sample)
+        yield from _of_sources(self._sample)
         yield from _of_gauges(self._sample.gauges)
 
 
@@ -287,6 +288,19 @@ def _of_backups(sample: Sample) -> Iterator[Metric]:
         yield _gauge(
             "raftctl_verify_seconds", "How long the last trial restore that worked took", backup.verify_seconds
         )
+
+
+def _of_sources(sample: Sample) -> Iterator[Metric]:
+    if sample.status is None or not sample.status.sources:
+        return
+    text = "How far the primary is behind an outside source, NaN if unknown"
+    lag = GaugeMetricFamily("raftctl_source_lag_seconds", text, labels=("source",))
+    text = "Always 1; `state` is copying, starting, following or failing"
+    states = GaugeMetricFamily("raftctl_source_state", text, labels=("source", "state"))
+    for row in sample.status.sources:
+        lag.add_metric((row.name,), math.nan if row.lag_seconds is None else row.lag_seconds)
+        states.add_metric((row.name, row.state.value), 1)
+    yield from (lag, states)
 
 
 def _of_controller(sample: Sample) -> Iterator[Metric]:

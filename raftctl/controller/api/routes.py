@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import asdict
 
 from raftctl.cluster import access
 from raftctl.cluster import commands as c
@@ -32,10 +33,13 @@ from raftctl.cluster.request_bodies import (
     RecoveredRequest,
     RejoinRequest,
     RemoveRequest,
+    RemoveSourceRequest,
     RevokeRequest,
     SetRequest,
+    SetSourceRequest,
     SettingsRequest,
     SwitchoverRequest,
+    TrySourceRequest,
     UndrainRequest,
 )
 from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
@@ -59,6 +63,7 @@ from raftctl.controller.coordination.messages import (
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body, with_old_fields
@@ -67,6 +72,7 @@ from raftctl.planner.fault_tolerance import explain_zone, tolerance_of_answers
 from raftctl.planner.forecast import with_forecast
 from raftctl.planner.refusal import not_now
 from raftctl.planner.reports import news
+from raftctl.secret import Secret
 from raftctl.status.build import build_status
 from raftctl.status.evidence import RESTORING, Answer
 from raftctl.status.model import ClusterStatus
@@ -124,6 +130,11 @@ class Api:
                 web.post("/v1/access/grant", self._commits(GrantRequest, _grant)),
                 web.post("/v1/access/revoke", self._commits(RevokeRequest, _revoke)),
                 web.post("/v1/access/recovered", self._commits(RecoveredRequest, self._recovered)),
+                web.post("/v1/sources/try", self.try_source),
+                web.post("/v1/sources/set", self._commits(SetSourceRequest, lambda r: c.SetSource(**asdict(r)))),
+                web.post(
+                    "/v1/sources/remove", self._commits(RemoveSourceRequest, lambda r: c.RemoveSource(**asdict(r)))
+                ),
                 web.post("/v1/commands/init", self.init),
                 web.post("/v1/pre-stop", self.pre_stop),
                 web.post(known_members.PATH, self.introduce),
@@ -315,6 +326,13 @@ class Api:
         if wrong := what_is_foreign(command, self._node.config):
             return _answer(409, reason="another-cluster", text=wrong)
         return await self._on_leader(request, command, self._node.commit)
+
+    async def try_source(self, request: web.Request) -> web.Response:
+        _refuse_parameters(request)
+        body: TrySourceRequest = await read_body(request, TrySourceRequest)
+        if self._node.reconciler is None:
+            return _answer(409, reason="no-mysqld", text="a witness follows no source")
+        return _json(await self._node.reconciler.watcher(SourceWatch).try_source(body.source, Secret(body.password)))
 
     async def pre_stop(self, request: web.Request) -> web.Response:
         """Ask the leader to do without this member, because this host's mysqld is about to stop."""

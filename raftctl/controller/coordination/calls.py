@@ -33,6 +33,7 @@ from raftctl.controller.coordination.messages import (
     MemberRequest,
     OperationResult,
     PlannedSwitchover,
+    SourcePassword,
     no_quorum,
     outcome_unknown,
 )
@@ -40,6 +41,7 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.process.tasks import in_background
 from raftctl.errors import MySQLError
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.secret import Secret
 
 Result = TypeVar("Result")
 
@@ -136,6 +138,7 @@ class MemberQuestions:
     facts: Callable[[], MemberFacts]
     holdings: Callable[[str, bool], Awaitable[GTIDSet]] | None = None
     events: Callable[[], EventList | None] = lambda: None
+    password: Callable[[str, str], Secret | None] = lambda _member, _channel: None
     transactions: Callable[[], Awaitable[list[ClientSession] | None]] | None = None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
 
@@ -165,6 +168,10 @@ class MemberQuestions:
         """Return the primary's scheduled events, None if it does not tell them. See `Facts`."""
         return (await self._ask(primary, Facts(events=True))).events
 
+    async def password_of(self, member: str, channel: str) -> Secret:
+        answer = await self._ask(member, SourcePassword(channel))
+        return Secret(answer.text if answer.done else "")
+
     async def transactions_of(self, primary: str) -> list[ClientSession] | None:
         return (await self._ask(primary, Facts(transactions=True), TRANSACTIONS_SECONDS)).transactions
 
@@ -192,6 +199,9 @@ class MemberQuestions:
                     return MemberAnswer(ask.request_id, done=True, held=await self.holdings(member, for_clone))
                 except MySQLError as error:
                     return MemberAnswer(ask.request_id, done=False, text=str(error))
+            case SourcePassword(channel):
+                found = self.password(member, channel)
+                return MemberAnswer(ask.request_id, done=bool(found), text=found.reveal() if found else "")
             case FenceLost(epoch):
                 text, done = await self.fence(epoch)
                 return MemberAnswer(ask.request_id, done=done, text=text)

@@ -160,7 +160,13 @@ class Facts(msgspec.Struct, frozen=True, tag="facts"):
     transactions: bool = False
 
 
-MemberQuestion = Holdings | FenceLost | Facts
+class SourcePassword(msgspec.Struct, frozen=True, tag="source-password"):
+    """Ask a member for the password of an outside source. It comes as the answer's `text`."""
+
+    channel: str
+
+
+MemberQuestion = Holdings | FenceLost | Facts | SourcePassword
 """All questions that a member may ask another one, which need not be the leader."""
 
 

@@ -19,6 +19,10 @@ from raftctl.mysql.connection.client import Endpoint
 from raftctl.secret import Secret
 
 
+async def _no_password(_member: str, _channel: str) -> Secret:
+    return Secret("")
+
+
 @dataclass(frozen=True, kw_only=True)
 class MysqldContext:
     """Access to this member (`me`), its mysqld (`endpoint`) and its controller's `directory`.
@@ -36,6 +40,7 @@ class MysqldContext:
     held_by: Callable[..., Awaitable[GTIDSet]]
     events_of: Callable[[str], Awaitable[EventList | None]]  # asks the primary for its scheduled events
     ask_leader: Callable[[MemberRequest], Awaitable[object]]
+    password_of: Callable[[str, str], Awaitable[Secret]] = _no_password  # asks a member for that of a source's channel
     report_now: Callable[[], None] = lambda: None
     reports: Callable[[], Mapping[str, MemberReport]] = dict  # each member's latest
     hears: Callable[[str], bool] = lambda _: False  # whether that member's reports arrive

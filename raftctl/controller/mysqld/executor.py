@@ -40,6 +40,8 @@ from raftctl.mysql.profile import EngineProfile, profile_for
 from raftctl.mysql.replication import clone, replica, semisync
 from raftctl.mysql.replication.clone import AfterClone
 from raftctl.mysql.replication.replica import Source
+from raftctl.mysql.sources import channel as source_channel
+from raftctl.mysql.sources.threads import end_channels
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Answer
 from raftctl.secret import Secret
@@ -89,12 +91,14 @@ class ActionExecutor:
         spare: Callable[[], Collection[int]],
         cloning: Callable[[str], None],
         kill: Callable[[], None],
+        source_password: Callable[[str], Secret | None] = lambda _: None,
     ) -> None:
         self._context = context
         self._authorities = authorities
         self._spare = spare
         self._cloning = cloning
         self._kill_mysqld = kill
+        self._source_password = source_password
         self._conn: Connection | None = None
         self._locking_epoch = 0
         self._group = GroupActions(context, authorities)
@@ -124,6 +128,8 @@ class ActionExecutor:
                 self._relaxed.begin(self._open(), timeout=STATEMENT_SECONDS)
             case do.ResumeFsyncs():
                 self._relaxed.end(self._open(), spare=self._spare(), timeout=STATEMENT_SECONDS)
+            case do.FollowSource() | do.EndChannels() | do.ForgetChannels() | do.RecordCopy():
+                self._for_sources(self._open(), action)
             case _ if type(action) in _FREEING:
                 return tuple(_FREEING[type(action)](self._open(), timeout=STATEMENT_SECONDS))
             case _:
@@ -169,6 +175,7 @@ class ActionExecutor:
                 # An abandoned session of this controller may still have sent a statement that enables writes.
                 end_own_sessions(conn, spare=self._spare(), timeout=seconds)
                 more = self._for_slow_disk(COMMIT_FSYNCS)
+                fencing.end_sources(conn, timeout=APPLY_SLICE_SECONDS + more)
                 fencing.stop_writes(conn, timeout=READ_ONLY_SECONDS + more, wait=1 + more)
             case do.SourceOff():
                 blockers.free_gtids(conn, timeout=seconds)  # they would count as commits in progress
@@ -221,6 +228,20 @@ class ActionExecutor:
             case _:
                 raise AssertionError(f"this class does not handle {action}")
         return None
+
+    def _for_sources(self, conn: Connection, action: do.Action) -> None:
+        match action:
+            case do.FollowSource(name):
+                source = next((one for one in self._context.log.state.sources.values() if one.channel == name), None)
+                if source is not None and (password := self._source_password(name)):  # else it has just been removed
+                    source_channel.follow(conn, source, password, self._authorities.file_for_source(source))
+            case do.EndChannels(keep):
+                end_channels(conn, seconds=APPLY_SLICE_SECONDS, keep=keep)
+            case do.ForgetChannels(names):
+                for name in names:
+                    source_channel.forget(conn, name)
+            case do.RecordCopy(gtids):
+                source_channel.record_copy(conn, gtids)
 
     def _for_slow_disk(self, fsyncs: int) -> int:
         """Return the seconds that a step gets on top. One that is given up would begin anew, and never end."""

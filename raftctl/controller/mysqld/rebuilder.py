@@ -175,16 +175,16 @@ class CloneWatch:
         self._save(CloneMark(self.donor, before=before, replica_epoch=self.replica_epoch))
         self._sent = True
 
-    def clean_copy(self, conn: Connection) -> None:
-        """Remove the channel that came with a replica's data, or else give the copy up. Raises MySQLError.
+    def clean_copy(self, conn: Connection, *, has_sources: bool) -> None:
+        """Remove the channels that came with the donor's data, or else give the copy up. Raises MySQLError.
 
         Runs on the observer's thread, until the copy is verified."""
-        if (mark := self._mark) is None or not mark.replica_epoch:
+        if (mark := self._mark) is None or not (mark.replica_epoch or has_sources):
             return
         progress = clone_progress(conn)
         if progress is not None and progress.state == "Completed" and progress.began != mark.before:
             try:
-                forget_copied_channel(conn, timeout=RESET_SECONDS)
+                forget_copied_channel(conn, timeout=RESET_SECONDS, every=has_sources)
             except MySQLError:
                 with contextlib.suppress(OSError):
                     self._save(CloneMark(mark.donor))

@@ -49,6 +49,7 @@ from raftctl.controller.watchers.relaxed import RelaxedWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.session_drain import SessionDrain
+from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.controller.watchers.unsynced import RelayLogWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest
@@ -73,7 +74,7 @@ COMMIT_SECONDS: Final = 2.0
 LEAVE_SECONDS: Final = 8.0
 GIVE_WAY_SECONDS: Final = 0.05
 # After these, pause before the next probe.
-_REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions)
+_REPEATING: Final = (do.FreeWriters, do.FreeApplier, do.DisconnectReaders, do.EndTransactions, do.EndChannels)
 # They add their facts in this order. So a failed rehearsal replaces a failed test write, and that a READ ONLY schema.
 WATCHERS: Final[tuple[type[Watcher], ...]] = (
     FailsafeWatch,
@@ -94,6 +95,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     RehearsalWatch,
     high_water.HighWaterWatch,
     KeptDataWatch,
+    SourceWatch,
     ScheduledEventsWatch,
     BackupWatch,
     BinlogExpiryWatch,
@@ -123,7 +125,7 @@ class MysqldReconciler:
             with_group=lambda: log.state.engine is Engine.GROUP,
             is_busy=lambda: self.watcher(pulse.PulseWatch).is_busy(),
             is_in_a_hurry=lambda: log.state.epoch != self.memory.report.epoch,  # a change of primary awaits the report
-            prepare=self._clone_watch.clean_copy,
+            prepare=lambda conn: self._clone_watch.clean_copy(conn, has_sources=bool(log.state.sources)),
             clock=context.clock,
         )
         self._holdings_lock = asyncio.Lock()
@@ -152,6 +154,7 @@ class MysqldReconciler:
             spare=self._own_sessions,
             cloning=self._clone_watch.sending,
             kill=kill,
+            source_password=self.watcher(SourceWatch).password,
         )
         self._rebuilder = Rebuilder(
             context=context,

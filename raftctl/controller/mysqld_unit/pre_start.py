@@ -200,7 +200,7 @@ class PreStartCheck:
             return
         try:
             with unacknowledged.last_binlog(files) as binlog:
-                cut = unacknowledged.plan_cut(binlog, compared.held)
+                cut = unacknowledged.plan_cut(binlog, compared.held, compared.fetched_again)
                 saved = unacknowledged.save(binlog, cut, self._directory / protocol.SAVED)
                 if not isinstance(ask(MayCut(compared.epoch)), Start):
                     return

@@ -58,11 +58,13 @@ class AddHistory(msgspec.Struct, frozen=True, tag="add-history"):
 class Compared(msgspec.Struct, frozen=True, tag="compared"):
     """Tells the pre-start check to keep only the transactions in `held`.
 
-    `held` is the union of the primary's GTID set and the cluster's `required_gtids`."""
+    `held` is the union of the primary's GTID set and the cluster's `required_gtids`.
+    `fetched_again`: those of them that the new primary may have got from an outside source, as this member had."""
 
     primary: str
     epoch: int
     held: GTIDSet
+    fetched_again: GTIDSet = GTIDSet()
 
 
 class Damage(msgspec.Struct, frozen=True):

@@ -137,8 +137,11 @@ class PreStartServer:
             held = await self.held_by(verdict.primary)
         except MySQLError as error:
             return Wait(f"cannot get the primary's transactions ({error})", is_confirmed=True)
+        again = held - state.required_gtids if state.sources and state.previous_primary == self.me else GTIDSet()
         # During a promotion, the primary may not have applied all its required GTIDs yet.
-        return Compared(primary=verdict.primary, epoch=state.epoch, held=held | state.required_gtids)
+        return Compared(
+            primary=verdict.primary, epoch=state.epoch, held=held | state.required_gtids, fetched_again=again
+        )
 
     async def _may_cut(self, epoch: int) -> PreStartAnswer:
         try:

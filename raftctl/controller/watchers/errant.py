@@ -85,7 +85,7 @@ class ErrantWatch(Watcher):
         held = await self._context.held_by(state.primary)
         if not state.required_gtids <= held:
             return  # the primary has lost transactions, so what it lacks is not errant
-        errant = executed - held
+        errant = executed - held - state.copied_gtids
         errant -= await self._mysqld.watcher(ErrantRepairWatch).among(errant)
         if self._context.log.state.version == state.version:
             await self._found(errant, state.primary)

@@ -25,6 +25,7 @@ from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, 
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql import scheduled_events as sql
@@ -213,6 +214,7 @@ class ScheduledEventsWatch(Watcher):
         }
 
     def _changes(self, reader: Connection, gtids: GTIDSet) -> Iterator[EventChange]:
+        gtids = self._mysqld.watcher(SourceWatch).without_theirs(gtids)  # a source's events run there
         try:
             yield from sql.changes(reader, gtids, timeout=SEARCH_SECONDS)
         except (NotVerified, StatementTimeout) as error:  # another attempt would take as long

@@ -17,7 +17,7 @@ from raftctl import untrusted_files
 from raftctl.client.api import split_address
 from raftctl.cluster.authorities import usable_authorities
 from raftctl.cluster.names import ADMIN_USER, shortened
-from raftctl.cluster.state import ClusterState, ServerCertificate
+from raftctl.cluster.state import ClusterState, OutsideSource, ServerCertificate
 from raftctl.controller.coordination.messages import ShowCertificate
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.watchers.base import Watcher
@@ -70,6 +70,11 @@ class AuthorityFiles:
     def file_for_all(self) -> str:
         """Write one CA file for the mysqlds of all members. Return its name. Raises MySQLError."""
         return self._provide(AUTHORITIES, self._joined())
+
+    def file_for_source(self, source: OutsideSource) -> str:
+        """Like `file_for`. No member's file begins like this one."""
+        pem = source.login.authorities
+        return self._provide(f"raftctl_source_{source.name}.pem", pem.encode()) if pem else ""
 
     def _provide(self, name: str, data: bytes) -> str:
         if (files := self._own()) is None:

@@ -4,7 +4,7 @@ A commit that waits for acknowledgements is in the binary log, and prepared in I
 is in the last binary log file, and otherwise rolls it back. So raftctl truncates that file before mysqld starts, at the
 first transaction that the new primary lacks. Three rules make this safe:
 
-- raftctl removes only transactions that the new primary lacks. Replication would not bring any other back, because a
+- Of the server's own transactions, raftctl removes only those that the new primary lacks. No other would come back: a
   replica skips transactions with its own server id.
 - The server gets a new UUID. Otherwise it would reuse the removed GTIDs, and one GTID could mean two transactions.
 - mysqld does not run while the file is changed (see `held_down`).
@@ -96,16 +96,17 @@ def last_binlog(files: ServerFiles) -> Iterator[BinlogFile]:
         raise NotCut(reason, str(error)) from None
 
 
-def plan_cut(binlog: BinlogFile, keep: GTIDSet) -> Cut:
+def plan_cut(binlog: BinlogFile, keep: GTIDSet, fetched_again: GTIDSet = erasing.NOTHING) -> Cut:
     """Plan to cut off all transactions of the last file that are not in `keep`.
 
+    Those of `fetched_again` go too if they follow one. They have a source's server id, so replication brings them back.
     Raises NotCut and BinlogError."""
     older = binlog.previous - keep
     if older:
         raise NotCut(NotCutReason.OLDER_FILE, f"the primary lacks {older}, from a file older than {binlog.path}")
     lacking: list[Transaction] = []
     for transaction in binlog.transactions():
-        if not has(keep, transaction.gtid):
+        if not has(keep, transaction.gtid) or (lacking and has(fetched_again, transaction.gtid)):
             lacking.append(transaction)
         elif lacking:
             why = f"the primary lacks {_text(lacking[0].gtid)}, but has the later transaction {_text(transaction.gtid)}"

@@ -24,6 +24,8 @@ from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, without_passwords
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
+from raftctl.mysql.sources.channel import read_channels
+from raftctl.mysql.sources.threads import IS_SOURCE
 
 PURGED_SECONDS: Final = 0.4  # less than the pause between two probes while nothing changes
 _LONG_GTIDS: Final = 4000  # characters: about 100 UUIDs
@@ -33,9 +35,10 @@ _LONG_GTIDS: Final = 4000  # characters: about 100 UUIDs
 # The order of the queries matters: gtid_owned first, gtid_executed last. A transaction leaves gtid_owned only after it
 # has entered gtid_executed. So everything that was in the binary log at the first query is in one of the two sets.
 # Read session_status, which also has the server-wide variables: MySQL sums global_status over all sessions.
-_CHANNEL = """
+_CHANNEL = f"""
 SELECT JSON_OBJECT(
          'gtid_owned', @@GLOBAL.gtid_owned,
+         'has_sources', EXISTS (SELECT 1 FROM performance_schema.replication_applier_status WHERE {IS_SOURCE}),
          'channel', (
            SELECT JSON_OBJECT(
              'now_s', UNIX_TIMESTAMP(NOW(6)),
@@ -71,11 +74,11 @@ SELECT JSON_OBJECT(
            FROM performance_schema.replication_applier_status_by_worker
            WHERE CHANNEL_NAME = '' AND (APPLYING_TRANSACTION <> '' OR LAST_ERROR_NUMBER <> 0))
        ) AS found
-"""
-_IDLE: Final = """
-SELECT ID AS id FROM performance_schema.processlist FORCE INDEX (PRIMARY)
-WHERE ID IN ({}) AND COMMAND = 'Sleep' AND USER <> 'system user'
-"""
+"""  # noqa: S608 (contains only constants)
+_OWNERS: Final = "SELECT ID AS id FROM performance_schema.processlist FORCE INDEX (PRIMARY) WHERE ID IN ({}) AND {}"
+_IDLE: Final = "COMMAND = 'Sleep' AND USER <> 'system user'"
+# An applier owns a GTID from the beginning of its transaction, whose rest a dead source may never send.
+_BEFORE_COMMIT: Final = "IFNULL(STATE, '') NOT REGEXP 'handler commit|semi-sync'"
 _NO_CHANNEL: Final = {"source_host": None, "gtid_received": None}
 _NO_WORKER: Final = {"worker_error_code": None, "applying_s": None}
 
@@ -149,7 +152,11 @@ def observe(conn: Connection, *, timeout: float | None = None, purged: GTIDSet |
 
 def _observe(conn: Connection, timeout: float | None, purged: GTIDSet | None) -> MySQLObservation:
     (found,) = _query(conn, _CHANNEL, timeout)
-    found["idle_owners"] = _idle_owners(conn, found["gtid_owned"], timeout)
+    found["idle_owners"] = _owners(conn, found["gtid_owned"], _IDLE, timeout)
+    if found["has_sources"]:
+        found["sources"] = read_channels(conn, timeout=timeout)
+        if not (found["channel"] or _NO_CHANNEL)["source_host"]:
+            found["applying_owners"] = _owners(conn, found["gtid_owned"], _BEFORE_COMMIT, timeout)
     channel = found | (found["channel"] or _NO_CHANNEL)
     channel_rows = [channel | worker for worker in found["workers"] or (_NO_WORKER,)]
     wanted = _PURGED + _SETTINGS if purged is None else _SETTINGS
@@ -162,11 +169,11 @@ def _observe(conn: Connection, timeout: float | None, purged: GTIDSet | None) ->
     return parse_observation(channel_rows, settings["status"], settings, purged=purged)
 
 
-def _idle_owners(conn: Connection, gtid_owned: str, timeout: float | None) -> set[int]:
-    """Return the clients that own a GTID and run nothing. With their ids, MySQL builds no row for other sessions."""
+def _owners(conn: Connection, gtid_owned: str, condition: str, timeout: float | None) -> set[int]:
+    """Return the sessions that own a GTID and meet `condition`. With their ids, MySQL builds no other rows."""
     if not (sessions := tuple(owners(gtid_owned))):
         return set()
-    query = _IDLE.format(", ".join(["%s"] * len(sessions)))
+    query = _OWNERS.format(", ".join(["%s"] * len(sessions)), condition)
     return {row["id"] for row in conn.query(query, sessions, timeout=timeout)}
 
 
@@ -203,6 +210,9 @@ def parse_observation(
     # A session that was idle after the first query has nothing in the binary log that the last one misses.
     idle = channel_rows[0].get("idle_owners")
     reserved = owned_by(channel_rows[0]["gtid_owned"], idle) if idle else GTIDSet()
+    if applying := channel_rows[0].get("applying_owners"):
+        begun = owned_by(channel_rows[0]["gtid_owned"], applying)
+        reserved |= begun - begun.restrict(settings["server_uuid"])
     return MySQLObservation(
         server_uuid=settings["server_uuid"],
         server_id=settings["server_id"],
@@ -238,6 +248,7 @@ def parse_observation(
         uptime_seconds=int(status["Uptime"]),
         restart_pending=tuple(name for name in ("admin_address", "log_replica_updates") if not settings.get(name, 1)),
         certificate_expires=_certificate_time(status.get("Ssl_server_not_after") or ""),
+        sources=channel_rows[0].get("sources", ()),
     )
 
 

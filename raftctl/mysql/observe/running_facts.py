@@ -17,6 +17,7 @@ from raftctl.cluster.observation import MySQLObservation, OtherChannel, Replicat
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
 from raftctl.mysql.replication.replica import replica_status
+from raftctl.mysql.sources.threads import IS_SOURCE
 
 IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
 LOSSY: Final = "replica_type_conversions = ALL_LOSSY"
@@ -34,7 +35,8 @@ _REPLICATION_OPTIONS: Final = f"""SELECT JSON_OBJECT(
     FROM performance_schema.replication_connection_configuration
     JOIN performance_schema.replication_connection_status AS receiver USING (CHANNEL_NAME)
     JOIN performance_schema.replication_applier_status AS applier USING (CHANNEL_NAME)
-    WHERE CHANNEL_NAME <> '' AND LEFT(CHANNEL_NAME, 18) <> 'group_replication_'))"""  # noqa: S608 (only constants)
+    WHERE CHANNEL_NAME <> '' AND LEFT(CHANNEL_NAME, 18) <> 'group_replication_'
+      AND NOT {IS_SOURCE}))"""  # noqa: S608 (only constants)
 _SETTINGS: Final = """SELECT JSON_OBJECT(
   'variables', (SELECT JSON_OBJECTAGG(LOWER(VARIABLE_NAME), IFNULL(VARIABLE_VALUE, ''))
                 FROM performance_schema.global_variables),

@@ -26,6 +26,7 @@ from raftctl.mysql.observe.readers import read_all
 from raftctl.mysql.replication.clone import is_cloning
 from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.server_config import METADATA_LOCKS
+from raftctl.mysql.sources.threads import IS_SOURCE
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
 _INSTALLED_ACCOUNTS = frozenset({"root", "debian-sys-maint"})
@@ -44,11 +45,11 @@ _STATUS = """('Ssl_server_not_after', 'Innodb_redo_log_enabled',
   'Rpl_semi_sync_replica_status', 'Rpl_semi_sync_slave_status')"""
 _PLUGINS = """SELECT PLUGIN_NAME AS name, PLUGIN_TYPE AS kind, PLUGIN_LIBRARY AS `library`
 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"""
-_CHANNELS = """SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0), COALESCE(SOURCE_UUID, '')
+_CHANNELS = f"""SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0), COALESCE(SOURCE_UUID, '')
 FROM performance_schema.replication_connection_configuration
 LEFT JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)
 LEFT JOIN performance_schema.replication_connection_status USING (CHANNEL_NAME)
-WHERE LEFT(CHANNEL_NAME, 18) <> 'group_replication_'"""
+WHERE LEFT(CHANNEL_NAME, 18) <> 'group_replication_' AND NOT {IS_SOURCE}"""  # noqa: S608 (only constants)
 _TABLESPACES = """SELECT COALESCE(SUM(FILE_SIZE), 0) AS bytes, COALESCE(SUM(ENCRYPTION = 'Y'), 0) AS encrypted
 FROM information_schema.INNODB_TABLESPACES"""
 _EVENTS = """SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) AS name FROM information_schema.EVENTS

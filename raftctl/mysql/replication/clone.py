@@ -130,12 +130,14 @@ def _reopen(conn: Connection) -> None:
         conn.execute("SET GLOBAL offline_mode = OFF", timeout=_STATEMENT_SECONDS)
 
 
-def forget_copied_channel(conn: Connection, *, timeout: float) -> None:
+def forget_copied_channel(conn: Connection, *, timeout: float, every: bool = False) -> None:
     """After a completed CLONE from a replica, remove the channel before anything looks at it.
 
     It has the donor's account, whose lock would not keep this member out (rule R6), and the donor's positions in this
-    server's old relay log. MySQL 9.7.4 may also crash (std::bad_alloc) if a query reads it in performance_schema."""
-    erase(conn, clear(NOTHING), "RESET REPLICA ALL FOR CHANNEL ''", timeout=timeout)  # the CLONE's clearance covers it
+    server's old relay log. MySQL 9.7.4 may also crash (std::bad_alloc) if a query reads it in performance_schema.
+    `every`: also the named channels, such as those of a primary's sources."""
+    which = "" if every else " FOR CHANNEL ''"
+    erase(conn, clear(NOTHING), f"RESET REPLICA ALL{which}", timeout=timeout)  # the CLONE's clearance covers it
 
 
 def clone_progress(conn: Connection) -> CloneProgress | None:

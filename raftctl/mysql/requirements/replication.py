@@ -39,9 +39,9 @@ def _gtids_in_use(server: Server, _: Others) -> str | None:
     "other-channels",
     REFUSE,
     "data",
-    violated_if="a named replication channel exists, even a stopped one",
+    violated_if="a named replication channel exists that is not a source's, even a stopped one",
     why="raftctl neither starts nor moves it, and on a replica its transactions are errant",
-    fix="if the channel is not needed, run RESET REPLICA ALL FOR CHANNEL ...",
+    fix="run RESET REPLICA ALL FOR CHANNEL ... If the channel is needed, see `raftctl source add --help`",
 )
 def _other_channels(server: Server, _: Others) -> str | None:
     named = [channel for channel in server.facts.channels if channel.name]

@@ -231,6 +231,31 @@ class Rebuild(Action, frozen=True):
     why: str
 
 
+# --- outside sources (rule R22) ---------------------------------------------------------------------
+
+
+class FollowSource(Action, frozen=True):
+    """Create the channel of a source if need be, and start its threads. This does not wait for the source."""
+
+    channel: str
+
+
+class EndChannels(Action, frozen=True):
+    """Tell the threads of the sources' channels to end, except those of `keep`. Only a probe shows that they have."""
+
+    keep: tuple[str, ...] = ()
+
+
+class ForgetChannels(Action, frozen=True):
+    channels: tuple[str, ...]
+
+
+class RecordCopy(Action, frozen=True):
+    """Count a source's transactions as executed, because the cluster has loaded a copy with their rows."""
+
+    gtids: GTIDSet
+
+
 # --- Group Replication ------------------------------------------------------------------------------
 
 
@@ -313,6 +338,8 @@ OPENING = (  # the actions that allow writes, replication or acknowledgements
     ForceGroup,
     CommitEmpty,
     RepairAccounts,
+    FollowSource,
+    RecordCopy,
 )
 
 GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and the log
@@ -351,6 +378,10 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     StopWriting: "make mysqld read-only",
     Fence: "fence mysqld",
     Rebuild: "copy the data with CLONE",
+    FollowSource: "start the channel of a source",
+    EndChannels: "end the channel of a source",
+    ForgetChannels: "remove the channel of a source",
+    RecordCopy: "record the GTIDs of a source's copy",
     FoundGroup: "bootstrap the MySQL group",
     JoinGroup: "join the MySQL group",
     LeaveGroup: "leave the MySQL group",

@@ -35,6 +35,7 @@ from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
 from raftctl.planner.local.proofs import Answer, Proofs
+from raftctl.planner.local.sources import Following
 from raftctl.planner.local.stalls import (
     HANGING_SECONDS,
     ApplierRetryBackoff,
@@ -112,6 +113,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     commit_is_slow: bool = False
     is_draining: bool = False
     failed_paths: dict[str, PathFailure] = {}
+    answering_sources: frozenset[str] = frozenset()
 
     @property
     def heard(self) -> dict[str, MemberReport]:
@@ -178,6 +180,7 @@ class Memory:
         self._join_backoff = JoinBackoff()
         self._group = GroupMemory()
         self._relaxation = Relaxation(limits)
+        self._following = Following(me)
 
     # --- observing -------------------------------------------------------------------------------------
 
@@ -245,6 +248,8 @@ class Memory:
         is_blocked = applies and self._applier.is_due(now) and seen.gtid_reserved & seen.holds
         if is_blocked and not any(map(closes, plan.actions)):
             plan = msgspec.structs.replace(plan, actions=(do.FreeGTIDs(), *plan.actions))
+        if state.sources or state.copied_gtids or seen.sources:
+            plan = self._following.amend(plan, state, seen, context, known.heard, now)
         return self._with_repair(state, plan, known, now)
 
     def _with_own_findings(
@@ -330,6 +335,7 @@ class Memory:
             ),
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
+            answering_sources=known.answering_sources,
             held_up=self._lock_wait or self._applier.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
@@ -529,6 +535,7 @@ class Memory:
         """Record that `action` starts now."""
         self._backoff.begins(action, now)
         self.high_water.begins(action)
+        self._following.begins(action, now)
         self._begun_at[type(action)] = now
         if isinstance(action, do.StartApplier):
             self._applier_backoff.tried(now)

@@ -30,6 +30,7 @@ _WAITING: Final = (
     do.EndTransactions,
     do.UnlockAccounts,
     do.RepairAccounts,
+    do.EndChannels,
 )
 _CLOSING: Final = (
     do.Fence,
@@ -40,6 +41,7 @@ _CLOSING: Final = (
     do.LockAccounts,
     do.LeaveGroup,
     do.HoldWrites,
+    do.EndChannels,
 )
 # Clients wait for these.
 _URGENT: Final = (do.BecomeSource, do.ForceGroup)

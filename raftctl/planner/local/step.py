@@ -94,6 +94,8 @@ class LocalStep:
             return Turn.REPLAN if is_outdated else self._in_switchover(state, heard, now)
         if isinstance(action, do.OPENING) and is_outdated:
             return Turn.REPLAN
+        if isinstance(action, do.FollowSource) and not self._may_be_open(state, now):
+            return Turn.REST
         if isinstance(action, do.EnableWrites) and not self._may_be_open(state, now):
             return Turn.REPLAN
         return Turn.RUN

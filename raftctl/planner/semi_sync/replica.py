@@ -303,7 +303,7 @@ def _mend(
     """Return what this member must do before it can follow a primary that has `held`, None if nothing."""
     # A primary that is still being promoted may not have applied everything yet. The required GTIDs include all that it
     # must have.
-    known = held | state.required_gtids | context.errant
+    known = held | state.required_gtids | state.copied_gtids | context.errant
     only_here = seen.gtid_executed - known
     is_held = bool(seen.by_hand.delay_seconds) or me in state.drains
     if not seen.backlog <= known:
@@ -405,5 +405,7 @@ def holdings(seen: MySQLObservation) -> GTIDSet:
     """Return the transactions that this mysqld has executed, received, or written to its binary log.
 
     This includes its own commits that wait for an acknowledgement (gtid_owned): replicas may have applied them already.
-    It excludes other servers' GTIDs in gtid_owned: the applier may have received only a part of such a transaction."""
-    return seen.gtid_owned.restrict(seen.server_uuid) | seen.holds
+    It excludes other servers' GTIDs in gtid_owned: the applier may have received only a part of such a transaction.
+    But those of an outside source are in gtid_owned only while they commit."""
+    follows_source = seen.sources and seen.channel is None
+    return (seen.gtid_owned if follows_source else seen.gtid_owned.restrict(seen.server_uuid)) | seen.holds

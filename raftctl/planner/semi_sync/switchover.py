@@ -74,7 +74,7 @@ def _feeds_from_outside(state: ClusterState, view: ClusterView) -> Refusal | Non
     if not running:
         return None
     text = f"{state.primary} replicates on the channel {', '.join(running)}, which a switchover does not move"
-    hint = "run STOP REPLICA FOR CHANNEL ... there, switch over, then set the channel up on the new primary"
+    hint = "run STOP REPLICA FOR CHANNEL ... there. For a channel that moves, see `raftctl source add --help`"
     return Refusal(Reason.NOT_SUPPORTED, text, state.primary, hint)
 
 

@@ -1,0 +1,181 @@
+"""`raftctl source`: follow a MySQL outside the cluster."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raftctl.cli.app import App, Output
+from raftctl.cli.confirmation import DryRun, Yes, approved, run_approved, warn
+from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
+from raftctl.errors import UsageError
+
+if TYPE_CHECKING:
+    from raftctl.client.cluster import Cluster
+
+app = App(help="Follow a MySQL outside the cluster, and cut over from it.\n\nExample: raftctl source list")
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="Your name for the source, such as rds.")]
+Login = Annotated[
+    Path,
+    typer.Option(
+        "--defaults-file", metavar="FILE", help="Its [client] section has host, port, user, password, ssl-mode, ssl-ca."
+    ),
+]
+Copy = Annotated[
+    list[str] | None, typer.Option("--copy", metavar="DB", help="Copy this database, then follow it. Can be repeated.")
+]
+Only = Annotated[
+    list[str] | None,
+    typer.Option("--database", metavar="DB", help="Follow this database without a copy. Can be repeated."),
+]
+AllowWritable = Annotated[
+    bool,
+    typer.Option(
+        "--allow-writable", help="The source serves other databases too, and you have closed the followed ones."
+    ),
+]
+_COLUMNS = (
+    *(Column("NAME"), Column("ADDRESS", rank=2), Column("MEMBER", rank=1), Column("STATE"), Column("LAG", right=True)),
+    *(Column("DATABASES", rank=3), Column("ERROR", wraps=True)),
+)
+_SYSTEM_SCHEMAS = ("mysql", "sys", "information_schema", "performance_schema")
+
+
+@app.command()
+@with_options
+def add(
+    options: Options,
+    name: Name,
+    defaults_file: Login,
+    copy: Copy = None,
+    only: Only = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
+    """Replicate from an outside MySQL with GTIDs, over TLS.
+
+    The channel moves with the primary. Without --copy or --database, it follows all databases, but never accounts. Run
+    the command again to repeat an interrupted copy, or to change the source's address or password.
+
+    Example: raftctl source add rds --defaults-file rds.cnf --copy shop
+    """
+    from raftctl.client.wording import source_text
+    from raftctl.cluster.sources import NAME_RULE, is_name
+    from raftctl.mysql.sources.login import read_login
+    from raftctl.operations.sources import Addition
+    from raftctl.runner.steps import operation
+
+    if not is_name(name):
+        raise UsageError(f"{name!r} cannot be the name of a source", hint=f"use {NAME_RULE}")
+    if copy and only:
+        raise UsageError("--copy and --database exclude each other", hint="all databases must begin at one point")
+    for database in copy or only or ():
+        if not database.strip() or not database.isprintable() or database.lower() in _SYSTEM_SCHEMAS:
+            raise UsageError(f"{database!r} is not a database that can be followed", hint="name an application's")
+    (login, password), cluster = read_login(defaults_file), _open(options)
+    with operation(cluster.inventory, "source add", dry_run=dry_run) as runner, contextlib.ExitStack() as stack:
+        addition = Addition(cluster, name, runner.progress, options.timeout)
+        steps = addition.prepare(login, password, copy or (), only or (), stack)
+        for caution in addition.warnings:
+            warn(caution)
+        if not run_approved(
+            runner, f"Let {cluster.name} follow {name}?", steps, options.output, dry_run=dry_run, yes=yes
+        ):
+            return
+    assert addition.row is not None
+    then = f"to move the applications, make the source read-only and run `raftctl source cutover {name}`"
+    result([source_text(addition.row), then], addition.row, options.output)
+
+
+@app.command("list")
+@with_options
+def list_(options: Options) -> None:
+    """List the sources, with their lag and errors.
+
+    Example: raftctl source list
+    """
+    from raftctl.client.cluster import open_cluster
+
+    cluster = open_cluster(options)
+    rows = cluster.require_quorum(options.timeout).sources
+    if options.output is not Output.TABLE or not rows:
+        result([f"{cluster.name} has no source"], {"cluster": cluster.name, "sources": rows}, options.output)
+        return
+    cells = []
+    for row in rows:
+        lag = None if row.lag_seconds is None else f"{row.lag_seconds:.1f} s"
+        texts = row.name, row.address, row.member, row.state, lag, ", ".join(row.databases) or "all", row.error
+        cells.append([Cell(text or "-", "yellow" if row.error else "") for text in texts])
+    screen = console(wide=options.wide)
+    screen.print(table(_COLUMNS, cells, screen.width))
+
+
+@app.command()
+@with_options
+def cutover(
+    options: Options, name: Name, allow_writable: AllowWritable = False, dry_run: DryRun = False, yes: Yes = False
+) -> None:
+    """Take a source's last transactions, and end its channel.
+
+    Refuses while the source accepts writes. Afterwards the applications can write to the cluster. Prints the statements
+    that make the old source a replica, as a way back.
+
+    Example: raftctl source cutover rds
+    """
+    from raftctl.operations.sources import Cutover
+    from raftctl.runner.steps import operation
+
+    cluster = _open(options)
+    with operation(cluster.inventory, "source cutover", dry_run=dry_run) as runner:
+        change = Cutover(cluster, name, runner.progress, options.timeout)
+        steps = change.prepare(allow_writable=allow_writable)
+        if not run_approved(runner, f"Cut over from {name}?", steps, options.output, dry_run=dry_run, yes=yes):
+            return
+    after, address = change.after, change.source.address
+    if options.output is not Output.TABLE:
+        value = {"name": name, "primary": after.primary, "gtids": str(after.gtids)}
+        emit(value | {"way_back": after.way_back, "enable_events": after.events}, options.output)
+        return
+    line(f"{cluster.name} has every transaction of {address}. The applications can write to {after.primary} now")
+    for heading, statements in (
+        ("Disable these scheduled events on the old source, and then run on the primary:", after.events),
+        (f"For a way back, create an account with REPLICATION SLAVE here, and run on {address}:", after.way_back),
+    ):
+        for text in ("", heading, *(f"  {one}" for one in statements)) if statements else ():
+            line(text, wraps=text == heading)
+
+
+@app.command()
+@with_options
+def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Stop following a source, without waiting for its transactions.
+
+    The data stay, also those of an unfinished copy. It works while the source is down.
+
+    Example: raftctl source remove rds
+    """
+    from raftctl.operations.sources import SourceChange
+
+    cluster = _open(options)
+    change = SourceChange(cluster, name, lambda _: None, options.timeout)
+    source = change.source
+    plan = [f"end the channel from {source.address}, and forget its password. What is not applied yet stays missing"]
+    if approved(f"Remove the source {name}?", plan, options.output, dry_run=dry_run, yes=yes):
+        change.remove()
+        if source.loaded is None:
+            warn(f"its copy was unfinished: drop {', '.join(source.databases)} on the primary")
+        result([f"{cluster.name} no longer follows {source.address}"], {"removed": name}, options.output)
+
+
+def _open(options: Options) -> Cluster:
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.lookup import require_administrator
+
+    cluster = open_cluster(options)
+    require_administrator(cluster.inventory)
+    return cluster

@@ -1,0 +1,114 @@
+"""Read, start and remove the channels from outside sources. No statement waits for a source."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import ReceiverState, SourceChannel
+from raftctl.cluster.state import OutsideSource, SourceTLS
+from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.connection.errors import NotVerified, without_passwords
+from raftctl.mysql.connection.variables import gtid_executed
+from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.secret import Secret
+
+# This also drops all account statements, whichever account they name, and the heartbeats of RDS.
+SYSTEM_TABLES: Final = ("mysql.%", "sys.%")
+
+_OWN: Final = "WHERE CHANNEL_NAME = receiver.CHANNEL_NAME"
+_ERROR: Final = "CONCAT(LAST_ERROR_MESSAGE, ' (MySQL error ', LAST_ERROR_NUMBER, ')')"
+_APPLIER: Final = "performance_schema.replication_applier_status"
+_CHANNELS: Final = f"""
+SELECT JSON_OBJECT(
+  'name', CHANNEL_NAME,
+  'receiver', SERVICE_STATE,
+  'applier', (SELECT SERVICE_STATE FROM {_APPLIER} {_OWN}),
+  'receiver_error', IF(LAST_ERROR_NUMBER, {_ERROR}, NULL),
+  'worker_error', (SELECT {_ERROR} FROM {_APPLIER}_by_worker {_OWN} AND LAST_ERROR_NUMBER
+                   ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1),
+  'coordinator_error', (SELECT {_ERROR} FROM {_APPLIER}_by_coordinator {_OWN} AND LAST_ERROR_NUMBER),
+  'all_applied', GTID_SUBSET(RECEIVED_TRANSACTION_SET, @@GLOBAL.gtid_executed),
+  'applying_s', (SELECT MIN(UNIX_TIMESTAMP(APPLYING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP))
+                 FROM {_APPLIER}_by_worker {_OWN} AND APPLYING_TRANSACTION <> ''),
+  'processing_s', (SELECT UNIX_TIMESTAMP(PROCESSING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP)
+                   FROM {_APPLIER}_by_coordinator {_OWN} AND PROCESSING_TRANSACTION <> ''),
+  'committed_s', UNIX_TIMESTAMP(LAST_QUEUED_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP),
+  'queued_s', UNIX_TIMESTAMP(LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP),
+  'heartbeat_s', UNIX_TIMESTAMP(LAST_HEARTBEAT_TIMESTAMP),
+  'now_s', UNIX_TIMESTAMP(NOW(6))) AS found
+FROM performance_schema.replication_connection_status AS receiver WHERE {IS_SOURCE}
+"""  # noqa: S608 (only constants)
+
+
+def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[SourceChannel, ...]:
+    return tuple(
+        SourceChannel(
+            name=row["name"],
+            receiver=ReceiverState(row["receiver"]),
+            applies=row["applier"] == "ON",
+            receiver_error=row["receiver_error"] or "",
+            applier_error=without_passwords(row["worker_error"] or row["coordinator_error"] or ""),
+            lag_seconds=_lag(row),
+        )
+        for row in (json.loads(one["found"]) for one in conn.query(_CHANNELS, timeout=timeout))
+    )
+
+
+def _lag(row: Row) -> float | None:
+    """If the applier keeps up, the receiver can still be behind. A heartbeat says that the source has sent all."""
+    if (row["receiver"], row["applier"]) != ("ON", "ON"):
+        return None
+    if oldest := row["applying_s"] or row["processing_s"]:
+        return max(0.0, float(row["now_s"] - oldest))
+    if row["all_applied"] and (row["heartbeat_s"] or 0) >= (row["queued_s"] or 0):
+        return 0.0
+    until = row["queued_s"] if row["all_applied"] else row["now_s"]
+    return max(0.0, float(until - row["committed_s"])) if row["committed_s"] else None
+
+
+def follow(conn: Connection, source: OutsideSource, password: Secret, authority: str) -> None:
+    """Start the threads that do not run. `authority`: the CA file, "" for none.
+
+    The password goes with START REPLICA, so MySQL does not store it, and no clone or backup has it. The receiver gives
+    up soon, because nothing ends it while it connects: the controller starts it again when the source answers."""
+    if conn.scalar("SELECT @@GLOBAL.read_only OR @@GLOBAL.offline_mode OR @@GLOBAL.rpl_semi_sync_replica_enabled"):
+        raise NotVerified(f"{conn.endpoint}: it is closed to writes, or would acknowledge to the source")
+    name, login = source.channel, source.login
+    now = next((one for one in read_channels(conn) if one.name == name), None)
+    if now is None:
+        erase(
+            conn,
+            clear(NOTHING),
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1,"
+            " SOURCE_SSL_CA = %s, SOURCE_SSL_VERIFY_SERVER_CERT = %s, SOURCE_HEARTBEAT_PERIOD = 0.5,"
+            " SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 1 FOR CHANNEL %s",
+            (login.host, login.port, authority, int(login.tls is SourceTLS.VERIFY_IDENTITY), name),
+        )
+    if now is None or not now.applies:
+        wanted = patterns(source.databases)
+        conn.execute(  # MySQL forgets a filter at a restart
+            f"CHANGE REPLICATION FILTER REPLICATE_WILD_DO_TABLE = ({', '.join(['%s'] * len(wanted))}),"
+            " REPLICATE_WILD_IGNORE_TABLE = (%s, %s) FOR CHANNEL %s",
+            (*wanted, *SYSTEM_TABLES, name),
+        )
+    conn.execute("START REPLICA USER = %s PASSWORD = %s FOR CHANNEL %s", (login.user, password, name))
+
+
+def patterns(databases: Sequence[str]) -> list[str]:
+    """REPLICATE_DO_DB would judge a statement by its default database, and skip `USE other; ALTER TABLE shop.t`."""
+    return [re.sub(r"([\\%_])", r"\\\1", name) + ".%" for name in databases]
+
+
+def forget(conn: Connection, channel: str) -> None:
+    """Remove a channel whose threads have ended. The source has all that was in its relay log."""
+    erase(conn, clear(NOTHING), "RESET REPLICA ALL FOR CHANNEL %s", (channel,))
+
+
+def record_copy(conn: Connection, gtids: GTIDSet) -> None:
+    if lacking := gtids - gtid_executed(conn):
+        conn.execute("SET GLOBAL gtid_purged = %s", (f"+{lacking}",))

@@ -1,0 +1,76 @@
+"""Look at an outside server, and write the statements that a DBA needs after a cutover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.sources import SourceFacts
+from raftctl.cluster.state import SourceLogin
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.variables import gtid_executed, gtid_purged
+from raftctl.mysql.replication.dump_request import ask_for_binary_log
+from raftctl.mysql.sources.channel import SYSTEM_TABLES, patterns
+from raftctl.mysql.sources.login import connect_to_source
+from raftctl.mysql.table_definitions import quoted
+from raftctl.secret import Secret
+
+CALL_SECONDS: Final = 5.0
+_VARIABLES: Final = """SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', 'gtid_mode',
+  'log_bin', 'binlog_format', 'log_slave_updates', 'log_replica_updates', 'lower_case_table_names', 'read_only')"""
+_EVENTS: Final = """SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM information_schema.EVENTS
+WHERE STATUS = 'ENABLED' AND EVENT_SCHEMA NOT IN ('mysql', 'sys')"""
+
+
+def read_variables(conn: Connection) -> dict[str, str]:
+    return {row["Variable_name"]: row["Value"] for row in conn.query(_VARIABLES)}
+
+
+def survey(login: SourceLogin, password: Secret, *, in_full: bool) -> SourceFacts:
+    """Log in, and change nothing. `in_full`: also list the events, and ask for the binary log as a replica would."""
+    try:
+        with connect_to_source(login, password, timeout=CALL_SECONDS) as conn:
+            variables = read_variables(conn)
+            if (variables.get("gtid_mode"), variables.get("log_bin")) != ("ON", "ON"):
+                return SourceFacts(variables=variables)
+            facts = SourceFacts(variables=variables, executed=gtid_executed(conn), purged=gtid_purged(conn))
+            if in_full:
+                facts = replace(facts, events=tuple(tuple(row.values()) for row in conn.query(_EVENTS)))
+                ask_for_binary_log(conn, facts.executed)
+            return facts
+    except (MySQLError, OSError, ValueError, LookupError, TypeError) as error:  # anything may listen at that address
+        return SourceFacts(error=str(error)[:500] or type(error).__name__)
+
+
+def way_back(host: str, port: int, databases: Sequence[str], skipped: GTIDSet) -> list[str]:
+    """Return what makes the old source a replica of the cluster. `skipped`: it must not get these, such as the copy."""
+    wanted, ignored = ", ".join(map(_text, patterns(databases))), ", ".join(map(_text, SYSTEM_TABLES))
+    return [
+        *([f"SET GLOBAL gtid_purged = '+{skipped}';"] if skipped else []),
+        (
+            f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = {_text(host)}, SOURCE_PORT = {port}, SOURCE_AUTO_POSITION = 1,"
+            " SOURCE_SSL = 1 FOR CHANNEL 'way_back';"
+        ),
+        (
+            f"CHANGE REPLICATION FILTER REPLICATE_WILD_DO_TABLE = ({wanted}), REPLICATE_WILD_IGNORE_TABLE = ({ignored})"
+            " FOR CHANNEL 'way_back';"
+        ),
+        "START REPLICA USER = '<user>' PASSWORD = '<password>' FOR CHANNEL 'way_back';",
+    ]
+
+
+def enabling(events: Iterable[Sequence[str]]) -> list[str]:
+    """Without DEFINER, ALTER EVENT would give the event to whoever runs the statement."""
+    return [
+        f"ALTER DEFINER = {quoted(user)}@{quoted(host)} EVENT {quoted(schema)}.{quoted(name)} ENABLE;"
+        for schema, name, definer in events
+        for user, _, host in [definer.rpartition("@")]
+    ]
+
+
+def _text(value: str) -> str:
+    return "'" + value.replace("\\", "\\\\").replace("'", "''") + "'"

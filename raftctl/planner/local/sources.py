@@ -1,0 +1,118 @@
+"""Rule R22: only an open primary follows an outside source. For both engines; times are monotonic seconds.
+
+A source's applier is a writer that super_read_only does not stop. So it starts last, as an opening action, and ends
+first. Its transactions keep their GTIDs: what a failover cuts comes again, and nothing is applied twice."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from itertools import takewhile
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.backoff import Backoff
+from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.observation import MySQLObservation, SourceChannel
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.pacing import closes
+from raftctl.planner.plans import Commits, Data, LocalContext, LocalPlan
+
+RETRY_SECONDS: Final = 4.0
+RETRY_SECONDS_MAX: Final = 60.0
+# Semi-sync has one state for all of a server's receivers, and a group refuses a member on which a channel runs.
+_AFTER_THE_END: Final = (do.SetAcknowledging, do.JoinGroup, do.FoundGroup, do.Rebuild)
+
+
+class Following:
+    """Adds the sources' channels to an engine's plan. What fails is repeated at its own pace, and delays nothing."""
+
+    def __init__(self, me: str) -> None:
+        self._me = me
+        self._starts: dict[str, Backoff] = {}
+        self._recorded_at = self._forgot_at = -math.inf
+
+    def begins(self, action: do.Action, now: float) -> None:
+        match action:
+            case do.FollowSource(channel):
+                pauses = self._starts.setdefault(channel, Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX))
+                if now > pauses.not_before + RETRY_SECONDS_MAX:
+                    pauses.reset()
+                pauses.failed(now)
+            case do.ForgetChannels():
+                self._forgot_at = now
+            case do.RecordCopy():
+                self._recorded_at = now
+
+    def amend(
+        self,
+        plan: LocalPlan,
+        state: ClusterState,
+        seen: MySQLObservation,
+        context: LocalContext,
+        heard: Mapping[str, MemberReport],
+        now: float,
+    ) -> LocalPlan:
+        if _lacks_copy(state, seen, context) and now - self._recorded_at >= RETRY_SECONDS:
+            # The rest of the plan has compared an incomplete GTID set, and may be a needless rebuild.
+            plan = LocalPlan((*takewhile(closes, plan.actions), do.RecordCopy(state.copied_gtids)), note=plan.note)
+        allowed = allowed_channels(state, self._me, seen, context)
+        self._starts = {name: pauses for name, pauses in self._starts.items() if name in allowed}
+        actions = plan.actions
+        if any(one.runs and one.name not in allowed for one in seen.sources):
+            actions = tuple(takewhile(lambda action: not isinstance(action, _AFTER_THE_END), actions))
+            first = tuple(takewhile(lambda action: isinstance(action, do.Fence | do.RaiseAcks), actions))
+            actions = (*first, do.EndChannels(keep=allowed), *actions[len(first) :])
+        elif do.BecomePrimary() in actions and _still_follows(heard.get(state.previous_primary)):
+            actions = actions[: actions.index(do.BecomePrimary())]  # MySQL would refuse it
+        elif state.phase is Phase.STEADY and context.authority.is_confirmed:
+            actions += tuple(self._keep(state, seen, context, allowed, now))
+        return plan if actions == plan.actions else replace(plan, actions=actions)
+
+    def _keep(
+        self, state: ClusterState, seen: MySQLObservation, context: LocalContext, allowed: Collection[str], now: float
+    ) -> Iterator[do.Action]:
+        left = tuple(one.name for one in seen.sources if one.name not in allowed)
+        if left and now - self._forgot_at >= RETRY_SECONDS:
+            yield do.ForgetChannels(left)
+        if seen.semi_sync.replica_enabled or seen.channel is not None or context.commits is not Commits.FLOWING:
+            return  # with the flag of its time as a replica, it would acknowledge to the source
+        if not state.copied_gtids <= seen.gtid_executed:
+            return
+        for name in allowed:
+            found = next((one for one in seen.sources if one.name == name), None)
+            is_due = name not in self._starts or self._starts[name].is_due(now)
+            if is_due and name in context.answering_sources and not (found and found.is_started):
+                yield from _start(name, found)
+
+
+def _start(name: str, found: SourceChannel | None) -> Iterator[do.Action]:
+    """The source answers, so the relay log of a channel that has ended is not needed. It may be torn."""
+    if found is not None and not found.runs:
+        yield do.ForgetChannels((name,))
+    yield do.FollowSource(name)
+
+
+def allowed_channels(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[str, ...]:
+    """Return the channels that may run on this mysqld.
+
+    A restarted controller may know only an old state. It leaves a writable server to the lease and the failsafe."""
+    if not seen.writable or (seen.group is not None and not seen.group.is_primary):
+        return ()
+    if not context.authority.is_confirmed:
+        return tuple(one.name for one in seen.sources)
+    sources = state.sources.values() if state.primary == me else ()
+    return tuple(one.channel for one in sources if one.is_loaded_in(seen.gtid_executed))
+
+
+def _lacks_copy(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
+    """A server without data must go on looking empty, so that it is rebuilt."""
+    has_data = context.data is Data.WHOLE and bool(seen.gtid_executed) and not context.lost
+    return has_data and context.authority.is_confirmed and not state.copied_gtids <= seen.gtid_executed
+
+
+def _still_follows(report: MemberReport | None) -> bool:
+    seen = report.observation if report else None
+    return seen is not None and any(one.runs for one in seen.sources)

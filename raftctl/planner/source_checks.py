@@ -1,0 +1,70 @@
+"""Say why the cluster could not follow an outside server, before anything changes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.sources import SourceFacts
+from raftctl.cluster.state import ClusterState
+
+_SERIES: Final = ((5, 7), (8, 0), (8, 4))  # MySQL supports replication from one of these to the next
+_NEEDED: Final = {
+    "log_bin": ("ON", "Turn the binary log on; on RDS, automated backups do that"),
+    "gtid_mode": ("ON", "Only GTIDs tell a new primary where to go on. Set it, and enforce_gtid_consistency, to ON"),
+    "binlog_format": ("ROW", "A statement may give other rows here. Set it to ROW, and let the applications reconnect"),
+}
+
+
+def why_unusable(facts: SourceFacts, server_ids: Mapping[str, int]) -> Iterator[str]:
+    """Check what must hold at each start of the channel. `server_ids`: those of the members."""
+    if facts.error:
+        yield facts.error
+        return
+    theirs = facts.variables
+    if "gtid_mode" not in theirs or _series(theirs) < _SERIES[0]:
+        yield f"its version is {theirs.get('version')}. A source needs the GTIDs of MySQL 5.7 or later"
+        return
+    for name, (value, fix) in _NEEDED.items():
+        if theirs.get(name) != value:
+            yield f"its {name} is {theirs.get(name)}. {fix}"
+    for member, number in sorted(server_ids.items()):
+        if str(number) == theirs.get("server_id"):
+            yield f"it has the server_id {number} of {member}, which would skip its transactions. Change one of the two"
+
+
+def why_not_to_add(state: ClusterState, name: str, facts: SourceFacts, has: GTIDSet | None) -> Iterator[str]:
+    """Check the rest, for a usable source. `has`: the primary's transactions; None if a copy comes first."""
+    theirs, ours = facts.variables, facts.own_variables
+    if _series(theirs) > _series(ours):
+        yield f"its version {theirs['version']} is newer than the cluster's {ours['version']}. Upgrade the cluster"
+    if (case := theirs.get("lower_case_table_names")) != ours["lower_case_table_names"]:
+        yield (
+            f"its lower_case_table_names is {case}, so its statements may not find their tables here. Initialize the "
+            "members' data directories with the same value"
+        )
+    for other in state.sources.values():
+        is_same = other.server_uuid == theirs.get("server_uuid") or facts.executed.restrict(other.server_uuid)
+        if is_same and other.name != name:
+            yield (
+                f"it has transactions of the source {other.name}, and each GTID is applied only once, whichever "
+                "channel has filtered it. Follow all of that server's databases as one source"
+            )
+    if has is not None and (lacking := facts.purged - has):
+        can_copy = state.engine.traits.uses_channel
+        fix = "Use --copy" if can_copy else "Load a dump with its GTID set into a server, and bootstrap a group from it"
+        yield f"it has purged the binary logs of {lacking.count()} transactions that the cluster lacks. {fix}"
+
+
+def doubts(facts: SourceFacts) -> Iterator[str]:
+    theirs, ours = facts.variables, facts.own_variables
+    if any(_series(theirs) < between < _series(ours) for between in _SERIES):
+        yield f"MySQL does not promise that {ours['version']} can replicate from {theirs['version']}"
+    if "OFF" in (theirs.get("log_replica_updates"), theirs.get("log_slave_updates")):
+        yield "the source's log_replica_updates is OFF: what it gets as a replica does not reach the cluster"
+
+
+def _series(variables: Mapping[str, str]) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"[0-9]{1,4}", variables.get("version", ""))[:2]))
