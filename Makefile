@@ -53,9 +53,10 @@ test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, so
 test-all: older test docs search integration ## `make test`, the documentation, all other tests except those marked `long`, and the mutants
 	$(BIN)/python -m tests.simulation.mutants
 
-older: ## fetch MySQL 8.0, Python 3.6, glibc 2.17, rclone and an S3 server with micromamba; without them, some tests are skipped
+older: ## fetch MySQL 8.0 and 8.4, Python 3.6, glibc 2.17, rclone and an S3 server with micromamba; without them, some tests are skipped
 ifneq ($(shell command -v micromamba),)
 	$(MAKE) --silent server MYSQL=8.0
+	$(MAKE) --silent server MYSQL=8.4
 	test -x build/python-3.6/bin/python \
 	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/python-3.6 --override-channels --channel conda-forge python=3.6
 	test -x build/seaweedfs/bin/weed \

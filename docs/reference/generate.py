@@ -29,7 +29,7 @@ from raftctl.mysql.server_config import member_settings, render
 from raftctl.status.build import build_status
 from raftctl.status.catalogue import IssueCode
 from raftctl.status.history import Failover
-from raftctl.status.model import BackupRow
+from raftctl.status.model import BackupRow, SourceRow, SourceState
 
 HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parent.parent
@@ -61,6 +61,9 @@ _PATHS: Final = {
     "/v1/access": "the credentials of viewers and operators",
     "/v1/access/grant": "for `raftctl access grant`: accept a credential",
     "/v1/access/revoke": "revoke a credential",
+    "/v1/sources/try": "for `raftctl source`: this member logs in to an outside server, and reports what it finds",
+    "/v1/sources/set": "for `raftctl source add`: add or replace a source, without any check of it",
+    "/v1/sources/remove": "end the channel of a source",
     "/v1/access/recovered": "for `raftctl access recover`: note it in the history",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
     "/v1/pre-stop": "for the host itself: before mysqld stops, switch over, or let commits do without this replica",
@@ -230,6 +233,7 @@ def metrics_page() -> str:
         status=msgspec.structs.replace(
             status,
             members=(msgspec.structs.replace(status.members[0], verdict="well"),),
+            sources=(SourceRow("old", "old:3306", "db1", SourceState.FOLLOWING),),
             backup=BackupRow(
                 last_backup="2030-01-02T00:00:00Z",
                 restorable_from="2030-01-01T00:00:00Z",

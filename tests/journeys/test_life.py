@@ -16,9 +16,11 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
 from tests.journeys.journey import SECONDS, Journey, stage, start_journey
 from tests.support import vip
+from tests.support.outside_source import outside_source
 from tests.support.program import run_program
 from tests.support.programs.hook_programs import a_program
 from tests.support.sandboxes import mysqld_pid
+from tests.support.sources import assert_same_rows, create_ledger, wait_followed, writing_to
 
 pytestmark = [pytest.mark.mysql, pytest.mark.core, pytest.mark.timeout(1200)]
 
@@ -87,6 +89,22 @@ def test_switchover(journey: Journey) -> None:
     with clients_leave(journey, old):
         told = journey.run_when_allowed(f"switchover --to {new} --yes")
     assert (told["before"], told["primary"], journey.roles()[0], asked()) == (old, new, new, before + 1)
+
+
+@stage("source add", "source remove", "source cutover")
+def test_source(journey: Journey) -> None:
+    with outside_source(journey.cluster.sandbox) as source:
+        create_ledger(source, "moved")
+        add = f"source add old --defaults-file {source.defaults_file} --yes"
+        with writing_to(source, "moved"):
+            journey.run(add)
+            journey.run("source remove old --yes")
+            assert journey.cluster.status().sources == ()
+            journey.run(add)
+            assert journey.run_when_allowed("switchover --yes")["primary"] == wait_followed(journey.cluster, source)
+        source.sql("SET GLOBAL super_read_only = ON")
+        journey.run("source cutover old --yes")
+        assert_same_rows(journey.cluster, source, "moved.t")
 
 
 @stage("member drain", "member undrain")

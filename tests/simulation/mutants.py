@@ -1,4 +1,4 @@
-"""Break each rule of Raft, and rules R15 to R20, on purpose: the simulation or a test must notice.
+"""Break each rule of Raft, and rules R15 to R22, on purpose: the simulation or a test must notice.
 
 `python -m tests.simulation.mutants [NAME...]` copies the package, breaks one rule at a time and prints who noticed: the
 first test that fails, or else the first seed of RAFT_SEEDS (a range). For the mutants in NAME, it always tries both.
@@ -522,6 +522,15 @@ MUTANTS += [
         "",
         SCRIPT.format("zone_fails_host_by_host"),
     ),
+]
+FOLLOWING, SOURCES = "planner/local/sources.py", "tests/unit/planner/local/test_sources.py"
+MUTANTS += [
+    Mutant("R22: follow on a read-only server", FOLLOWING, "if not seen.writable or ", "if ", SOURCES),
+    Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
+    Mutant("R22: acknowledge to the source", FOLLOWING, "seen.semi_sync.replica_enabled or ", "", SOURCES),
+    Mutant("R22: follow without the whole copy", FOLLOWING, " if one.is_loaded_in(seen.gtid_executed)", "", SOURCES),
+    Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
+    Mutant("R22: count as fenced beside an applier", "cluster/observation.py", "any(one.applies ", "any(0 ", SOURCES),
 ]
 POWER_CUT = (
     "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced

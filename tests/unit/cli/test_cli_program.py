@@ -22,6 +22,7 @@ from raftctl.cli.main import _app_for, app
 from raftctl.inventory.load import parse_inventory
 
 READING = {
+    "source list",
     "status",
     "web",
     "check",

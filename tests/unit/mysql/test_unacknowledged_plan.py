@@ -74,6 +74,12 @@ def test_exactly_the_transactions_that_the_primary_lacks_are_cut(
             assert made.held(files) == before
 
 
+def test_what_the_new_primary_has_fetched_from_a_source_again_does_not_prevent_the_cut(tmp_path: Path) -> None:
+    with unacknowledged.last_binlog(crashed(tmp_path)) as binlog:
+        plan = unacknowledged.plan_cut(binlog, GTIDSet.parse(f"{A}:1-7:9"), GTIDSet.parse(f"{A}:7:9"))
+    assert plan.gtids == GTIDSet.parse(f"{A}:8-9")
+
+
 def test_the_reasons_for_not_cutting(tmp_path: Path) -> None:
     files = crashed(tmp_path)
     assert reason_of(files, GTIDSet.parse(f"{A}:1-9")) is NotCutReason.NOTHING_LACKS

@@ -99,6 +99,9 @@ ROUTES = {
     "GET /v1/access": {"administrator"},
     "POST /v1/access/grant": {"administrator"},
     "POST /v1/access/revoke": {"administrator"},
+    "POST /v1/sources/try": {"administrator"},
+    "POST /v1/sources/set": {"administrator"},
+    "POST /v1/sources/remove": {"administrator"},
     "POST /v1/access/recovered": {"administrator"},
     "POST /v1/pre-stop": {"own host"},
     "POST /v1/introduce": set(),  # only while there is no leader: see test_member_lists.py

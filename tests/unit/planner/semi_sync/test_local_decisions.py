@@ -792,7 +792,8 @@ def test_every_action_occurs() -> None:
         do.CommitEmpty,
         do.FreeGTIDs,
         do.RepairAccounts,
-    }  # test_errant_repair.py, test_backoff.py, test_four_rules.py
+        *(do.FollowSource, do.EndChannels, do.ForgetChannels, do.RecordCopy),
+    }  # test_sources.py, test_errant_repair.py, test_backoff.py, test_four_rules.py
     assert used == set(Action.__subclasses__()) - {do.GroupAction, *by_memory}
 
 

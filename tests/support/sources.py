@@ -1,0 +1,67 @@
+"""A load on an outside source in which a lost or repeated transaction shows."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.secret import Secret
+from raftctl.status.model import ClusterStatus
+from tests.support.outside_source import OutsideSource
+from tests.support.sandboxes import mysqld_socket
+from tests.support.stage import Stage
+from tests.support.waiting import wait_until
+
+
+def sql(stage: Stage, member: str, *statements: str) -> str:
+    """Run them as root with autocommit. Return all values of the last one, with blanks between them."""
+    endpoint = Endpoint(user="root", password=Secret(""), unix_socket=str(mysqld_socket(stage.sandbox, member)))
+    with connect(endpoint, connect_timeout=30.0, timeout=60.0) as conn:
+        rows = [conn.query(statement) for statement in statements][-1]
+    return " ".join(str(value) for row in rows for value in row.values())
+
+
+def create_ledger(source: OutsideSource, database: str) -> None:
+    source.sql(f"CREATE DATABASE {database}", f"CREATE TABLE {database}.t (n INT AUTO_INCREMENT PRIMARY KEY, v INT)")
+
+
+@contextlib.contextmanager
+def writing_to(source: OutsideSource, database: str) -> Iterator[None]:
+    """A second INSERT of the same key would stop the applier."""
+    stop = threading.Event()
+
+    def write() -> None:
+        with source.root() as conn:
+            while not stop.wait(0.02):
+                conn.execute(f"INSERT INTO {database}.t (v) VALUES (RAND() * 1000)")
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+        writer.result()
+
+
+def wait_for_state(stage: Stage, state: str) -> ClusterStatus:
+    return stage.wait(lambda now: [row.state for row in now.sources] == [state], f"the source is {state}")
+
+
+def wait_followed(stage: Stage, source: OutsideSource) -> str:
+    """Wait until the primary has what the source has now, and return the primary."""
+    gtids, primary = source.executed(), wait_for_state(stage, "following").primary
+    wait_until(lambda: gtids <= stage.executed(primary), what=f"{primary} has {gtids}", timeout=120)
+    return primary
+
+
+def assert_same_rows(stage: Stage, source: OutsideSource, *tables: str) -> None:
+    gtids, checksum = source.executed(), f"CHECKSUM TABLE {', '.join(tables)}"
+    expected = [str(value) for row in source.sql(checksum) for value in row.values()]
+    assert not {"0", "None"} & set(expected)
+    for member in stage.sandbox.layout.names:
+        wait_until(lambda m=member: gtids <= stage.executed(m), what=f"{member} has {gtids}", timeout=120)
+        assert sql(stage, member, checksum).split() == expected, member
