@@ -1,0 +1,278 @@
+"""What would make the copy of an outside source fail, or leave it incomplete. Only reads."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.variables import column, pairs
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.sources.copy_snapshot import catalogue
+
+SYSTEM_DATABASES: Final = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
+_NAMES_SHOWN: Final = 10
+_BYTES_PER_HOUR: Final = 10 << 30  # a slow load
+_GRANT: Final = re.compile(r"(GRANT|REVOKE) ([A-Z_, ]+) ON (?:\*|`((?:[^`]|``)+)`)\.\* ")
+# Without SELECT, TRIGGER or EVENT, MySQL hides objects and gives no error.
+_TO_DUMP: Final = frozenset({"SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "LOCK TABLES"})
+_ON_ROUTINES: Final = frozenset({"CREATE ROUTINE", "ALTER ROUTINE"})
+_TO_LOAD: Final = _ON_ROUTINES | {
+    *("SELECT", "INSERT", "CREATE", "DROP", "ALTER", "REFERENCES", "CREATE VIEW", "TRIGGER", "EVENT")
+}
+
+_TABLES: Final = "SELECT TABLE_SCHEMA, TABLE_NAME FROM TABLES WHERE TABLE_SCHEMA IN {copied} AND "
+_COLUMNS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM COLUMNS JOIN TABLES
+USING (TABLE_SCHEMA, TABLE_NAME) WHERE TABLE_SCHEMA IN {copied} AND TABLE_TYPE = 'BASE TABLE' AND """
+_ROUTINES: Final = "SELECT ROUTINE_SCHEMA, ROUTINE_NAME FROM ROUTINES WHERE ROUTINE_SCHEMA IN {copied} AND "
+_SIZE: Final = """SELECT COUNT(*), IFNULL(SUM(DATA_LENGTH), 0), IFNULL(SUM(INDEX_LENGTH), 0) FROM TABLES
+WHERE TABLE_SCHEMA IN {copied} AND TABLE_TYPE = 'BASE TABLE'"""
+_PROGRAMS: Final = (
+    "SELECT TABLE_SCHEMA, TABLE_NAME, DEFINER, '' FROM VIEWS WHERE TABLE_SCHEMA IN {copied}",
+    "SELECT ROUTINE_SCHEMA, ROUTINE_NAME, DEFINER, ROUTINE_DEFINITION FROM ROUTINES WHERE ROUTINE_SCHEMA IN {copied}",
+    "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, DEFINER, ACTION_STATEMENT FROM TRIGGERS WHERE TRIGGER_SCHEMA IN {copied}",
+    "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, EVENT_DEFINITION FROM EVENTS WHERE EVENT_SCHEMA IN {copied}",
+)
+_USED_BY_VIEWS: Final = (
+    "SELECT VIEW_SCHEMA, VIEW_NAME, TABLE_SCHEMA FROM VIEW_TABLE_USAGE WHERE VIEW_SCHEMA IN {copied}",
+    "SELECT TABLE_SCHEMA, TABLE_NAME, SPECIFIC_SCHEMA FROM VIEW_ROUTINE_USAGE WHERE TABLE_SCHEMA IN {copied}",
+)
+_FOREIGN_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME,
+  LOWER(GROUP_CONCAT(REFERENCED_COLUMN_NAME ORDER BY ORDINAL_POSITION)) FROM KEY_COLUMN_USAGE
+WHERE TABLE_SCHEMA IN {copied} AND REFERENCED_TABLE_NAME IS NOT NULL GROUP BY 1, 2, 3, 4, CONSTRAINT_NAME"""
+_UNIQUE_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, LOWER(GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX)),
+  INDEX_NAME FROM STATISTICS WHERE TABLE_SCHEMA IN {copied} AND NOT NON_UNIQUE GROUP BY 1, 2, 4"""
+_RESERVED: Final = "SELECT WORD FROM information_schema.KEYWORDS WHERE RESERVED"
+
+
+@dataclasses.dataclass
+class CopyPlan:
+    """`problems` forbid the copy. `bytes`: InnoDB's estimate of rows and indexes; `row_bytes`: without indexes."""
+
+    problems: list[str] = dataclasses.field(default_factory=list)
+    warnings: list[str] = dataclasses.field(default_factory=list)
+    bytes: int = 0
+    tables: int = 0
+    row_bytes: int = 0
+
+
+def existing(conn: Connection, databases: Sequence[str]) -> set[str]:
+    rows = catalogue(conn, "SELECT SCHEMA_NAME AS name FROM SCHEMATA WHERE SCHEMA_NAME IN {copied}", databases)
+    return {row["name"] for row in rows}
+
+
+def measured(conn: Connection, databases: Sequence[str]) -> CopyPlan:
+    conn.execute("SET SESSION information_schema_stats_expiry = 0")
+    tables, rows, indexes = map(int, catalogue(conn, _SIZE, databases)[0].values())
+    return CopyPlan(bytes=rows + indexes, tables=tables, row_bytes=rows)
+
+
+def listed(names: Iterable[object]) -> str:
+    """Return the first names. A tuple is a qualified name."""
+    ordered = sorted({".".join(name) if isinstance(name, tuple) else str(name) for name in names})
+    more = len(ordered) - _NAMES_SHOWN
+    return ", ".join(ordered[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def privileges(grants: Iterable[str], database: str, *, has_wildcards: bool) -> set[str]:
+    """Return what the lines of SHOW GRANTS allow on the whole database; for "", on all of them.
+
+    MySQL uses only one of the patterns that match, so only what they all give is certain."""
+    everywhere, revoked, matching = set(), set(), []
+    for verb, names, scope in (found.groups("") for found in map(_GRANT.match, grants) if found):
+        given = set(_TO_DUMP | _TO_LOAD if names == "ALL PRIVILEGES" else map(str.strip, names.split(",")))
+        name = scope.replace("``", "`")
+        pattern = "".join({"%": ".*", "_": "."}.get(part, re.escape(part[-1])) for part in re.findall(r"\\?.", name))
+        if not scope:
+            everywhere |= given
+        elif verb == "REVOKE":
+            revoked |= given if name == database else set()
+        elif database and (re.fullmatch(pattern, database) if has_wildcards else name == database):
+            matching.append(given)
+    return (everywhere - revoked) | (set.intersection(*matching) if matching else set())
+
+
+class _Server:
+    def __init__(self, conn: Connection) -> None:
+        conn.execute("SET SESSION sql_quote_show_create = ON")
+        self.conn, self.user = conn, conn.endpoint.user
+        self.variables = pairs(conn, "SHOW GLOBAL VARIABLES")
+        self._grants = column(conn, "SHOW GRANTS")
+
+    def has(self, variable: str) -> bool:
+        return self.variables.get(variable, "OFF") not in ("OFF", "0")
+
+    def allows(self, database: str = "") -> set[str]:
+        return privileges(self._grants, database, has_wildcards=not self.has("partial_revokes"))
+
+
+class CopyCheck:
+    """`here` is the DBA's session on the primary. Raises MySQLError."""
+
+    def __init__(self, source: Connection, here: Connection, databases: Sequence[str]) -> None:
+        self._source, self._here, self._databases = _Server(source), _Server(here), databases
+        self._is_8_0 = ServerVersion.parse(self._here.variables["version"]) < (8, 1)
+        self._plan = measured(source, databases)
+
+    def plan(self, replaces: Sequence[str]) -> CopyPlan:
+        if system := [name for name in self._databases if name.lower() in SYSTEM_DATABASES]:
+            self._refuse(system, "{} belongs to MySQL itself. Leave it out, and create the accounts here by hand")
+            return self._plan
+        self._refuse(
+            set(self._databases) - existing(self._source.conn, self._databases),
+            "the source has no database {} that its account can see. Check the spelling and the grants",
+        )
+        self._refuse(
+            existing(self._here.conn, self._databases) - set(replaces),
+            "the database {} exists here already, and a copy overwrites nothing. Drop it here, or leave it out",
+        )
+        for check in (self._privileges, self._retention, self._settings, self._tables, self._keys, self._programs):
+            check()
+        return self._plan
+
+    def _rows(self, *queries: str) -> list[tuple[Any, ...]]:
+        return [tuple(row.values()) for sql in queries for row in catalogue(self._source.conn, sql, self._databases)]
+
+    def _refuse(self, names: Iterable[object], text: str, *more: object) -> None:
+        if shown := listed(names):
+            self._plan.problems.append(text.format(shown, *more))
+
+    def _warn(self, names: Iterable[object], text: str, *more: object) -> None:
+        if shown := listed(names):
+            self._plan.warnings.append(text.format(shown, *more))
+
+    def _privileges(self) -> None:
+        source, here = self._source, self._here
+        unreadable = {database for database, _ in self._rows(_ROUTINES + "ROUTINE_DEFINITION IS NULL")}
+        for name in self._databases:
+            lacks = set(_TO_DUMP - source.allows(name))
+            sees_routines = source.allows(name) & {"EXECUTE", *_ON_ROUTINES} and name not in unreadable
+            if not sees_routines and not source.allows() & {"SELECT", "SHOW_ROUTINE"}:
+                lacks.add("SHOW_ROUTINE (on *.*)")
+            text = (
+                "{1} lacks the privilege {0} for {2}, so the dump would fail or be incomplete. Grant it on the source"
+            )
+            self._refuse(lacks, text, source.user, name)
+            text = "{1} lacks the privilege {0} to load {2} here. Set mysql.admin_user to an account such as root"
+            self._refuse(_TO_LOAD - here.allows(name), text, here.user, name)
+
+    def _retention(self) -> None:
+        variables, needed = self._source.variables, max(1.0, self._plan.bytes / _BYTES_PER_HOUR)
+        advised = max(24, round(3 * needed))
+        seconds = int(variables.get("binlog_expire_logs_seconds", 0)) or 86400 * int(
+            variables.get("expire_logs_days", 0)
+        )
+        hours = seconds / 3600 if seconds and variables.get("binlog_expire_logs_auto_purge") != "OFF" else advised
+        fix = f"Set binlog_expire_logs_seconds there to {advised * 3600} or more"
+        on_rds = f"Run CALL mysql.rds_set_configuration('binlog retention hours', {advised}) there"
+        try:
+            for row in self._source.conn.query("CALL mysql.rds_show_configuration()"):
+                if row.get("name") == "binlog retention hours":
+                    hours, fix = float(row["value"] or 0), on_rds
+        except MySQLError:
+            if not self._source.conn.is_open:
+                raise
+            if "rdsdb" in variables["basedir"]:
+                self._warn([on_rds], "the account cannot read RDS's binary log retention, which is none by default. {}")
+        if hours < advised:
+            text = (
+                "the source's binary log retention is {:.3g} h, but its logs must last until the cluster has caught up"
+            )
+            (self._plan.problems if hours < needed else self._plan.warnings).append(f"{text.format(hours)}. {fix}")
+
+    def _settings(self) -> None:
+        there, here = self._source.variables, self._here.variables
+        if int(limit := there["sql_select_limit"]) < 1 << 62:
+            self._refuse([limit], "the source's sql_select_limit would cut each table at {} rows. Set it to DEFAULT")
+        if self._source.has("max_execution_time") and self._is_8_0:
+            self._warn(["max_execution_time"], "the source's {} may end the dump of a large table. Set it to 0")
+        if int(packet := there["max_allowed_packet"]) > int(here["max_allowed_packet"]):
+            self._warn([packet], "max_allowed_packet is smaller here, so a large row would not load. Raise it to {}")
+        if int(pairs(self._source.conn, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").get("Com_xa_prepare", 0)):
+            self._warn(
+                [self._source.user],
+                "the source runs XA transactions, and one that is prepared in another database when the copy begins "
+                "stops the channel. Pause them for that moment, and grant XA_RECOVER_ADMIN to {}",
+            )
+
+    def _tables(self) -> None:
+        self._refuse(
+            self._rows(_TABLES + "ENGINE <> 'InnoDB'"),
+            "a snapshot covers only InnoDB tables, not {}. Run ALTER TABLE ... ENGINE=InnoDB on the source",
+        )
+        self._refuse(
+            self._rows(_TABLES + "TABLE_TYPE = 'VIEW' AND TABLE_COMMENT <> 'VIEW'"),
+            "mysqldump stops at the invalid view {}. Repair or drop it on the source",
+        )
+        self._warn(
+            self._rows(_TABLES + "CREATE_OPTIONS LIKE '%%ENCRYPTION=_Y%%'"),
+            "the encrypted table {} stops replication on a member without a keyring. Check that each has one",
+        )
+        self._warn(
+            self._rows(_COLUMNS + "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL"),
+            "mysqldump rounds the FLOAT values of {} to six digits. If that matters, or if replication needs them "
+            "to find a row, change the type to DOUBLE on the source",
+        )
+        if self._is_8_0:
+            odd = (name for name in self._databases if set(name) & set("'\"\\"))
+            self._warn(odd, "8.0's mysqldump may fail at the quote or backslash in {}. Then upgrade this cluster first")
+        else:
+            self._refuse(
+                self._rows(_COLUMNS + "DATA_TYPE IN ('float', 'double') AND EXTRA LIKE '%%auto_increment%%'"),
+                "since MySQL 8.4, AUTO_INCREMENT needs an integer. Change the type of {} on the source",
+            )
+
+    def _keys(self) -> None:
+        foreign, unique = self._rows(_FOREIGN_KEYS), self._rows(_UNIQUE_KEYS)
+        outward = [row for row in foreign if row[2] not in self._databases]
+        present = column(self._here.conn, "SHOW DATABASES") | set(self._databases)
+        outward += [row for row in self._rows(*_USED_BY_VIEWS) if row[2] not in present]
+        text = "the view or foreign key of {} needs the database {}. Copy that too"
+        self._refuse((row[:2] for row in outward), text, listed(row[2] for row in outward))
+        if self._here.has("restrict_fk_on_non_standard_key"):
+            keys = {row[:3] for row in unique}
+            self._refuse(
+                (row[:2] for row in foreign if row[2] in self._databases and row[2:] not in keys),
+                "a foreign key of {} refers to no unique key, which this cluster refuses. "
+                "Run `raftctl config set mysqld.restrict_fk_on_non_standard_key=OFF`",
+            )
+        keyed = {row[:2] for row in unique if row[3] == "PRIMARY"}
+        keyless = set(self._rows(_TABLES + "TABLE_TYPE = 'BASE TABLE'")) - keyed
+        if self._here.has("sql_require_primary_key"):
+            self._refuse(keyless, "sql_require_primary_key is ON here. Add a primary key to {} on the source")
+
+    def _programs(self) -> None:
+        here, programs = self._here, self._rows(*_PROGRAMS)
+        if not programs:
+            return
+        accounts = column(here.conn, "SELECT CONCAT(user, '@', host) FROM mysql.user")
+        orphans = [row for row in programs if row[2] not in accounts]
+        text = "the definer {} of {} does not exist here, and accounts are not copied. Create it here, with its grants"
+        self._refuse((row[2] for row in orphans), text, listed(row[:2] for row in orphans))
+        if not here.allows() & {"SUPER", "SET_USER_ID", "SET_ANY_DEFINER"}:
+            self._refuse([here.user], "{} may not name a definer here. Set mysql.admin_user to an account such as root")
+        if not here.has("log_bin_trust_function_creators"):
+            unsafe = "IS_DETERMINISTIC = 'NO' AND SQL_DATA_ACCESS NOT IN ('NO SQL', 'READS SQL DATA')"
+            self._refuse(
+                self._rows(f"{_ROUTINES} ROUTINE_TYPE = 'FUNCTION' AND {unsafe}"),
+                "the function {} is not declared DETERMINISTIC, NO SQL or READS SQL DATA, which this cluster refuses. "
+                "Run `raftctl config set mysqld.log_bin_trust_function_creators=ON`",
+            )
+        for word in sorted(column(here.conn, _RESERVED) - column(self._source.conn, _RESERVED)):
+            users = (row[:2] for row in programs if re.search(rf"(?i)(?<![`'\".@])\b{word}\b", row[3] or ""))
+            self._warn(users, "{} may not load, because {} is a reserved word here. Quote it on the source", word)
+        events = self._rows(
+            "SELECT EVENT_SCHEMA, EVENT_NAME, TIME_ZONE, STATUS FROM EVENTS WHERE EVENT_SCHEMA IN {copied}"
+        )
+        is_unknown = "SELECT CONVERT_TZ(NOW(), '+00:00', %s) IS NULL"
+        self._refuse(
+            (zone for zone in {row[2] for row in events} if here.conn.scalar(is_unknown, (zone,))),
+            "an event uses the time zone {}, which is unknown here. Load the zones with mysql_tzinfo_to_sql",
+        )
+        self._warn(
+            (row[:2] for row in events if row[3] == "ENABLED"),
+            "the event {} still runs on the source, so its copy is disabled. Enable it here after the cutover",
+        )

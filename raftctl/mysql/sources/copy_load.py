@@ -1,0 +1,105 @@
+"""How mysqldump and mysql are called for a copy, and what happens on the primary before and after them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from raftctl.cluster.state import SourceLogin
+from raftctl.errors import MySQLError
+from raftctl.mysql import option_files
+from raftctl.mysql.binlog.statements import Statement
+from raftctl.mysql.connection import session_settings
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.sessions import end_sessions
+from raftctl.mysql.sources.copy_snapshot import catalogue
+from raftctl.mysql.table_definitions import quoted
+from raftctl.secret import Secret
+
+_LOADER: Final = "raftctl source copy"  # a named lock, by which a later run finds the loader's session
+_LOCK_SECONDS: Final = 30
+FIRST_STATEMENTS: Final = f"""{session_settings.BASIC}, explicit_defaults_for_timestamp = ON
+/*!80030 , sql_generate_invisible_primary_key = OFF */;
+DO GET_LOCK('{_LOADER}', 0);
+"""
+_BOTH: Final = ("--default-character-set=utf8mb4", "--max-allowed-packet=1G")
+_DUMP: Final = (
+    *("--protocol=TCP", "--single-transaction", "--routines", "--triggers"),
+    "--set-gtid-purged=OFF",  # otherwise it takes the global read lock, and turns off the loader's binary log
+    "--skip-events",  # they would start to run; see `create_events`
+    "--skip-add-locks",  # LOCK TABLES would hold up a fence
+    *("--skip-add-drop-table", "--skip-disable-keys", "--no-tablespaces", "--skip-column-statistics"),
+    "--loose-skip-masking-policies",  # they belong to no database
+    "--loose-init-command=SET SESSION max_execution_time = 0, wait_timeout = 86400",  # unknown to 8.0's mysqldump
+    *("--verbose", "--skip-dump-date"),  # pipe_dump.py reads the messages and the last line
+)
+_LOAD: Final = (
+    *("--protocol=SOCKET", "--batch", "--skip-reconnect", "--comments"),
+    *("--binary-mode", "--local-infile=0"),  # the dump can neither run a client command nor read a file
+)
+
+
+class SourceEvent(NamedTuple):
+    database: str
+    statement: str
+    settings: tuple[str, ...]  # sql_mode, time_zone, collation_connection
+
+
+def dump_order(login: SourceLogin, password: Secret, databases: Sequence[str]) -> dict[str, object]:
+    """Return mysqldump's part of the order for pipe_dump.py. It has the password."""
+    files = [_login_file(login.user, password), *([("ssl-ca", login.authorities)] if login.authorities else [])]
+    server = (f"--host={login.host}", f"--port={login.port}", f"--ssl-mode={login.tls}")
+    return {"files": files, "arguments": [*server, *_BOTH, *_DUMP, "--databases", "--", *databases]}
+
+
+def load_order(user: str, password: Secret, socket: str) -> dict[str, object]:
+    return {"files": [_login_file(user, password)], "arguments": [f"--socket={socket}", *_BOTH, *_LOAD]}
+
+
+def _login_file(user: str, password: Secret) -> tuple[str, str]:
+    word = option_files.quoted(password.reveal())
+    return "defaults-file", f"[client]\nuser={option_files.quoted(user)}\npassword={word}\n"
+
+
+def remove_earlier_copy(conn: Connection, databases: Sequence[str], *, timeout: float) -> None:
+    """End the loader of an interrupted copy, and drop its databases."""
+
+    def loaders() -> frozenset[int]:
+        return frozenset(filter(None, [conn.scalar("SELECT IS_USED_LOCK(%s)", (_LOADER,))]))
+
+    end_sessions(conn, loaders, timeout=_LOCK_SECONDS)
+    conn.execute("SET SESSION foreign_key_checks = OFF, lock_wait_timeout = %s", (_LOCK_SECONDS,))
+    for name in databases:
+        conn.execute(f"DROP DATABASE IF EXISTS {quoted(name)}", timeout=timeout)
+
+
+def read_events(conn: Connection, databases: Sequence[str]) -> list[SourceEvent]:
+    events, listing = [], "SELECT EVENT_SCHEMA, EVENT_NAME FROM EVENTS WHERE EVENT_SCHEMA IN {copied} ORDER BY 1, 2"
+    conn.execute("SET SESSION sql_quote_show_create = ON")
+    for database, name in map(dict.values, catalogue(conn, listing, databases)):
+        (row,) = conn.query(f"SHOW CREATE EVENT {quoted(database)}.{quoted(name)}")
+        settings = (row["sql_mode"], row["time_zone"], row["collation_connection"])
+        events.append(SourceEvent(database, row["Create Event"], settings))
+    return events
+
+
+def create_events(conn: Connection, events: Sequence[SourceEvent]) -> None:
+    """Create them as replication would: disabled on this side. A failover keeps that. Changes the session."""
+    status = "DISABLE ON REPLICA" if conn.scalar("SELECT 0 /*!80200 + 1 */") else "DISABLE ON SLAVE"
+    for event in events:
+        conn.execute(f"USE {quoted(event.database)}")
+        conn.execute("SET SESSION sql_mode = %s, time_zone = %s, collation_connection = %s", event.settings)
+        conn.execute(_with_status(event.statement, status))
+
+
+def _with_status(text: str, status: str) -> str:
+    """Replace the status in the text of SHOW CREATE EVENT, unless it is a plain DISABLE."""
+    statement = Statement(text)
+    while not statement.take("PRESERVE") and statement.skip():
+        pass
+    start = statement.offset
+    if statement.take("ENABLE") or (statement.take("DISABLE", "ON") and statement.skip()):
+        return f"{text[:start]}{status} {text[statement.offset :]}"
+    if statement.take("DISABLE"):
+        return text
+    raise MySQLError(f"cannot find the status in {text[:200]}", hint="drop this event on the source during the copy")
