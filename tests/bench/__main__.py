@@ -140,6 +140,8 @@ def method(part: str, choices: Choices) -> str:
         lengths = ()
     if part == parts.VERIFICATION:
         lengths = ("gigabytes",)
+    if part == parts.SOURCE:
+        lengths = ("faults", "gigabytes")
     if part == parts.BACKUPS:
         lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]

@@ -45,6 +45,7 @@ APART: Final = {
     "new-login": {names.WITH_VIP: (f"killed {names.SEARCHING}",)},
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
     "verification": {names.RAFTCTL: ("tps base", "tps verification")},
+    "source": {names.RAFTCTL: ("killed with", "killed without", "seconds copy", "seconds pipe")},
     "package": {names.RAFTCTL: ("check package", "check wheel", "controller_mb package", "controller_mb wheel")},
     "production": {
         names.RAFTCTL: (*_UNDER_LOAD, "none_behind", "one_behind", "all_behind", "all_slow"),
@@ -149,6 +150,7 @@ BLOCKS: Final = {
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
     "verification": Block(("verification",), tables.verification),
+    "outside-source": Block(("source",), tables.outside_source),
 }
 # The manual shows each figure once, without targets or earlier releases. So these differ from the terminal's tables.
 IN_MANUAL: Final = BLOCKS | {

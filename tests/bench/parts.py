@@ -20,6 +20,7 @@ from tests.bench import (
     outages,
     package,
     replica_loss,
+    source,
     throughput,
     zones,
 )
@@ -53,6 +54,7 @@ PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 PRODUCTION: Final = "production"  # its clusters serve all rounds
 VERIFICATION: Final = "verification"
+SOURCE: Final = "source"
 BUSY: Final = "busy"
 SLOW_PRIMARY: Final = "slow-primary"
 _WITH_DEFAULTS: Final = {BUSY: busy_or_slow.busy, SLOW_PRIMARY: busy_or_slow.slow_primary}  # on their own clusters
@@ -93,6 +95,7 @@ PARTS: Final = {
     SLOW_PRIMARY: Part(_ENGINES),
     BACKUPS: Part((names.RAFTCTL,)),
     VERIFICATION: Part((names.RAFTCTL,)),
+    SOURCE: Part((names.RAFTCTL,)),
 }
 
 
@@ -119,17 +122,14 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
-    if VERIFICATION in results:
-        yield from guarded(
-            [VERIFICATION], ((VERIFICATION, names.RAFTCTL, one) for one in verification.measure(choices))
-        )
+    for part, whole in {VERIFICATION: verification.measure, SOURCE: source.measure, PACKAGE: package.measure}.items():
+        if part in results:
+            yield from guarded([part], ((part, names.RAFTCTL, samples) for samples in whole(choices)))
     if PRODUCTION in results:
         yield from guarded([PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems, choices)))
     for part, name in itertools.product(_WITH_DEFAULTS, _ENGINES):
         if part in results and name in systems:
             yield from guarded([part], ((part, name, samples) for samples in _WITH_DEFAULTS[part](name, choices)))
-    if PACKAGE in results:
-        yield from guarded([PACKAGE], ((PACKAGE, names.RAFTCTL, samples) for samples in package.measure(choices)))
     if ZONES in results:
         yield from guarded([ZONES], ((ZONES, names.WITH_REGION, samples) for samples in zones.simulated()))
     for number, life in itertools.product(range(choices.rounds), lives(results)):

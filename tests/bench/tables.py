@@ -356,6 +356,21 @@ def verification(runs: Sequence[Run]) -> str:
     )
 
 
+def outside_source(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    pipe = "`mysqldump` piped into `mysql`"
+    rows = (
+        ("mysqld killed, with a source: no writes for (s)", "killed with", "without", "killed without", "≤ 1.2"),
+        ("`source add --copy` (s)", "seconds copy", pipe, "seconds pipe", "≤ 1.1"),
+        ("until every replica has the copy (s)", "everywhere copy", pipe, "everywhere pipe", ""),
+        ("memory of the copy (MB)", "memory copy", pipe, "memory pipe", "constant"),
+    )
+    return _with_targets(
+        _row(title, run.of(mine, names.RAFTCTL), against, run.of(its, names.RAFTCTL), aim)
+        for title, mine, against, its, aim in rows
+    )
+
+
 def package(runs: Sequence[Run]) -> str:
     (run,) = runs
     titles = {"check": "`check` from the package (s)", "controller_mb": "a controller from the package (MB)"}
