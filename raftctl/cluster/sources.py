@@ -23,14 +23,16 @@ class SourceFacts(msgspec.Struct, frozen=True):
     """An outside server, as one member sees it.
 
     `error`: why it cannot log in or read the binary log. `own_variables`: the same variables of the member's mysqld.
-    `events`: the scheduled events that are enabled there, as (schema, name, definer)."""
+    `own_events`: the scheduled events that replication has disabled on the member, as (schema, name, definer).
+    `upstreams`: the servers that the source replicates from, with their server ids, if its account may see that."""
 
     error: str = ""
     variables: dict[str, str] = {}
     executed: GTIDSet = GTIDSet()
     purged: GTIDSet = GTIDSet()
     own_variables: dict[str, str] = {}
-    events: tuple[tuple[str, ...], ...] = ()
+    own_events: tuple[tuple[str, ...], ...] = ()
+    upstreams: dict[str, str] = {}
 
 
 def is_name(text: str) -> bool:
@@ -58,7 +60,8 @@ def _set(state: ClusterState, command: c.SetSource) -> ClusterState | Rejection:
         return Rejection.WRONG_ENGINE
     if state.phase is not Phase.STEADY:
         return Rejection.WRONG_PHASE
-    return replace(state, sources=sources, copied_gtids=state.copied_gtids | command.copied)
+    followed = state.followed | ({} if new.loaded is None else {new.server_uuid: new.databases})
+    return replace(state, sources=sources, followed=followed, copied_gtids=state.copied_gtids | command.copied)
 
 
 def _remove(state: ClusterState, command: c.RemoveSource) -> ClusterState | Rejection:

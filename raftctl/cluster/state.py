@@ -359,6 +359,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     sources: dict[str, OutsideSource] = {}
     # The sources' transactions whose rows came by a copy. Each member adds them to its gtid_purged, however late.
     copied_gtids: GTIDSet = GTIDSet()
+    followed: dict[str, tuple[str, ...]] = {}  # the last `databases` of each source ever, by its server UUID
 
     @property
     def accounts(self) -> int:

@@ -29,10 +29,11 @@ from raftctl.mysql import fencing as steps
 from raftctl.mysql.connection import admin_port
 from raftctl.mysql.connection.client import Connection, Endpoint, Password, connect
 from raftctl.mysql.connection.errors import ServerGone
-from raftctl.mysql.sources.threads import applies
+from raftctl.mysql.sources.threads import applies, end_channels
 
 CONNECT_SECONDS: Final = 0.5
 QUERY_SECONDS: Final = 0.5
+SOURCES_SECONDS: Final = 0.2
 OFFLINE_SECONDS: Final = 1.0
 SESSIONS_SECONDS: Final = 1.0
 READ_ONLY_SECONDS: Final = 2.0
@@ -145,10 +146,15 @@ class FencingEscalation:
     def _gently(self, outcomes: list[FencingStep]) -> bool:
         if not self._step(outcomes, "connect", self._connect):
             return False
-        if not self._step(outcomes, "offline-mode", lambda: steps.set_offline(self._open, timeout=OFFLINE_SECONDS)):
+        if not self._step(outcomes, "offline-mode", self._offline):
             return False
         self._step(outcomes, "end-sessions", lambda: steps.end_client_sessions(self._open, timeout=SESSIONS_SECONDS))
         return self._step(outcomes, "super-read-only", self._read_only)
+
+    def _offline(self) -> None:
+        if applies(self._open):  # offline_mode disconnects the replicas, for which a source's next commit would wait
+            end_channels(self._open, seconds=SOURCES_SECONDS)
+        steps.set_offline(self._open, timeout=OFFLINE_SECONDS)
 
     def _read_only(self) -> None:
         steps.end_sources(self._open, timeout=SESSIONS_SECONDS)

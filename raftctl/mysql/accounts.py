@@ -76,6 +76,13 @@ FENCER_PRIVILEGES = (
     "SYSTEM_USER",  # KILL of sessions with this privilege, such as root's
     "PROCESS",  # to find the sessions
 )
+FENCER_TABLES = (  # in performance_schema; to find the threads of a source's channel
+    "replication_connection_status",
+    "replication_applier_status",
+    "replication_applier_status_by_coordinator",
+    "replication_applier_status_by_worker",
+    "threads",
+)
 READER_TABLES = (  # in performance_schema; `observe` reads them
     "replication_connection_configuration",
     "replication_connection_status",
@@ -185,7 +192,10 @@ def create_remote_account(
     `user`: FENCER_USER, READER_USER or a `replication_user`. The account requires TLS. `locked` applies only to a new
     account; an existing one stays locked or unlocked. `privileges` apply only to a replication account."""
     grants = {
-        FENCER_USER: (f"{', '.join(FENCER_PRIVILEGES)} ON *.*",),
+        FENCER_USER: (
+            f"{', '.join(FENCER_PRIVILEGES)} ON *.*",
+            *(f"SELECT ON performance_schema.{table}" for table in FENCER_TABLES),
+        ),
         READER_USER: tuple(f"SELECT ON performance_schema.{table}" for table in READER_TABLES),
     }
     with changing_accounts(conn) as change:

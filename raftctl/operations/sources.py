@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from raftctl.client.api import in_parallel, split_address
 from raftctl.client.cluster import Cluster, requester
 from raftctl.cluster.codec import from_json, to_json
-from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
 from raftctl.cluster.sources import SOURCES_MAX, SourceFacts, has_one_writer
@@ -33,6 +33,7 @@ START_SECONDS: Final = 60.0
 QUIET_SECONDS: Final = 2.0  # a source that commits nothing for this long counts as quiet
 APPLY_SECONDS: Final = Patience(600.0)
 _POLL_SECONDS: Final = 0.2
+_UP: Final = (MySQLState.PRIMARY, MySQLState.REPLICA)
 _SEE_STATUS: Final = "see `raftctl status`"
 
 
@@ -62,10 +63,12 @@ class SourceChange:
         for _ in deadline.tries(_POLL_SECONDS):
             found = self._cluster.fetch_all("/v1/member", None, MemberFacts).values()
             primaries = [one for one in found if isinstance(one, MemberFacts) and one.node == one.state.primary]
-            channels = [c for one in primaries if (seen := one.report.observation) for c in seen.sources]
-            if not any(one.name == channel and one.applies for one in channels):
+            seen = [one.report.observation for one in primaries if self._name not in one.state.sources]
+            if seen and all(one and not any(c.name == channel and c.applies for c in one.sources) for one in seen):
                 return
-        raise RaftctlError(f"the source is removed, but its applier has not ended after {deadline}", hint=_SEE_STATUS)
+        raise RaftctlError(
+            f"the source is removed, but the primary has not confirmed that after {deadline}", hint=_SEE_STATUS
+        )
 
     def _post(self, what: str, body: object) -> None:
         self._cluster.post(self._now, f"/v1/sources/{what}", body, self._timeout or CALL_SECONDS)
@@ -155,7 +158,7 @@ class Addition(SourceChange):
             hint = f"{primary} must reach it over TLS, with an account that has REPLICATION SLAVE"
             raise RefusedError(f"cannot read from {new.address}", reason="source", causes=[facts.error], hint=hint)
         self._refuse(why_unusable(facts, ids))
-        self._refuse(why_not_to_add(self._state, new.name, facts, None if new.loaded is None else _executed(self._now)))
+        self._refuse(why_not_to_add(self._state, new, facts, _executed(self._now)))
         self.warnings += doubts(facts)
         for name in self._state.data_members:
             if name in found and found[name].error:
@@ -209,8 +212,8 @@ class AfterCutover:
 class Cutover(SourceChange):
     after: AfterCutover
 
-    def prepare(self, *, allow_writable: bool) -> list[Step]:
-        source, self._allow_writable = self.source, allow_writable
+    def prepare(self, *, allow_writable: bool, allow_replica: bool) -> list[Step]:
+        source, self._allow_writable, self._allow_replica = self.source, allow_writable, allow_replica
         self._require_primary()
         if not source.is_loaded_in(_executed(self._now)):
             raise RefusedError(f"the copy from {source.name} is unfinished", reason="source", hint="repeat it first")
@@ -229,6 +232,12 @@ class Cutover(SourceChange):
         if facts.variables.get("read_only") != "ON" and not self._allow_writable:
             hint = "stop the applications, and set super_read_only = ON there; on RDS, read_only in its parameter group"
             raise RefusedError(f"{source.address} still accepts writes", reason="source-writable", hint=hint)
+        if facts.upstreams and not self._allow_replica:
+            text = f"{source.address} is a replica of {', '.join(facts.upstreams)}, which may still accept writes"
+            hint = (
+                "add the source again with that address. Or close it, let the replica catch up, and use --allow-replica"
+            )
+            raise RefusedError(text, reason="source-writable", hint=hint)
         may_move = self._allow_writable and source.databases
         if earlier and not may_move and (more := facts.executed - earlier.executed):
             hint = "stop what writes there, such as an account with SUPER, an event or replication, and try again"
@@ -248,24 +257,24 @@ class Cutover(SourceChange):
         host = self._state.settings.vip_address.partition("/")[0] or host
         own = _executed(self._now) - last.executed
         own -= own.restrict(last.variables["server_uuid"])
-        events = enabling(event for event in last.events if event[0] in (source.databases or event[:1]))
+        events = enabling(event for event in last.own_events if event[0] in (source.databases or event[:1]))
         self.after = AfterCutover(primary, last.executed, way_back(host, port, source.databases, own), events)
 
     def _wait_for(self, gtids: GTIDSet) -> None:
         """From now on, what a failover cuts would not come again. So the primary's GTID set is not enough."""
         for deadline in Deadline(self._timeout or APPLY_SECONDS).tries(_POLL_SECONDS):
             self._now = now = self._cluster.status()
-            rows = [row.mysql for row in now.members if row.mysql and row.in_sync_set]
+            rows = [row.mysql for row in now.members if row.mysql and row.in_sync_set and row.mysql.state in _UP]
             held = [GTIDSet.parse(row.gtid_executed or "") | GTIDSet.parse(row.gtid_received or "") for row in rows]
             copies, left = sum(gtids <= one for one in held), (gtids - _executed(now)).count()
-            if _is_open(now) and not left and copies > (now.durability.required_acks or 0):
+            if _is_open(now) and not left and copies == len(rows) > (now.durability.required_acks or 0):
                 return
             if left and self.row and self.row.error:
                 break
             deadline.note_backlog(left)
             self._progress(f"waiting: {left} transactions are left")
         cause = (self.row and self.row.error) or f"gave up after {deadline}"
-        text = f"the cluster lacks {left} of the source's transactions" if left else "too few replicas have caught up"
+        text = f"the cluster lacks {left} of the source's transactions" if left else "the replicas have not caught up"
         raise RaftctlError(f"{text}, so the channel stays", causes=[cause], hint=_SEE_STATUS)
 
 

@@ -152,7 +152,7 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     just_opened: bool = False  # mysqld became writable a moment ago, so the first write is expected soon
     outside_acks: int = 0  # the acknowledgements that a commit needs besides `state.source_acks`, because of outsiders
     outsiders_in_the_way: tuple[int, ...] = ()  # commits wait for these sessions, although enough members have them
-    answering_sources: frozenset[str] = frozenset()  # the channels whose source has let this controller log in
+    answering_sources: frozenset[str] = frozenset()  # the channels whose source could send all that is missing
 
     # As a replica
     suitability: Suitability = Suitability.FIT

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.sources import SourceFacts
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, OutsideSource
 
 _SERIES: Final = ((5, 7), (8, 0), (8, 4))  # MySQL supports replication from one of these to the next
 _NEEDED: Final = {
@@ -31,12 +31,12 @@ def why_unusable(facts: SourceFacts, server_ids: Mapping[str, int]) -> Iterator[
         if theirs.get(name) != value:
             yield f"its {name} is {theirs.get(name)}. {fix}"
     for member, number in sorted(server_ids.items()):
-        if str(number) == theirs.get("server_id"):
-            yield f"it has the server_id {number} of {member}, which would skip its transactions. Change one of the two"
+        if str(number) in (theirs.get("server_id"), *facts.upstreams.values()):
+            yield f"its transactions have the server_id {number} of {member}, which would skip them. Change that id"
 
 
-def why_not_to_add(state: ClusterState, name: str, facts: SourceFacts, has: GTIDSet | None) -> Iterator[str]:
-    """Check the rest, for a usable source. `has`: the primary's transactions; None if a copy comes first."""
+def why_not_to_add(state: ClusterState, new: OutsideSource, facts: SourceFacts, has: GTIDSet) -> Iterator[str]:
+    """Check the rest, for a usable source. `has`: the primary's transactions."""
     theirs, ours = facts.variables, facts.own_variables
     if _series(theirs) > _series(ours):
         yield f"its version {theirs['version']} is newer than the cluster's {ours['version']}. Upgrade the cluster"
@@ -46,16 +46,36 @@ def why_not_to_add(state: ClusterState, name: str, facts: SourceFacts, has: GTID
             "members' data directories with the same value"
         )
     for other in state.sources.values():
-        is_same = other.server_uuid == theirs.get("server_uuid") or facts.executed.restrict(other.server_uuid)
-        if is_same and other.name != name:
+        is_same = _continues(facts, other.server_uuid)
+        if not is_same and other.name == new.name and has.restrict(other.server_uuid):
+            yield f"it has no transaction of {other.address}, so it cannot take its place. Choose another name"
+        if is_same and other.name != new.name:
             yield (
                 f"it has transactions of the source {other.name}, and each GTID is applied only once, whichever "
                 "channel has filtered it. Follow all of that server's databases as one source"
             )
-    if has is not None and (lacking := facts.purged - has):
+    if new.loaded is None:
+        return
+    for uuid, databases in state.followed.items():
+        is_wider = databases and not (new.databases and set(new.databases) <= set(databases))
+        if is_wider and _continues(facts, uuid) and has.restrict(uuid) and new.name not in state.sources:
+            yield (
+                f"the cluster has its earlier GTIDs, but only the rows of {', '.join(databases)}. Name these with "
+                "--database, or use --copy for others"
+            )
+    if purged := why_purged(facts, has):
         can_copy = state.engine.traits.uses_channel
         fix = "Use --copy" if can_copy else "Load a dump with its GTID set into a server, and bootstrap a group from it"
-        yield f"it has purged the binary logs of {lacking.count()} transactions that the cluster lacks. {fix}"
+        yield f"{purged}. {fix}"
+
+
+def why_purged(facts: SourceFacts, has: GTIDSet) -> str:
+    lacking = (facts.purged - has).count()
+    return f"it has purged the binary logs of {lacking} transactions that the cluster lacks" if lacking else ""
+
+
+def _continues(facts: SourceFacts, uuid: str) -> bool:
+    return uuid == facts.variables.get("server_uuid") or bool(facts.executed.restrict(uuid))
 
 
 def doubts(facts: SourceFacts) -> Iterator[str]:

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 from tests.support.outside_source import OutsideSource
@@ -16,10 +16,14 @@ from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
 
+def root_session(stage: Stage, member: str) -> Connection:
+    endpoint = Endpoint(user="root", password=Secret(""), unix_socket=str(mysqld_socket(stage.sandbox, member)))
+    return connect(endpoint, connect_timeout=30.0, timeout=60.0)
+
+
 def sql(stage: Stage, member: str, *statements: str) -> str:
     """Run them as root with autocommit. Return all values of the last one, with blanks between them."""
-    endpoint = Endpoint(user="root", password=Secret(""), unix_socket=str(mysqld_socket(stage.sandbox, member)))
-    with connect(endpoint, connect_timeout=30.0, timeout=60.0) as conn:
+    with root_session(stage, member) as conn:
         rows = [conn.query(statement) for statement in statements][-1]
     return " ".join(str(value) for row in rows for value in row.values())
 

@@ -39,6 +39,9 @@ AllowWritable = Annotated[
         "--allow-writable", help="The source serves other databases too, and you have closed the followed ones."
     ),
 ]
+AllowReplica = Annotated[
+    bool, typer.Option("--allow-replica", help="The source is a replica, and has all of its closed primary's writes.")
+]
 _COLUMNS = (
     *(Column("NAME"), Column("ADDRESS", rank=2), Column("MEMBER", rank=1), Column("STATE"), Column("LAG", right=True)),
     *(Column("DATABASES", rank=3), Column("ERROR", wraps=True)),
@@ -118,7 +121,12 @@ def list_(options: Options) -> None:
 @app.command()
 @with_options
 def cutover(
-    options: Options, name: Name, allow_writable: AllowWritable = False, dry_run: DryRun = False, yes: Yes = False
+    options: Options,
+    name: Name,
+    allow_writable: AllowWritable = False,
+    allow_replica: AllowReplica = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
 ) -> None:
     """Take a source's last transactions, and end its channel.
 
@@ -133,7 +141,7 @@ def cutover(
     cluster = _open(options)
     with operation(cluster.inventory, "source cutover", dry_run=dry_run) as runner:
         change = Cutover(cluster, name, runner.progress, options.timeout)
-        steps = change.prepare(allow_writable=allow_writable)
+        steps = change.prepare(allow_writable=allow_writable, allow_replica=allow_replica)
         if not run_approved(runner, f"Cut over from {name}?", steps, options.output, dry_run=dry_run, yes=yes):
             return
     after, address = change.after, change.source.address
@@ -143,7 +151,10 @@ def cutover(
         return
     line(f"{cluster.name} has every transaction of {address}. The applications can write to {after.primary} now")
     for heading, statements in (
-        ("Disable these scheduled events on the old source, and then run on the primary:", after.events),
+        (
+            "These scheduled events are disabled here. Enable on the primary those that ran on the old source:",
+            after.events,
+        ),
         (f"For a way back, create an account with REPLICATION SLAVE here, and run on {address}:", after.way_back),
     ):
         for text in ("", heading, *(f"  {one}" for one in statements)) if statements else ():

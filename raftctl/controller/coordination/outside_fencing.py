@@ -21,11 +21,13 @@ from raftctl.cluster.names import FENCER_USER
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
+from raftctl.controller.fencing import SOURCES_SECONDS
 from raftctl.controller.process.tasks import in_background
 from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, Password, connect
+from raftctl.mysql.sources.threads import end_channels
 from raftctl.planner.engines import rules_for
 
 logger = logging.getLogger(__name__)
@@ -123,6 +125,8 @@ class OutsideFence:
             with connect(there, connect_timeout=CONNECT_SECONDS, timeout=READ_ONLY_SECONDS) as conn:
                 if self.state().primary == member.name:
                     return "it is the primary again", False
+                if state.sources:
+                    end_channels(conn, seconds=SOURCES_SECONDS)
                 fencing.set_offline(conn, timeout=OFFLINE_SECONDS)
                 fencing.end_client_sessions(conn, timeout=SESSIONS_SECONDS)
                 if fencing.set_super_read_only(conn, timeout=READ_ONLY_SECONDS):

@@ -231,10 +231,11 @@ class ActionExecutor:
 
     def _for_sources(self, conn: Connection, action: do.Action) -> None:
         match action:
-            case do.FollowSource(name):
+            case do.FollowSource(name, receives):
                 source = next((one for one in self._context.log.state.sources.values() if one.channel == name), None)
                 if source is not None and (password := self._source_password(name)):  # else it has just been removed
-                    source_channel.follow(conn, source, password, self._authorities.file_for_source(source))
+                    authority = self._authorities.file_for_source(source)
+                    source_channel.follow(conn, source, password, authority, receives=receives)
             case do.EndChannels(keep):
                 end_channels(conn, seconds=APPLY_SLICE_SECONDS, keep=keep)
             case do.ForgetChannels(names):
@@ -497,6 +498,7 @@ def _accounts_made(server_uuid: str, passwords: Mapping[str, Secret]) -> tuple[s
         server_uuid,
         *(f"{user} {password.reveal()}" for user, password in sorted(passwords.items())),
         *accounts.FENCER_PRIVILEGES,
+        *accounts.FENCER_TABLES,
         *accounts.READER_TABLES,
         *accounts.GROUP_MEMBER_PRIVILEGES,
     )

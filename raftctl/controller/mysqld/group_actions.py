@@ -14,8 +14,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.client.api import split_address
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import FENCER_USER
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -27,10 +29,11 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.admin_port import FILES
-from raftctl.mysql.connection.certificates import read_certificate
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.certificates import expect, read_certificate
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.group import logs, plugin
 from raftctl.mysql.group.logs import ORIGINS_PER_SECOND
+from raftctl.mysql.sources.threads import end_channels
 from raftctl.planner.group.record import (
     Entry,
     Foreign,
@@ -56,6 +59,7 @@ logger = logging.getLogger(__name__)
 START_SECONDS: Final = 70.0  # MySQL gives up after 60 s if no member accepts the join
 LEAVE_SECONDS: Final = 20.0
 CERTIFICATE_SECONDS: Final = 2.0
+CHANNELS_SECONDS: Final = 2.0
 MODE_SECONDS: Final = 20.0
 FORCE_SECONDS: Final = 90.0  # measured: up to 69 s
 RUNNING_TRANSACTIONS_S: Final = 3  # a switchover ends transactions that take longer
@@ -101,6 +105,7 @@ class GroupActions:
                 ended = plugin.end_transactions(conn, older_than_seconds=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
                 return tuple(ended)
             case do.BecomePrimary():
+                self._end_unattended_channels()
                 own = variables.read(conn, "server_uuid")
                 plugin.set_primary(
                     conn, own, running_transactions_seconds=RUNNING_TRANSACTIONS_S, timeout=PRIMARY_SECONDS
@@ -119,6 +124,17 @@ class GroupActions:
                 own = variables.read(conn, "group_replication_local_address")
                 plugin.force_members(conn, [own], timeout=FORCE_SECONDS)
         return None
+
+    def _end_unattended_channels(self) -> None:
+        """MySQL keeps a primary on which a channel runs. So end the sources' if that member's controller is silent."""
+        state, old = self._context.log.state, self._context.log.state.previous_primary
+        if not state.sources or self._context.hears(old) or old not in state.certificates:
+            return
+        host, port = split_address(state.members[old].mysql or "")
+        password, tls = self._context.password(FENCER_USER, ""), expect(state.certificates[old])
+        there = Endpoint(user=FENCER_USER, password=password, host=host, port=port, tls=tls)
+        with connect(there, connect_timeout=CHANNELS_SECONDS, timeout=CHANNELS_SECONDS) as conn:
+            end_channels(conn, seconds=CHANNELS_SECONDS)
 
     def foreign_gtids(self, conn: Connection) -> GTIDSet:
         """Return the transactions that this mysqld got in a second group. Raises MySQLError.

@@ -12,15 +12,17 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.scheduled_events import EventStatus
 from raftctl.cluster.sources import SourceFacts
 from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
+from raftctl.mysql.scheduled_events import read_events
 from raftctl.mysql.sources.survey import read_variables, survey
 from raftctl.planner.local.memory import Circumstances, ProbeResult
-from raftctl.planner.source_checks import why_unusable
+from raftctl.planner.source_checks import why_purged, why_unusable
 from raftctl.secret import Secret
 
 CHECK_SECONDS: Final = 30.0
@@ -72,12 +74,15 @@ class SourceWatch(Watcher):
     async def try_source(self, source: OutsideSource, password: Secret) -> SourceFacts:
         """Answer the administrator. Without a `password`, try the log's source of that name."""
 
-        def own_variables() -> dict[str, str]:
+        def with_own(facts: SourceFacts) -> SourceFacts:
             try:
                 with Session(self._context).another() as conn:
-                    return read_variables(conn)
+                    events = [
+                        (*one.name, one.definer) for one in read_events(conn) if one.status is EventStatus.REPLICA_SIDE
+                    ]
+                    return replace(facts, own_variables=read_variables(conn), own_events=tuple(events))
             except MySQLError:
-                return {}
+                return facts
 
         if password:
             self._offered = {source.channel: password}
@@ -86,7 +91,7 @@ class SourceWatch(Watcher):
         else:
             source = known  # a stored password goes only to the stored address
         facts = await self._survey(source, password or self.password(source.channel), in_full=True)
-        return replace(facts, own_variables=await in_own_thread(own_variables))
+        return await in_own_thread(partial(with_own, facts))
 
     async def check(self) -> None:
         if not self._mysqld.confirmed:  # an old state may lack a source, whose password would then be deleted
@@ -99,13 +104,22 @@ class SourceWatch(Watcher):
         ids = {
             name: seen.server_id for name, report in reports if name in state.members and (seen := report.observation)
         }
-        errors = {one.channel: "; ".join(why_unusable(facts, ids)) for one, facts in zip(sources, found, strict=True)}
+        errors = {
+            one.channel: "; ".join(why_unusable(facts, ids)) or self._purged(one, facts)
+            for one, facts in zip(sources, found, strict=True)
+        }
         self._uuids = {facts.variables["server_uuid"] for facts in found if "server_uuid" in facts.variables}
         is_well = is_saved and not any(errors.values())
         self.pause_seconds = (CHECK_SECONDS if sources else None) if is_well else TROUBLE_SECONDS
         if errors != self.errors:
             self.errors = errors
             self._mysqld.poke()
+
+    def _purged(self, source: OutsideSource, facts: SourceFacts) -> str:
+        state, seen = self._context.log.state, self._report.observation
+        if seen is None or state.primary != self._context.me or state.sources.get(source.name) != source:
+            return ""
+        return why_purged(facts, seen.holds | state.copied_gtids) if source.loaded is not None else ""
 
     async def _survey(self, source: OutsideSource, password: Secret | None, *, in_full: bool = False) -> SourceFacts:
         if not password:

@@ -62,6 +62,7 @@ WHERE held.OBJECT_TYPE = 'TABLE' AND held.LOCK_STATUS = 'GRANTED' AND thread.PRO
   AND (held.LOCK_TYPE <> 'EXCLUSIVE' OR thread.PROCESSLIST_TIME >= 2)
 """
 
+# An outside source's transaction tells only when the source committed it. So its wait here gives a lower bound.
 _OWN = f"""
 SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTIONS_IN_QUEUE AS certifier_queue,
        own.COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE AS applier_queue, own.COUNT_CONFLICTS_DETECTED AS conflicts,
@@ -70,7 +71,10 @@ SELECT @@server_uuid AS server_uuid, own.VIEW_ID AS view_id, own.COUNT_TRANSACTI
        IF({ACCOUNTS_LOCKED}, NULL,
           (SELECT JSON_OBJECTAGG(SUBSTRING(VARIABLE_NAME, 19), VARIABLE_VALUE) FROM performance_schema.global_variables
            WHERE VARIABLE_NAME IN ({", ".join(f"'group_replication_{name}'" for name in SHOWN_SETTINGS)}))) AS settings,
-       (SELECT UNIX_TIMESTAMP(MIN(APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP))
+       (SELECT UNIX_TIMESTAMP(MIN(IF(LEFT(APPLYING_TRANSACTION, 36) = LOWER(channel.GROUP_NAME),
+                 APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP,
+                 LEAST(APPLYING_TRANSACTION_START_APPLY_TIMESTAMP,
+                       channel.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP))))
         FROM performance_schema.replication_applier_status_by_worker
         WHERE CHANNEL_NAME = 'group_replication_applier' AND APPLYING_TRANSACTION <> '') AS applying_s,
        (SELECT GROUP_CONCAT(DISTINCT LAST_ERROR_NUMBER) FROM performance_schema.replication_applier_status_by_worker

@@ -50,7 +50,7 @@ SELECT JSON_OBJECT(
              'receiver_error_code', receiver.LAST_ERROR_NUMBER,
              'receiver_error', receiver.LAST_ERROR_MESSAGE,
              'gtid_received', receiver.RECEIVED_TRANSACTION_SET,
-             'queued_s', UNIX_TIMESTAMP(receiver.LAST_QUEUED_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP),
+             'queued_s', UNIX_TIMESTAMP(receiver.LAST_QUEUED_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP),
              'heard_s', UNIX_TIMESTAMP(GREATEST(receiver.LAST_HEARTBEAT_TIMESTAMP,
                                                 receiver.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP)),
              'is_in_transaction', receiver.QUEUEING_TRANSACTION <> '',
@@ -58,7 +58,7 @@ SELECT JSON_OBJECT(
              'coordinator_error_code', coordinator.LAST_ERROR_NUMBER,
              'coordinator_error', coordinator.LAST_ERROR_MESSAGE,
              'processing_s', IF(coordinator.PROCESSING_TRANSACTION = '', NULL,
-                                UNIX_TIMESTAMP(coordinator.PROCESSING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP)))
+                                UNIX_TIMESTAMP(coordinator.PROCESSING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP)))
            FROM performance_schema.replication_connection_status AS receiver
            LEFT JOIN performance_schema.replication_connection_configuration AS source ON source.CHANNEL_NAME = ''
            LEFT JOIN performance_schema.replication_applier_status AS applier ON applier.CHANNEL_NAME = ''
@@ -70,7 +70,7 @@ SELECT JSON_OBJECT(
              'worker_error_code', LAST_ERROR_NUMBER,
              'worker_error', LAST_ERROR_MESSAGE,
              'applying_s', IF(APPLYING_TRANSACTION = '', NULL,
-                              UNIX_TIMESTAMP(APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP))))
+                              UNIX_TIMESTAMP(APPLYING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP))))
            FROM performance_schema.replication_applier_status_by_worker
            WHERE CHANNEL_NAME = '' AND (APPLYING_TRANSACTION <> '' OR LAST_ERROR_NUMBER <> 0))
        ) AS found
@@ -306,9 +306,9 @@ def _applier_error(rows: Sequence[Row]) -> tuple[int, str]:
 def _lag(rows: Sequence[Row], *, running: bool, all_applied: bool) -> float | None:
     """Return how many seconds the applier is behind, None if unknown.
 
-    The lag is the age of the oldest transaction being applied, measured from its original commit. While the applier is
-    between transactions, the last received transaction is used. If the applier is stopped with a backlog, the lag is
-    unknown."""
+    The lag is the age of the oldest transaction being applied, measured from its commit on the primary: an outside
+    source may have committed it hours earlier. While the applier is between transactions, the last received transaction
+    is used. If the applier is stopped with a backlog, the lag is unknown."""
     if all_applied:
         return 0.0
     if not running:

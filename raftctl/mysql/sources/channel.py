@@ -71,8 +71,8 @@ def _lag(row: Row) -> float | None:
     return max(0.0, float(until - row["committed_s"])) if row["committed_s"] else None
 
 
-def follow(conn: Connection, source: OutsideSource, password: Secret, authority: str) -> None:
-    """Start the threads that do not run. `authority`: the CA file, "" for none.
+def follow(conn: Connection, source: OutsideSource, password: Secret, authority: str, *, receives: bool) -> None:
+    """Start the threads that do not run, or only the applier. `authority`: the CA file, "" for none.
 
     The password goes with START REPLICA, so MySQL does not store it, and no clone or backup has it. The receiver gives
     up soon, because nothing ends it while it connects: the controller starts it again when the source answers."""
@@ -96,6 +96,9 @@ def follow(conn: Connection, source: OutsideSource, password: Secret, authority:
             " REPLICATE_WILD_IGNORE_TABLE = (%s, %s) FOR CHANNEL %s",
             (*wanted, *SYSTEM_TABLES, name),
         )
+    if not receives:
+        conn.execute("START REPLICA SQL_THREAD FOR CHANNEL %s", (name,))
+        return
     conn.execute("START REPLICA USER = %s PASSWORD = %s FOR CHANNEL %s", (login.user, password, name))
 
 

@@ -8,10 +8,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import join_address
 from raftctl.cluster.sources import SourceFacts
 from raftctl.cluster.state import SourceLogin
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.variables import gtid_executed, gtid_purged
 from raftctl.mysql.replication.dump_request import ask_for_binary_log
 from raftctl.mysql.sources.channel import SYSTEM_TABLES, patterns
@@ -22,8 +24,6 @@ from raftctl.secret import Secret
 CALL_SECONDS: Final = 5.0
 _VARIABLES: Final = """SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', 'gtid_mode',
   'log_bin', 'binlog_format', 'log_slave_updates', 'log_replica_updates', 'lower_case_table_names', 'read_only')"""
-_EVENTS: Final = """SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM information_schema.EVENTS
-WHERE STATUS = 'ENABLED' AND EVENT_SCHEMA NOT IN ('mysql', 'sys')"""
 
 
 def read_variables(conn: Connection) -> dict[str, str]:
@@ -31,7 +31,7 @@ def read_variables(conn: Connection) -> dict[str, str]:
 
 
 def survey(login: SourceLogin, password: Secret, *, in_full: bool) -> SourceFacts:
-    """Log in, and change nothing. `in_full`: also list the events, and ask for the binary log as a replica would."""
+    """Log in, and change nothing. `in_full`: also list its own sources, and ask for the binary log as a replica would."""
     try:
         with connect_to_source(login, password, timeout=CALL_SECONDS) as conn:
             variables = read_variables(conn)
@@ -39,11 +39,20 @@ def survey(login: SourceLogin, password: Secret, *, in_full: bool) -> SourceFact
                 return SourceFacts(variables=variables)
             facts = SourceFacts(variables=variables, executed=gtid_executed(conn), purged=gtid_purged(conn))
             if in_full:
-                facts = replace(facts, events=tuple(tuple(row.values()) for row in conn.query(_EVENTS)))
+                facts = replace(facts, upstreams=_upstreams(conn))
                 ask_for_binary_log(conn, facts.executed)
             return facts
     except (MySQLError, OSError, ValueError, LookupError, TypeError) as error:  # anything may listen at that address
         return SourceFacts(error=str(error)[:500] or type(error).__name__)
+
+
+def _upstreams(conn: Connection) -> dict[str, str]:
+    what, word = ("REPLICA", "Source") if conn.scalar("SELECT 0 /*!80022 + 1 */") else ("SLAVE", "Master")
+    try:
+        rows = conn.query(f"SHOW {what} STATUS")
+    except AccessDenied:
+        return {}
+    return {join_address(row[f"{word}_Host"], row[f"{word}_Port"]): str(row[f"{word}_Server_Id"]) for row in rows}
 
 
 def way_back(host: str, port: int, databases: Sequence[str], skipped: GTIDSet) -> list[str]:

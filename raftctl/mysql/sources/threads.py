@@ -10,6 +10,7 @@ from typing import Final
 
 from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import kill
 from raftctl.waiting import wait_until
 
@@ -33,11 +34,14 @@ def end_channels(conn: Connection, *, seconds: float, keep: Collection[str] = ()
 
 def applies(conn: Connection, *, keep: Collection[str] = (), timeout: float | None = None) -> bool:
     """Whether a source can still write here. super_read_only does not stop an applier."""
-    rows = conn.query(
-        "SELECT CHANNEL_NAME AS name FROM performance_schema.replication_applier_status"  # noqa: S608 (only constants)
-        f" WHERE {IS_SOURCE} AND SERVICE_STATE = 'ON'",
-        timeout=timeout,
-    )
+    try:
+        rows = conn.query(
+            "SELECT CHANNEL_NAME AS name FROM performance_schema.replication_applier_status"  # noqa: S608 (constants)
+            f" WHERE {IS_SOURCE} AND SERVICE_STATE = 'ON'",
+            timeout=timeout,
+        )
+    except AccessDenied:  # a revoked privilege must not turn every fence into a kill; rule R3 still holds
+        return False
     return any(row["name"] not in keep for row in rows)
 
 

@@ -238,6 +238,7 @@ class FollowSource(Action, frozen=True):
     """Create the channel of a source if need be, and start its threads. This does not wait for the source."""
 
     channel: str
+    receives: bool = True  # else only apply the relay log
 
 
 class EndChannels(Action, frozen=True):

@@ -62,6 +62,8 @@ class Proofs(msgspec.Struct, frozen=True):
             case do.AskPrimary():
                 assert isinstance(answer, GTIDSet)
                 return replace(self, asked_epoch=epoch, primary_executed=answer, receiver_epoch=0)
+            case do.RecordCopy():  # the primary may have refused the receiver for these GTIDs, so begin anew
+                return replace(self, receiver_epoch=0, primary_executed=None)
             case do.DiscardRelayLog():
                 return replace(self, relay_log_replaced=True, start_failed=False)
             case do.LockAccounts(members):

@@ -74,7 +74,8 @@ class Following:
     def _keep(
         self, state: ClusterState, seen: MySQLObservation, context: LocalContext, allowed: Collection[str], now: float
     ) -> Iterator[do.Action]:
-        left = tuple(one.name for one in seen.sources if one.name not in allowed)
+        own = [one.channel for one in state.sources.values()] if state.primary == self._me else []
+        left = tuple(one.name for one in seen.sources if one.name not in own)
         if left and now - self._forgot_at >= RETRY_SECONDS:
             yield do.ForgetChannels(left)
         if seen.semi_sync.replica_enabled or seen.channel is not None or context.commits is not Commits.FLOWING:
@@ -84,15 +85,18 @@ class Following:
         for name in allowed:
             found = next((one for one in seen.sources if one.name == name), None)
             is_due = name not in self._starts or self._starts[name].is_due(now)
-            if is_due and name in context.answering_sources and not (found and found.is_started):
-                yield from _start(name, found)
+            if is_due and not (found and found.is_started):
+                yield from _start(name, found, answers=name in context.answering_sources)
 
 
-def _start(name: str, found: SourceChannel | None) -> Iterator[do.Action]:
-    """The source answers, so the relay log of a channel that has ended is not needed. It may be torn."""
-    if found is not None and not found.runs:
-        yield do.ForgetChannels((name,))
-    yield do.FollowSource(name)
+def _start(name: str, found: SourceChannel | None, *, answers: bool) -> Iterator[do.Action]:
+    """The relay log of a channel that has ended may be torn. But unless the source answers, it may be the only copy."""
+    if answers:
+        if found is not None and not found.runs:
+            yield do.ForgetChannels((name,))
+        yield do.FollowSource(name)
+    elif found is not None and not found.applies:
+        yield do.FollowSource(name, receives=False)
 
 
 def allowed_channels(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> tuple[str, ...]:

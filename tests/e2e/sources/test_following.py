@@ -15,7 +15,15 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
 from tests.support.outside_source import PASSWORD, SERVER_ID, USER, OutsideSource, outside_source
 from tests.support.sandboxes import mysqld_pid
-from tests.support.sources import assert_same_rows, create_ledger, sql, wait_followed, wait_for_state, writing_to
+from tests.support.sources import (
+    assert_same_rows,
+    create_ledger,
+    root_session,
+    sql,
+    wait_followed,
+    wait_for_state,
+    writing_to,
+)
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -137,11 +145,35 @@ def test_the_watchdogs_fence_ends_the_applier(stage: Stage, source: OutsideSourc
     fence = FencingEscalation(endpoint=stage.own_endpoint(primary), services=stage.sandbox.host(primary).services)
     sql(stage, primary, "SET GLOBAL super_read_only = ON")
     assert fence.is_writable(if_silent=False)
-    assert fence.run()[:2] == (True, False)
+    with writing_to(source, "shop"):
+        assert fence.run()[:2] == (True, False)
     assert sql(stage, primary, f"{CHANNELS} AND SERVICE_STATE = 'ON'") == "0"
     stage.sandbox.start(primary, Target.CONTROLLER)
     source.sql("INSERT INTO shop.t (v) VALUES (3)")
     assert_same_rows(stage, source, "shop.t")
+
+
+@pytest.mark.only_engine("group")
+def test_a_primary_without_a_controller_is_replaced(stage: Stage, source: OutsideSource) -> None:
+    stage.wait_healthy()
+    with writing_to(source, "shop"):
+        stage.sandbox.kill(old := wait_followed(stage, source), Target.CONTROLLER, restart=False)
+        assert stage.wait_new_primary(old).primary == wait_followed(stage, source)
+        stage.sandbox.start(old, Target.CONTROLLER)
+    assert_same_rows(stage, source, "shop.t")
+
+
+def test_a_replica_does_not_inherit_the_age_of_a_sources_transaction(stage: Stage, source: OutsideSource) -> None:
+    primary = stage.healthy_primary()
+    name = next(name for name in stage.sandbox.layout.names if name != primary)
+
+    def lag() -> float | None:
+        return next(row.mysql.lag_seconds for row in stage.status().members if row.name == name)
+
+    with root_session(stage, name) as conn:
+        conn.execute("LOCK TABLES shop.t READ")
+        source.sql("SET original_commit_timestamp = 1000000000000000", "INSERT INTO shop.t (v) VALUES (4)")
+        assert wait_until(lag, what=f"{name} lags") < 600
 
 
 def test_a_rebuilt_member_that_missed_a_new_password_takes_over(stage: Stage, source: OutsideSource, tmp_path) -> None:
@@ -169,7 +201,7 @@ def test_a_wrong_source_is_refused_and_changes_nothing(stage: Stage, source: Out
         return sum(entry.kind == Event.SET_SOURCE for entry in stage.history())
 
     before, wrong = entries(), tmp_path / "wrong.cnf"
-    for line in ("password=wrong", f"ssl-ca={stage.data_directory('db1')}/ca.pem"):
+    for line in ("password=wrong", f"ssl-ca={stage.cluster.inventory.credentials}/ca.crt"):
         wrong.write_text(f"{source.defaults_file.read_text()}{line}\n")
         assert add(stage, wrong).returncode == 1
     assert add(stage, source.defaults_file, name="twice").returncode == 1
@@ -189,6 +221,9 @@ def test_a_cutover_waits_for_the_end_of_all_writes(stage: Stage, source: Outside
     source.sql("SET GLOBAL read_only = ON")
     with writing_to(source, "shop"):  # as root
         assert cut_over().returncode == 1
+    source.sql("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'")  # it never connects
+    assert cut_over().returncode == 1
+    source.sql("RESET REPLICA ALL")
     done = cut_over()
     assert done.returncode == 0, done.stderr
     assert source.executed() <= stage.executed(primary)

@@ -106,6 +106,13 @@ def test_a_former_primary_acknowledges_only_after_its_receiver_has_ended() -> No
     assert actions(STEADY, connecting, "db2") == (do.EndChannels(),)
 
 
+def test_the_primary_keeps_and_applies_the_relay_log_of_a_silent_source() -> None:
+    seen, forget = a_source(sources=(ENDED,)), do.ForgetChannels((OLD.channel,))
+    assert actions(STEADY, seen, answering_sources=frozenset()) == (replace(FOLLOW, receives=False),)
+    assert forget not in actions(STEADY, replace(seen, **CLOSED))
+    assert actions(STEADY, seen) == (forget, FOLLOW)
+
+
 def test_a_restarted_controller_leaves_the_channel_alone() -> None:
     assert actions(a_state(), a_source(sources=(RUNNING,)), confirmed=False) == ()
 
@@ -172,6 +179,7 @@ def test_the_log_rejects(state, command, rejection) -> None:
     assert (after, outcome.rejection) == (state, rejection)
 
 
+NEW = replace(OLD, name="new")
 OURS = {"version": "8.4.2", "lower_case_table_names": "0"}
 THEIRS = OURS | {
     "gtid_mode": "ON",
@@ -196,4 +204,26 @@ THEIRS = OURS | {
 )
 def test_a_source_is_checked_before_it_is_added(changed, purged, problems) -> None:
     facts = SourceFacts(variables=THEIRS | changed, own_variables=OURS, purged=gtids(purged))
-    assert len([*why_unusable(facts, {"db2": 2}), *why_not_to_add(STEADY, "new", facts, gtids("B:1-3"))]) == problems
+    assert len([*why_unusable(facts, {"db2": 2}), *why_not_to_add(STEADY, NEW, facts, gtids("B:1-3"))]) == problems
+
+
+@pytest.mark.parametrize(
+    ("changes", "problems"),
+    [
+        ({"databases": ("shop",)}, 0),
+        ({"databases": ("crm",)}, 1),
+        ({}, 1),
+        ({"databases": ("crm",), "loaded": None}, 0),
+    ],
+)
+def test_what_an_earlier_filter_has_dropped_needs_a_copy(changes, problems) -> None:
+    earlier = c.SetSource(source=replace(OLD, databases=("shop",))), c.RemoveSource(name="old")
+    state = applied(a_state(cluster_version=5), *earlier)
+    facts = SourceFacts(variables=THEIRS, own_variables=OURS, executed=COPIED)
+    assert len([*why_not_to_add(state, replace(NEW, **changes), facts, COPIED)]) == problems
+
+
+@pytest.mark.parametrize(("executed", "problems"), [("B:1,C:1-50", 0), ("B:1", 1)])
+def test_only_a_successor_takes_the_place_of_a_source(executed, problems) -> None:
+    facts = SourceFacts(variables=THEIRS, own_variables=OURS, executed=gtids(executed))
+    assert len([*why_not_to_add(STEADY, OLD, facts, COPIED)]) == problems
