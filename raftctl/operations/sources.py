@@ -22,6 +22,7 @@ from raftctl.cluster.state import SOURCES_VERSION, Member, OutsideSource, Phase,
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.sources.survey import enabling, way_back
 from raftctl.operations.source_copy import SourceCopy
+from raftctl.planner.local.sources import RETRY_SECONDS
 from raftctl.planner.source_checks import doubts, why_not_to_add, why_unusable
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import Secret
@@ -189,9 +190,10 @@ class Addition(SourceChange):
         self._set(replace(new, loaded=done.executed), done.snapshot - done.executed)
 
     def _wait_until_followed(self) -> None:
+        retried = Deadline(RETRY_SECONDS + 1)
         for _ in Deadline(self._timeout or START_SECONDS).tries(_POLL_SECONDS):
             self._now = self._cluster.status()
-            if self.row and self.row.state in (SourceState.FOLLOWING, SourceState.FAILING):
+            if self.row and (self.row.state is SourceState.FOLLOWING or (self.row.error and retried.has_passed)):
                 break
         if not self.row or self.row.state is not SourceState.FOLLOWING:
             causes = [self.row.error] if self.row and self.row.error else []

@@ -32,9 +32,9 @@ def _row(evidence: Evidence, state: ClusterState, source: OutsideSource) -> Sour
     channel = next((one for one in seen.sources if one.name == source.channel), None)
     if channel is not None and channel.applies and channel.receiver is ReceiverState.ON:
         return replace(row, state=SourceState.FOLLOWING, lag_seconds=channel.lag_seconds)
+    unseen = source.loaded - seen.gtid_executed  # of the primary's own, the last probe may just be too old
     errors = (
-        not source.is_loaded_in(seen.gtid_executed)
-        and "the cluster has lost a part of the copy. Repeat it with --copy",
+        unseen != unseen.restrict(seen.server_uuid) and "a part of the copy is lost. Repeat it with --copy",
         channel and channel.applier_error,
         _error_on(evidence, state.primary, source),
         channel and channel.receiver_error,

@@ -31,7 +31,7 @@ def read_variables(conn: Connection) -> dict[str, str]:
 
 
 def survey(login: SourceLogin, password: Secret, *, in_full: bool) -> SourceFacts:
-    """Log in, and change nothing. `in_full`: also list its own sources, and ask for the binary log as a replica would."""
+    """Log in, and change nothing. `in_full`: also list its own sources, and ask for the binary log."""
     try:
         with connect_to_source(login, password, timeout=CALL_SECONDS) as conn:
             variables = read_variables(conn)
