@@ -150,8 +150,8 @@ def _is_writable(cluster: Cluster, primary: Member | None, told: MemberFacts, se
     if told.node != told.state.primary:
         try:
             told = cluster.ask(primary, min(seconds, _ANSWER_SECONDS))
-        except CallError:  # perhaps only this host cannot reach it
-            return told.state.primary in told.connected
+        except CallError:  # perhaps only this host cannot reach it. A call that the deadline has cut says nothing
+            return seconds >= _ANSWER_SECONDS and told.state.primary in told.connected
     mysql, seen = told.report.mysql, told.report.observation
     return mysql is not None and mysql.state is MySQLState.PRIMARY and seen is not None and seen.writable
 
