@@ -96,7 +96,7 @@ STAGE ?=
 journeys: $(READY) ## the life of a cluster of each engine; as root, with a VIP. STAGE='restore[group]': only this
 	$(BIN)/pytest tests/journeys -v -n $(WORKERS) --dist loadgroup -k '$(STAGE)'
 
-core: $(READY) ## the journeys; failovers of both engines; bootstrap, upgrade and migration; needs root and a Docker engine
+core: $(READY) ## the journeys; failovers of both engines; bootstrap on container hosts; needs root and a Docker engine
 	$(ON_CLUSTERS) -m core
 
 integration: $(READY) ## `make core`, and all other tests on real MySQL, processes and networks; needs root and a Docker engine

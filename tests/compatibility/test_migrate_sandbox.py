@@ -26,7 +26,7 @@ from tests.support.sandboxes import query
 from tests.support.stage import CALM, Stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.core, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
+pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
 
 
 @contextlib.contextmanager

@@ -67,7 +67,6 @@ def schema_change(stage: Stage) -> Iterator[None]:
         conn.execute("DROP TABLE changed")
 
 
-@pytest.mark.core
 def test_the_group_replaces_a_primary_that_is_killed_during_a_schema_change(stage: Stage) -> None:
     old = stage.healthy_primary()
     with stage.writing() as writer, schema_change(stage):
@@ -77,7 +76,6 @@ def test_the_group_replaces_a_primary_that_is_killed_during_a_schema_change(stag
     stage.verify(writer)
 
 
-@pytest.mark.core
 def test_a_frozen_mysqld_is_replaced_and_restarted(stage: Stage) -> None:
     old = stage.healthy_primary()
     with stage.writing() as writer:

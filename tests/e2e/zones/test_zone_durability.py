@@ -36,7 +36,7 @@ def settled(stage):
     return primary, near, far
 
 
-@pytest.mark.parametrize("has_primary", [pytest.param(True, marks=pytest.mark.core), False])
+@pytest.mark.parametrize("has_primary", [True, False])
 def test_writes_go_on_without_a_zone(stage, has_primary):
     with stage.writing() as writer:
         _, near, far = settled(stage)
