@@ -65,6 +65,10 @@ all:
             # admin_password_file: /root/.mysql-password   # example; mode 0600. Or set
                                                # RAFTCTL_MYSQL_PASSWORD; neither for socket authentication
 
+          # mysqld:                            # example: MySQL variables for all members, as in my.cnf. On a running
+            # max_connections: 1000            # cluster: `raftctl config set mysqld.NAME=VALUE`
+            # innodb_buffer_pool_size: 2G
+
           # hooks:                             # example: your programs on the hosts. They run as root: see docs/operate/notifications.md
             # before_switchover: /etc/raftctl/hooks/before_switchover  # on the primary; it can refuse
             # after_demote: /etc/raftctl/hooks/after_demote            # on the old primary, once it accepts no writes

@@ -46,6 +46,7 @@ _PATHS: Final = {
     "/v1/status": "the cluster, as `raftctl status -o json` shows it",
     "/v1/history": "the last 1000 decisions, the oldest first",
     "/v1/explain": "what happens if `?member=NAME` or `?zone=NAME` is lost now. Only the leader answers",
+    "/v1/variables": "for `raftctl config`: read the variables of this member's mysqld, or try values there",
     "/v1/switchover": "change the primary, as planned",
     "/v1/failover": "replace an unhealthy primary",
     "/v1/members/add": "add a member. `raftctl member add` also prepares its host",

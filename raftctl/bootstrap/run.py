@@ -17,6 +17,7 @@ import msgspec
 from raftctl import __version__
 from raftctl.bootstrap import formation, old_files, set_up
 from raftctl.bootstrap.adoption import Adoption
+from raftctl.bootstrap.checks import variable_checks
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster, check_upgrade
@@ -47,6 +48,7 @@ from raftctl.bootstrap.set_up import HostPlan, PreflightError, install, plan_hos
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoint
+from raftctl.client.variables import wait_for_reports
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
@@ -151,6 +153,10 @@ def examine(
     findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
     findings += check_zones(cluster, facts, has_cluster=has_cluster)
     findings += check_receivers(cluster)
+    if not has_cluster:
+        findings += variable_checks.check_names(cluster, _servers_of(facts))
+    elif not new:
+        findings += variable_checks.check_members(formation.read_status(api_of(cluster), cluster.members()))
     try:
         survey = BackupSurvey(cluster, _servers_of(facts), is_formed=has_cluster, repairs=False)
         findings += survey.findings(credentials.secrets.cluster_id)
@@ -229,6 +235,7 @@ class _Bootstrap:
         if state is None and not is_formed(self._cluster, facts):
             first = find_primary(self._cluster, facts, secrets)  # it refuses before any change
             servers, findings = plan_adoption(self._cluster, facts, secrets, first)
+            findings += variable_checks.check_names(self._cluster, _servers_of(facts))
         else:
             primary = writable_server(facts)
             servers, findings = plan_servers(
@@ -295,6 +302,9 @@ class _Bootstrap:
             formation.wait_for_zones(api, self._members, timeout=self._timeout)
             status = wait()  # a replica leaves the sync set for a moment to become passive
         self._report.primary = status.primary or ""
+        if self._cluster.settings.mysqld:
+            wait_for_reports(api, self._members, 0)
+            self._report.warnings += variable_checks.check_members(formation.read_status(api, self._members))
 
     @property
     def _members(self) -> dict[str, Member]:

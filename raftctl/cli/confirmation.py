@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
@@ -81,7 +82,9 @@ def parse_settings(texts: Sequence[str]) -> dict[str, str]:
         key, equals, value = text.partition("=")
         if not equals or not all(key.split(".")):
             raise UsageError(f"{text!r} does not have the form key=value", hint="for example failover.cooldown=5s")
-        if not value.strip():
+        if key.startswith("mysqld."):  # as in my.cnf, the value may be empty or in quotes
+            value = re.sub(r"""^(['"])(.*)\1$""", r"\2", value.strip())
+        elif not value.strip():
             raise UsageError(f"{text} has no value", hint="for example failover.cooldown=5s")
         settings[key] = value
     return settings

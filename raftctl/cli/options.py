@@ -32,7 +32,7 @@ from raftctl.errors import RaftctlError
 CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version
 
 # What a credential allows. All else is for the administrator.
-FOR_VIEWERS = ("status", "check", "history", "explain", "web", "member list", "config show", "generate")
+FOR_VIEWERS = ("status", "check", "history", "explain", "web", "member list", "config show", "config diff", "generate")
 FOR_OPERATORS = ("switchover", "failover", "pause", "resume", "member drain", "member undrain")
 WITHOUT_CREDENTIAL = ("inventory", "playbooks", "sandbox")
 _ADMINISTRATORS_OPTIONS = {"accept_data_loss": "--accept-data-loss", "region": "--region"}

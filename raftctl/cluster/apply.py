@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.cluster import access, group, maintenance, membership, semi_sync, timers
+from raftctl.cluster import access, group, maintenance, membership, semi_sync, timers, variables
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.commands import Handler, RaiseVersion, Rejection
@@ -331,7 +331,8 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
 
 def _changed_settings(before: ClusterState, settings: Settings) -> dict[str, str]:
     then, now = msgspec.structs.asdict(timers.asked_for(before)), msgspec.structs.asdict(settings)
-    return {name: f"{then[name]} -> {value}" for name, value in now.items() if value != then[name]}
+    of_mysqld = variables.changes(then.pop("mysqld"), now.pop("mysqld"))
+    return {name: f"{then[name]} -> {value}" for name, value in now.items() if value != then[name]} | of_mysqld
 
 
 def _history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:

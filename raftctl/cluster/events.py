@@ -81,6 +81,7 @@ class Event(enum.StrEnum):
     WRITES_HELD = "writes-held", Severity.CRITICAL
     FENCE_FROM_OUTSIDE = "fence-from-outside", Severity.WARNING
     SETTINGS_RESTORED = "settings-restored", Severity.WARNING
+    SETTING_WITHHELD = "setting-withheld", Severity.WARNING
     OUTSIDER_COUNTED = "outsider-counted", Severity.WARNING
     OUTSIDER_DISCONNECTED = "outsider-disconnected", Severity.WARNING
     ACCOUNTS_MISSING = "accounts-missing", Severity.WARNING

@@ -10,6 +10,7 @@ from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
+from raftctl.cluster.variables import Clientele, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0
@@ -237,6 +238,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     backup: BackupReport | None = None  # None if backups are off
     drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
     relaxed: bool | None = None
+    variables: VariablesReport | None = None
+    clientele: Clientele | None = None
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one

@@ -4,7 +4,7 @@ Unknown fields are refused, so that a misspelled one is not ignored."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -102,6 +102,15 @@ class SettingsRequest(_Body, frozen=True):
 
     replaces: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
     settings: Settings
+
+
+class VariablesRequest(_Body, frozen=True):
+    """POST /v1/variables, for the mysqld of the member that is asked.
+
+    `check` changes nothing. `try` sets the values for a moment. `renew` sets these variables as the log has them."""
+
+    values: dict[str, str]
+    action: Literal["check", "try", "renew"] = "check"
 
 
 class GrantRequest(_Body, frozen=True):

@@ -127,6 +127,7 @@ SETTING_VERSIONS = {
     "fast_catch_up": 5,
     "rebuild_max_bandwidth": 5,
     "when_slow": 5,
+    "mysqld": 5,
 }
 CATCH_UP_VERSION: Final = 5  # a program that knows it follows a new primary with its backlog, and knows rule R21
 BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_network_bandwidth takes
@@ -161,6 +162,7 @@ class Settings(msgspec.Struct, frozen=True):
     fast_catch_up: bool = True  # a member may apply a backlog without fsyncs (rule R21)
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
     when_slow: str = "warn"  # warn | switchover, for a slow primary. A stored state without this key has `warn`
+    mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.variables`)
 
     @property
     def needs_version(self) -> int:

@@ -73,9 +73,10 @@ def group_settings(top: Fields, engine: Engine) -> dict[str, Any]:
 def with_kept(cluster: ClusterInventory, running: Settings) -> Settings:
     """Return the inventory's settings, completed with values from `running`.
 
-    `running` supplies what the inventory omits of the Group Replication settings, and of `acknowledge_from` and
-    `failover.when_slow`, whose defaults are for new clusters only."""
+    `running` supplies what the inventory omits of the Group Replication settings and MySQL variables, and of
+    `acknowledge_from` and `failover.when_slow`, whose defaults are for new clusters only."""
     kept = {field: getattr(running, field) for field in _FIELDS.values() if field not in cluster.group_settings}
+    kept["mysqld"] = running.mysqld | cluster.settings.mysqld
     if not cluster.names_when_slow:
         kept["when_slow"] = running.when_slow
     named = "" if running.durability == "async" else cluster.acknowledge_from

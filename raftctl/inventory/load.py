@@ -20,6 +20,7 @@ from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, Engine, MemberRole, Settings
 from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, default_heartbeat, times_of, with_times
+from raftctl.cluster.variables import PREFIX
 from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
@@ -36,6 +37,7 @@ from raftctl.inventory.model import (
     InventoryHost,
     SSHAccess,
 )
+from raftctl.inventory.mysqld_settings import changed_variables, hint_for_variable, mysqld_settings
 from raftctl.inventory.notify_settings import masked, notify_settings
 from raftctl.inventory.sources import read_inventory
 from raftctl.inventory.ssh_access import ssh_access
@@ -207,6 +209,9 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
     values |= changes
+    values = {name: value for name, value in values.items() if not str(name).startswith(PREFIX)}
+    of_mysqld = {name.removeprefix(PREFIX): value for name, value in changes.items() if name not in values}
+    running = msgspec.structs.replace(running, mysqld=changed_variables(running.mysqld, of_mysqld, (*where, "mysqld")))
     if is_unset(values["vip.address"]) and values["vip.interface"] == running.vip_interface:
         values["vip.interface"] = None  # it goes with the address
     for name, value in values.items():
@@ -217,7 +222,8 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
             fault((*where, *name.split(".")), "is a setting that bootstrap checks and copies to the hosts", hint=hint)
         if name not in known and name not in SETTINGS:
             refuse_group_setting(where, name)
-            hint = suggestion(name, known)
+            group, _, key = name.partition(".")
+            hint = hint_for_variable(key) if group == "mysql" else suggestion(name, known)
             fault((*where, *name.split(".")), "is not a setting that can change while the cluster runs", hint=hint)
         if value == "":
             fault((*where, *name.split(".")), "has no value")
@@ -241,7 +247,7 @@ def _changeable(engine: Engine) -> dict[str, str]:
 
 
 def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...]) -> None:
-    group, _, key = name.rpartition(".")
+    group, _, key = name.partition(".") if name.startswith(PREFIX) else name.rpartition(".")
     if group:
         section[group] = dict(mapping(section.get(group), (*where, group))) | {key: value}
     else:
@@ -254,6 +260,7 @@ def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str,
     values["failover.max_outage"] = settings.max_outage or None
     values["rebuild.max_bandwidth"] = f"{settings.rebuild_max_bandwidth}M" if settings.rebuild_max_bandwidth else None
     values |= {name: None for name, value in values.items() if value == ""}
+    values |= {PREFIX + name: value for name, value in settings.mysqld.items()}
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
 
 
@@ -307,7 +314,8 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
         user=mysql.text("admin_user", "root", pattern=r"[^\x00-\x1f\x7f]{1,32}", form="a user name"),
         password_file=mysql.absolute_path("admin_password_file", ""),
     )
-    mysql.done()
+    for key in sorted(mapping(top.unchecked("mysql"), ()).keys() - mysql.known):
+        mysql.fault(key, "is not a setting", hint=f"{suggestion(key, mysql.known)} ({hint_for_variable(key)})")
     raft, failover = top.section("raft"), top.section("failover")
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
     hosts = tuple(_host(host, name, tree, path, defaults) for host in tree.hosts_of(name))
@@ -345,6 +353,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
             heartbeat_interval=raft.duration(
                 "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
             ),
+            mysqld=mysqld_settings(top),
             **group,
             **_vip_settings(top),
         ),

@@ -14,7 +14,7 @@ from raftctl.inventory.model import ClusterInventory
 
 PLAYBOOK_VARIABLES: Final = ("raftctl_cluster", "raftctl_command")
 _OF_THE_CLUSTER: Final = ("engine", "durability", "failover", "hooks", "monitoring", "group", "notify", "backup")
-_COMMON_NAMES: Final = ("mysql", "monitoring", "hooks", "vip", "notify", "backup")  # other roles use these too
+_COMMON_NAMES: Final = ("mysql", "mysqld", "monitoring", "hooks", "vip", "notify", "backup")  # other roles use them
 _CONNECTION: Final = (
     *("ansible_host", "ansible_port", "ansible_user", "ansible_connection", "ansible_become"),
     *("ansible_ssh_host", "ansible_ssh_port", "ansible_ssh_user", "ansible_python_interpreter"),

@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from raftctl import untrusted_files
+from raftctl.cluster.variables import canonical
 from raftctl.durable_file import sync_directory, write_durably
 from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
@@ -33,7 +35,13 @@ _CLONED, _SAVED = ".#clone", ".#clone_save"
 def remove_unsafe_settings(files: ServerFiles) -> list[str]:
     """Remove UNSAFE_AT_START from the file of a stopped mysqld, and return the names that it had.
 
-    The controller removes them from a running server within a second. This is for a mysqld that ended before that.
+    The controller removes them from a running server within a second. This is for a mysqld that ended before that."""
+    return change_persisted(files, dict.fromkeys(UNSAFE_AT_START))
+
+
+def change_persisted(files: ServerFiles, values: Mapping[str, str | None]) -> list[str]:
+    """Replace values in the file of a stopped mysqld; None removes one. Return the names that have changed.
+
     Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html
     Only for a process with one thread. Raises OSError, and ValueError if the file is no JSON."""
     path = Path(files.datadir, PERSISTED_FILE)
@@ -43,18 +51,27 @@ def remove_unsafe_settings(files: ServerFiles) -> list[str]:
         return []
     except RecursionError:
         raise ValueError(f"{path} is nested too deeply") from None
-    if removed := _remove(content, depth=2):
+    if changed := _change(content, values, depth=2):
         with untrusted_files.acting_as(files.owner):
             write_durably(path, json.dumps(content, ensure_ascii=False).encode(), mode=0o600)
-    return sorted(removed)
+    return sorted(changed)
 
 
-def _remove(section: Any, *, depth: int) -> list[str]:
+def _change(section: Any, values: Mapping[str, str | None], *, depth: int) -> list[str]:
     """The variables are in sections. Before MySQL 8.0.29, one section is inside the other."""
     if not isinstance(section, dict) or depth < 0:
         return []
-    removed = [name for name in UNSAFE_AT_START if section.pop(name, None) is not None]
-    return removed + [name for inner in section.values() for name in _remove(inner, depth=depth - 1)]
+    changed = []
+    for name, inner in list(section.items()):
+        if canonical(name) not in values:
+            changed += _change(inner, values, depth=depth - 1)
+        elif (value := values[canonical(name)]) is None:
+            del section[name]
+            changed.append(name)
+        elif isinstance(inner, dict) and inner.get("Value") != value:
+            inner["Value"] = value
+            changed.append(name)
+    return changed
 
 
 def remove_clone_leftovers(files: ServerFiles) -> list[str]:

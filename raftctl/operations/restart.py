@@ -19,7 +19,9 @@ from raftctl.client.api import CallError
 from raftctl.client.catching_up import CatchUp
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster
 from raftctl.client.mysql_login import log_in, own_endpoint
+from raftctl.client.variables import wait_for_reports
 from raftctl.client.waiting import CALL_SECONDS, on_all
+from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import SwitchoverRequest
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.logs import LogLine, parse_file, read_logs
@@ -43,6 +45,7 @@ _POLL_SECONDS: Final = 0.5
 _FIRST_CATCH_UP_SECONDS: Final = 30.0  # before anything has changed
 _FIRST_TROUBLE_SECONDS: Final = 3.0
 _TROUBLE_SECONDS: Final = 60.0
+_TAKE_BACK_SECONDS: Final = 30.0
 _HOST_SECONDS: Final = 30.0
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
@@ -72,11 +75,14 @@ class RollingRestart:
         self.done: list[str] = []
         self.left: list[str] = []
 
-    def prepare(self, typed: Sequence[str], progress: Progress) -> list[Step]:
-        """Check the cluster and the hosts, and change nothing."""
+    def prepare(self, typed: Sequence[str], progress: Progress, *, only_pending: bool = False) -> list[Step]:
+        """Check the cluster and the hosts, and change nothing. With `only_pending`, there may be no step."""
         cluster = self._cluster
         status = cluster.require_quorum(self._status_seconds)
         names = [cluster.inventory.full_name(name, (row.name for row in status.members)) for name in typed]
+        if only_pending and not (names := restart_plan.pending(status, names)):
+            self.primary = status.primary
+            return []
         plan = restart_plan.plan_restart(status, names)
         if not plan.down:
             self.left = list(plan.names)
@@ -139,10 +145,18 @@ class RollingRestart:
 
     def _restart(self, name: str) -> None:
         self._turn = name
-        self._servers[name].restart(
-            answers=partial(self._answers, name), timeout=self._timeout, progress=self._progress
-        )
+        server, before = self._servers[name], self._facts(name)
+        told = before.report.variables if before else None
+        tried = sorted(told.pending.keys() - told.fatal) if told else []
+        try:
+            server.restart(answers=partial(self._answers, name), timeout=self._timeout, progress=self._progress)
+        except RaftctlError as error:  # systemd reports the first attempt, and then makes another
+            if tried:
+                error.add_note(f"if it starts without the new {', '.join(tried)}, raftctl takes that back by itself")
+            raise
         self.done.append(self.left.pop(0))
+        if before and tried:
+            self._require_applied(name, tried, before.state.settings.mysqld)
         self._progress(f"{name} is back, and catches up")
         if name == self.primary:  # its group has elected another one
             self.primary = self._wait_until_healthy(self._progress, Deadline(self._timeout), _TROUBLE_SECONDS).primary
@@ -150,12 +164,36 @@ class RollingRestart:
     def _status(self) -> ClusterStatus:
         return self._cluster.status(self._status_seconds)
 
-    def _answers(self, name: str, seconds: float) -> bool:
+    def _facts(self, name: str) -> MemberFacts | None:
         try:
-            facts = self._cluster.ask(self._cluster.inventory.host(name).member, CALL_SECONDS)
+            return self._cluster.ask(self._cluster.inventory.host(name).member, CALL_SECONDS)
         except CallError:
-            return False
-        return restart_plan.has_restarted(facts, seconds)
+            return None
+
+    def _answers(self, name: str, seconds: float) -> bool:
+        facts = self._facts(name)
+        return facts is not None and restart_plan.has_restarted(facts, seconds)
+
+    def _require_applied(self, name: str, tried: Sequence[str], wanted: Mapping[str, str]) -> None:
+        """No further member restarts unless this one runs with the new values. The controllers take them back."""
+        failed, outcome = list(tried), "`raftctl config show` says what is still pending"
+        for _ in Deadline(_TAKE_BACK_SECONDS).tries(_POLL_SECONDS):
+            if (facts := self._facts(name)) is None or (told := facts.report.variables) is None:
+                continue
+            if taken := [one for one in tried if facts.state.settings.mysqld.get(one) != wanted.get(one)]:
+                wait_for_reports(self._cluster.api, facts.state.members, facts.state.settings_number)
+                failed, outcome = taken, "the change is taken back, and it runs as before"
+                break
+            if not (failed := [one for one in tried if one in told.pending]):
+                return
+        error = RefusedError(
+            f"the mysqld of {name} did not start with the new {', '.join(failed)}",
+            reason="setting-not-applied",
+            causes=self._servers[name].new_errors(),
+            hint=f"see `raftctl logs {name}`, and set another value",
+        )
+        error.add_note(outcome)
+        raise error
 
     def _settle(self) -> ClusterStatus:
         """Wait until the cluster is healthy, and the restarted members have applied what was written until then."""
@@ -245,6 +283,7 @@ class Mysqld:
         self._host = located(host)
         self._services = services_of(self._host)
         self._error_log: str | None = None
+        self._old_errors: list[LogLine] = []
 
     def check(self, secrets: Secrets, *, is_down: bool) -> str | None:
         """Make sure that a restart would reach the running mysqld, and that it would accept its option files.
@@ -287,18 +326,23 @@ class Mysqld:
         """Restart mysqld and wait for the new process.
 
         `answers(seconds)`: whether a mysqld answers that has started within these seconds."""
-        known = self._logged_errors()
+        self._old_errors = self._logged_errors()
         try:
             self._restart(answers, timeout, progress)
         except HostError as cause:
             name = self._host.name
             hint = f"see `raftctl logs {name}`, and remove the cause"
-            new = dict.fromkeys(line.text for line in self._logged_errors() if line not in known)
-            logged = [f"its log: {text}" for text in list(new)[:_ERRORS_SHOWN]]
-            error = RaftctlError(f"the mysqld of {name} has not come back", causes=[cause, *logged], hint=hint)
+            error = RaftctlError(
+                f"the mysqld of {name} has not come back", causes=[cause, *self.new_errors()], hint=hint
+            )
             if self._error_log and not self._host.services:
                 error.add_note(f"its error log is {self._error_log}")
             raise error from None
+
+    def new_errors(self) -> list[str]:
+        """Return the first errors that mysqld has logged since `restart` began."""
+        new = dict.fromkeys(line.text for line in self._logged_errors() if line not in self._old_errors)
+        return [f"its log: {text}" for text in list(new)[:_ERRORS_SHOWN]]
 
     def _restart(self, answers: Callable[[float], bool], timeout: float, progress: Progress) -> None:
         began, deadline = time.monotonic(), Deadline(timeout)

@@ -78,6 +78,12 @@ def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
     return Plan(tuple(name for name in chosen if name not in skipped), status.primary, down, skipped)
 
 
+def pending(status: ClusterStatus, names: Sequence[str]) -> list[str]:
+    """Return those of `names`, or of all members, on which a setting waits for a restart. Raises as `plan_restart`."""
+    waiting = [row.name for row in _members(status) if row.mysql and row.mysql.restart_pending]
+    return [name for name in plan_restart(status, names).names if name in waiting] if names else waiting
+
+
 def is_lost_non_voter(status: ClusterStatus, name: str) -> bool:
     row = next((row for row in status.members if row.name == name and _is_optional(row)), None)
     if row is None or row.mysql is None:

@@ -298,15 +298,16 @@ def _host_variables(directory: Path, layout: Layout, member: SandboxMember) -> d
 def _nested(settings: Mapping[str, str]) -> dict[str, Any]:
     """Turn {"failover.cooldown": "5s"} into {"failover": {"cooldown": "5s"}}.
 
-    Values are parsed as YAML, except paths."""
+    Values are parsed as YAML, except paths and MySQL's variables."""
     result: dict[str, Any] = {}
     for key, value in settings.items():
-        *sections, last = key.split(".")
+        is_variable = key.startswith("mysqld.")
+        *sections, last = key.split(".", 1 if is_variable else -1)
         target = result
         for section in sections:
             target = target.setdefault(section, {})
             if not isinstance(target, dict):
                 raise UsageError(f"--set {key} conflicts with the value given for `{section}`", hint="omit one of them")
         is_path = key in _PATHS and value.startswith("/")
-        target[last] = value if is_path else parse_yaml(value.encode(), name=f"--set {key}")
+        target[last] = value if is_path or is_variable else parse_yaml(value.encode(), name=f"--set {key}")
     return result

@@ -37,6 +37,7 @@ from raftctl.status.model import (
     RaftRow,
     VipRow,
 )
+from raftctl.status.variables import pending_variables, variable_issues
 from raftctl.status.verdicts import Verdicts, judge_members
 
 Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], FaultTolerance]
@@ -75,7 +76,7 @@ def build_status(
     issues += (
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
-    issues += slow_failover(state, tolerance.forecast)
+    issues += slow_failover(state, tolerance.forecast) + tuple(variable_issues(evidence))
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -209,7 +210,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         row,
         connections=seen.connections,
         connections_max=seen.connections_max or None,
-        restart_pending=seen.restart_pending,
+        restart_pending=seen.restart_pending + pending_variables(evidence, name),
         backlog=None if row.state == MySQLState.REBUILDING else seen.backlog.count(),
         error=row.error or _group_error(seen),
         applier_running=False if _group_error(seen) else None,

@@ -22,7 +22,7 @@ class Topic(enum.StrEnum):
     LAG = "lag"
     CONTROLLERS = "controllers"
     BACKUP = "backup"
-    AVAILABILITY = "availability"  # all but `backup`, the forecast and slow members
+    AVAILABILITY = "availability"  # all but `backup`, the forecast, slow members and differing variables
 
 
 class Urgency(enum.Enum):
@@ -483,6 +483,25 @@ class IssueCode(enum.StrEnum):
         begun="a failover would take too long",
         ended="a failover would no longer take too long",
         alert_after="1m",
+    )
+    CANNOT_SERVE = Entry(
+        "cannot-serve",
+        meaning="as the primary, this member would turn applications away: it allows fewer connections than are open "
+        "now or smaller packets, or lacks an account that is in use. A failover may still promote it",
+        topics=(Topic.REPLICATION,),
+        is_about_speed=True,
+        manual="do what the line says; `raftctl config diff` shows all differences",
+        begun="{member} could not serve today's applications",
+        alert_after="5m",
+    )
+    SETTING_DIFFERS = Entry(
+        "setting-differs",
+        meaning="a `mysqld.NAME` setting is not in force on this member: somebody has changed the variable there, or "
+        "its mysqld refuses the value or does not start with it",
+        is_about_speed=True,
+        advice="see `raftctl config show`. Set the variable again with `raftctl config set`, to the same value or "
+        "another",
+        alert_after="5m",
     )
     PATH_FAILS = Entry(
         "path-fails",

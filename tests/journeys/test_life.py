@@ -67,13 +67,19 @@ def test_settings(journey: Journey, monkeypatch) -> None:
     def cooldown() -> str:
         return journey.run("config show")["settings"]["failover.cooldown"]
 
-    monkeypatch.setenv("VISUAL", a_program(journey.directory, 'sed -i "s/cooldown: 2s/cooldown: 7s/" "$1"', "editor"))
+    def slow_after() -> set[str]:
+        return {journey.sql(member, "SELECT @@GLOBAL.long_query_time") for member in journey.roles()}
+
+    monkeypatch.setenv(
+        "VISUAL", a_program(journey.directory, 'sed -i "s/cooldown: 2s/cooldown: 7s/; /^mysqld/d" "$1"', "editor")
+    )
     with journey.undisturbed():
-        journey.run("config set failover.cooldown=2s --yes")
+        journey.run("config set failover.cooldown=2s mysqld.long_query_time=2 --yes")
         journey.run("config edit --yes")
-        assert cooldown() == "7s"
+        assert (cooldown(), slow_after()) == ("7s", {"10.0"})
         journey.run("config undo --yes")
-        assert cooldown() == "2s"
+        assert (cooldown(), slow_after()) == ("2s", {"2.0"})
+        assert journey.run("config diff")["variables"] == []
 
 
 @stage("switchover")

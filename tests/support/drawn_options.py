@@ -224,7 +224,8 @@ def draw(seed: int, version: tuple[int, int, int], knows: Callable[[str], bool])
     primary, odd_one = dice("primary").choice(NAMES), dice("odd one").choice(NAMES)
     common = dict(some(_TUNING, 0.6) + some(_POLICY, 0.5) + some(_AT_INITIALIZE, 0.15))
     own: dict[str, Options] = {name: [("server_id", str(330600 + n))] for n, name in enumerate(NAMES)}
-    own[odd_one] += some(_TUNING, dice("differs").choice([0, 0.1]), "own ")
+    may_differ = {name: values for name, values in _TUNING.items() if name != "max_allowed_packet"}  # `cannot-serve`
+    own[odd_one] += some(may_differ, dice("differs").choice([0, 0.1]), "own ")
     if has_obstacle := dice("obstacle").random() < 0.15:
         name = dice("which obstacle").choice(sorted(_OBSTACLES))
         past = Past.EMPTY  # replication would not run

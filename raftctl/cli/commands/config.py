@@ -52,8 +52,10 @@ def show(options: Options) -> None:
     """Show the current settings, and how they differ from the inventory.
 
     Example: raftctl config show"""
+    from raftctl.cli.commands import config_mysqld
     from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import has_inventory
+    from raftctl.client.wording import pending_restarts
     from raftctl.inventory.group_settings import with_kept
     from raftctl.inventory.load import as_written
     from raftctl.planner.switch_back import is_away, is_overruled
@@ -64,11 +66,15 @@ def show(options: Options) -> None:
     listed = running
     if has_inventory(cluster.inventory):
         listed = as_written(with_kept(cluster.inventory, state.settings), state.engine)
+    running |= dict.fromkeys(sorted(listed.keys() - running.keys()))
     live = _group_settings(cluster, state, options)
+    variables, now = config_mysqld.in_force(cluster, state, options), cluster.status(options.timeout)
     if options.output is not Output.TABLE:
         differs = [name for name in running if running[name] != listed[name]]
         number = state.settings_number
         value = {"number": number, "settings": running, "inventory": listed, "differs": differs, "live": live}
+        pending = {row.name: row.mysql.restart_pending for row in now.members if row.mysql}
+        value |= {"variables": variables, "restart_pending": {name: one for name, one in pending.items() if one}}
         if state.settings.failover_prefer_zone:
             value["switches_back"] = not is_overruled(state)
         emit(value, options.output)
@@ -88,9 +94,28 @@ def show(options: Options) -> None:
         values = {name: _on_members(name, live) for name in names}
         shown = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
         screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], shown, screen.width))
+    if variables:
+        config_mysqld.show_values(variables)
+    for text in pending_restarts(now):
+        line(text)
     if is_away(state):
         line(_way_back(state))
     line(f"number of changes since the cluster was bootstrapped: {state.settings_number}")
+
+
+@app.command("diff")
+@with_options
+def diff(options: Options) -> None:
+    """Show the MySQL variables in which the members differ.
+
+    Leaves out those that must differ: identities, addresses, paths, and what follows from a member's role.
+
+    Example: raftctl config diff"""
+    from raftctl.cli.commands.config_mysqld import show_differences
+    from raftctl.client.cluster import open_cluster
+
+    cluster = open_cluster(options)
+    show_differences(cluster, _state(cluster, options), options)
 
 
 @app.command("set")
@@ -104,6 +129,9 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
     write the new values into it yourself.
+
+    mysqld.NAME=VALUE sets a MySQL variable on all members, written as in my.cnf. If it needs a restart, run
+    `raftctl restart --pending` afterwards. mysqld.NAME=unset gives each member its earlier value back.
 
     A change to or from durability=zone returns when it is in force. durability_policy follows its default then, unless
     you have chosen one. failover.prefer_zone=none removes the preference. Setting the same zone again brings the
@@ -137,7 +165,7 @@ def undo(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
             raise RefusedError(
                 "the settings have never been changed", reason="nothing-to-do", hint="see `raftctl config show`"
             )
-        return as_written(state.settings_before, state.engine)
+        return _without_variables(state) | as_written(state.settings_before, state.engine)
 
     _change(options, before, dry_run=dry_run, yes=yes)
 
@@ -161,9 +189,16 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
             raise UsageError("the edited text contains no settings", hint="keep the form `name: value` on each line")
         if found.get("durability_policy") == state.settings.durability_policy:
             del found["durability_policy"]  # an untouched line names no policy
-        return found
+        return _without_variables(state, but=found) | found
 
     _change(options, edited, dry_run=dry_run, yes=yes)
+
+
+def _without_variables(state: ClusterState, but: Collection[object] = ()) -> dict[str, Any]:
+    """Return the changes that unset the MySQL variables."""
+    from raftctl.cluster.variables import PREFIX, canonical
+
+    return dict.fromkeys({PREFIX + name for name in state.settings.mysqld} - {canonical(str(key)) for key in but})
 
 
 def _in_editor(text: bytes) -> bytes:
@@ -185,6 +220,7 @@ def _in_editor(text: bytes) -> bytes:
 
 def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = ()) -> None:
     """`named`: the settings to put in force, also if they have these values already."""
+    from raftctl.cli.commands.config_mysqld import VariableChange
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import require_administrator
     from raftctl.client.waiting import wait_until_synced
@@ -207,12 +243,16 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: C
         from raftctl.cli.commands import config_vip
 
         plan += config_vip.consequences(cluster.inventory, state, settings)
+    is_for_log = bool(plan) or settings.mysqld != old.mysqld
+    variables = VariableChange(cluster, now, state, settings.mysqld, named)
+    plan = variables.plan() + plan
     question = f"Change these settings of {cluster.name}?"
     if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
         return
+    plan += variables.try_out()
     if moves_vip and settings.vip_address:
         config_vip.tell_interfaces(cluster.inventory, state)
-    if plan:
+    if is_for_log:
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
         if "failover.prefer_zone" in named and settings != old:
@@ -224,7 +264,8 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: C
         late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
     version = max(state.cluster_version, version_for(state, settings))
     value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}
-    result(plan or [UNCHANGED], value | ({"waits_for": missing} if missing else {}), options.output)
+    lines, fields = variables.finish(state.settings_number + (settings != old), options.timeout)
+    result(plan + lines or [UNCHANGED], value | fields | ({"waits_for": missing} if missing else {}), options.output)
     if missing:
         warn(f"durability is {settings.durability}, but not yet in force: {missing}. See `raftctl status`")
     if late:
@@ -382,9 +423,8 @@ def _on_members(setting: str, live: Mapping[str, Mapping[str, str]]) -> list[str
 
 
 def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
-    return [
-        f"{name}: {_text(before[name])} -> {_text(value)}" for name, value in after.items() if value != before[name]
-    ]
+    names = (name for name in after if not name.startswith("mysqld.") and after[name] != before[name])
+    return [f"{name}: {_text(before[name])} -> {_text(after[name])}" for name in names]
 
 
 def _text(value: object) -> str:
@@ -392,7 +432,10 @@ def _text(value: object) -> str:
 
 
 def _parsed(changes: Mapping[str, str]) -> dict[str, Any]:
-    """Parse the values as YAML, like the inventory does."""
+    """Parse the values as YAML, like the inventory does. Those of MySQL stay text."""
     from raftctl.inventory.yaml_file import parse_yaml
 
-    return {name: parse_yaml(text.encode(), name=f"the value of {name}") for name, text in changes.items()}
+    return {
+        name: text if name.startswith("mysqld.") else parse_yaml(text.encode(), name=f"the value of {name}")
+        for name, text in changes.items()
+    }

@@ -14,7 +14,7 @@ from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.client.selection import Via
-from raftctl.errors import RaftctlError, UsageError
+from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.operations.restart import RollingRestart
@@ -23,10 +23,13 @@ Names = Annotated[
     list[str] | None,
     typer.Argument(metavar="NAME...", autocompletion=members, help="Restart only these members [default: all]."),
 ]
+Pending = Annotated[bool, typer.Option("--pending", help="Restart only the members on which a setting waits for that.")]
 
 
 @with_options
-def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes: Yes = False) -> None:
+def restart(
+    options: Options, names: Names = None, pending: Pending = False, dry_run: DryRun = False, yes: Yes = False
+) -> None:
     """Restart mysqld on one member after the other.
 
     The primary comes last, after one switchover. Each member must catch up before the next one restarts. Stops if the
@@ -48,7 +51,11 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
     with operation(cluster.inventory, "restart", dry_run=dry_run) as runner:
         rolling = RollingRestart(cluster, runner.progress, timeout=options.timeout)
         with shown(lines=False) as progress:
-            steps = rolling.prepare(names or (), progress)
+            steps = rolling.prepare(names or (), progress, only_pending=pending)
+        if not steps:
+            idle = {"restarted": [], "primary": rolling.primary, "before": rolling.primary, "seconds": 0.0, "plan": []}
+            result(["nothing to do: no setting waits for a restart"], idle, options.output)
+            return
         question = f"Restart mysqld on {', '.join(rolling.left)}?"
         if not approved(question, plan_of(steps), options.output, dry_run=dry_run, yes=yes):
             return
@@ -82,6 +89,8 @@ def restart(options: Options, names: Names = None, dry_run: DryRun = False, yes:
 def _add_way_on(error: RaftctlError, rolling: RollingRestart, options: Options, *, returns: bool) -> None:
     """Add to `error` how far the run has come, and how to continue."""
     error.add_note(f"restarted: {', '.join(rolling.done) or 'none'}; left: {', '.join(rolling.left) or 'none'}")
+    if isinstance(error, RefusedError) and error.reason == "setting-not-applied":
+        return
     then = f"Then continue with `{command_for(rolling.left, options)}`" if rolling.left else "No restart is left to do"
     if returns:
         then += ". Afterwards set failover.prefer_zone again, or the primary may stay outside that zone"

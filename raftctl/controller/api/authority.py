@@ -54,6 +54,8 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "GET /v1/status": READERS,
     "GET /v1/history": READERS,
     "GET /v1/explain": READERS,
+    "GET /v1/variables": READERS,
+    "POST /v1/variables": ADMINISTRATOR_ONLY,
     "POST /v1/switchover": OPERATORS,
     "POST /v1/failover": OPERATORS,  # `accept_data_loss` is for the administrator
     "POST /v1/pause": OPERATORS,

@@ -37,6 +37,7 @@ from raftctl.cluster.request_bodies import (
     SettingsRequest,
     SwitchoverRequest,
     UndrainRequest,
+    VariablesRequest,
 )
 from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
 from raftctl.cluster.zones import by_zone
@@ -59,6 +60,8 @@ from raftctl.controller.coordination.messages import (
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.variables import VariablesWatch
+from raftctl.errors import MySQLError
 from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.migrations.old_names import todays_body, with_old_fields
@@ -116,6 +119,8 @@ class Api:
                 web.get("/v1/status", self.status),
                 web.get("/v1/history", self.history),
                 web.get("/v1/explain", self.explain),
+                web.get("/v1/variables", self.variables),
+                web.post("/v1/variables", self.variables),
                 *(web.post(path, self._plans(kind)) for path, kind in PLANNED.items()),
                 web.post("/v1/pause", self._commits(PauseRequest, _pause)),
                 web.post("/v1/resume", self._commits(PauseRequest, lambda r: c.ResumeFailover(by=r.by))),
@@ -251,6 +256,18 @@ class Api:
             access.validity, now_ms=node.log.now_ms(), authorities=authorities(node.certificates.contexts.api)
         )
         return _json(access.AccessList(self._position(), listed, {name: judge(one) for name, one in listed.items()}))
+
+    async def variables(self, request: web.Request) -> web.Response:
+        """Each member answers for its own mysqld, also a POST."""
+        _refuse_parameters(request)
+        body = await read_body(request, VariablesRequest) if request.method == "POST" else None
+        if self._node.reconciler is None:
+            return _answer(409, reason="not-a-data-member", text="a witness has no mysqld")
+        watch = self._node.reconciler.watcher(VariablesWatch)
+        try:
+            return _json(await watch.serve(body) if body else await watch.read())
+        except (MySQLError, OSError) as error:
+            return _answer(409, reason="mysqld-refuses", text=str(error))
 
     async def explain(self, request: web.Request) -> web.Response:
         """Predict the loss of `?member=NAME` or `?zone=NAME`; by default the primary. Only the leader answers."""

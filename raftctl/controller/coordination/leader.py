@@ -46,6 +46,7 @@ from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.switch_back import planned_stop, renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
+from raftctl.planner.variables import refuse_variables, take_back
 from raftctl.planner.view import ClusterView
 from raftctl.planner.zone_settings import refuse_zones
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
@@ -241,7 +242,7 @@ class Leader:
             self._log_why_away(state, view)
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
-            if command := verdict.command or self._log.expired():
+            if command := verdict.command or self._log.expired() or take_back(state, view):
                 await self._propose(command)
             successors = next_leaders(state, view, verdict)
             if not (successors or command):
@@ -376,6 +377,8 @@ async def commit(log: ClusterLog, command: AnyCommand, view: Callable[[], Cluste
     state, version = log.state, command.needs_version
     if isinstance(command, ChangeSettings):
         if refusals := refuse_change(state, command.settings) or refuse_zones(state, command.settings):
+            return refused(refusals)
+        if refusals := refuse_variables(state, command.settings):
             return refused(refusals)
         version = version_for(state, command.settings)
         if (command.replaces, command.settings) == (state.settings_number, asked_for(state)):

@@ -35,6 +35,7 @@ from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
+from raftctl.controller.watchers.clientele import ClienteleWatch
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
@@ -50,6 +51,7 @@ from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.session_drain import SessionDrain
 from raftctl.controller.watchers.unsynced import RelayLogWatch
+from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest
 from raftctl.mysql.connection.errors import LockWaitTimeout
@@ -94,6 +96,8 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     RehearsalWatch,
     high_water.HighWaterWatch,
     KeptDataWatch,
+    VariablesWatch,
+    ClienteleWatch,
     ScheduledEventsWatch,
     BackupWatch,
     BinlogExpiryWatch,
@@ -185,6 +189,8 @@ class MysqldReconciler:
             unanswered_seconds=self.observer.unanswered_seconds,
             gauges=self.watcher(GaugeWatch).for_report,
             schema_change=self.watcher(GaugeWatch).schema_change,
+            variables=self.watcher(VariablesWatch).report,
+            clientele=self.watcher(ClienteleWatch).report,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),

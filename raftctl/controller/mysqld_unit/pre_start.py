@@ -26,6 +26,7 @@ from raftctl import untrusted_files
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.events import Event
 from raftctl.controller import kept_files
+from raftctl.controller.mysqld_unit import new_values
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start_protocol import (
     AddHistory,
@@ -92,6 +93,7 @@ class PreStartCheck:
         with unacknowledged.held_down(files):
             is_kept = self._keep(files)
             self._remove_persisted(files)
+            self._withhold_new_values(files)
             mark = self._directory / protocol.NEW_UUID
             rebuilt = clone_mark.count_start(self._directory)
             self._remove_clone_leftovers(files, is_rebuilt=rebuilt)
@@ -128,6 +130,13 @@ class PreStartCheck:
                 self._print(f"must start read-only and without replication: removed the persisted {', '.join(names)}")
         except (OSError, ValueError) as error:  # `_starts_read_only` then tells the controller
             self._print(f"may have persisted settings that are unsafe: {error}")
+
+    def _withhold_new_values(self, files: ServerFiles) -> None:
+        try:
+            if names := new_values.withhold(self._directory, files):
+                self._print(f"has crashed or failed to start, so it does without the new {', '.join(names)}")
+        except (OSError, ValueError) as error:
+            self._print(f"may have new values with which it cannot start: {error}")
 
     def _remove_clone_leftovers(self, files: ServerFiles, *, is_rebuilt: bool) -> None:
         try:

@@ -36,6 +36,7 @@ READING = {
     "backup list",
     "backup find",
     "config show",
+    "config diff",
     "member list",
     "generate haproxy",
     "generate prometheus",

@@ -83,6 +83,8 @@ ROUTES = {
     "GET /v1/status": READERS,
     "GET /v1/history": READERS,
     "GET /v1/explain": READERS,
+    "GET /v1/variables": READERS,
+    "POST /v1/variables": {"administrator"},
     "POST /v1/switchover": OPERATORS,
     "POST /v1/failover": OPERATORS,
     "POST /v1/pause": OPERATORS,

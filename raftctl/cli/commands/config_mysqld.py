@@ -1,0 +1,126 @@
+"""The parts of `raftctl config` that concern MySQL's variables."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from raftctl.cli.app import Output
+from raftctl.cli.confirmation import warn
+from raftctl.cli.options import Options
+from raftctl.cli.views.render import Cell, Column, console, emit, line, table
+from raftctl.client import variables
+from raftctl.client.cluster import Cluster
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.request_bodies import VariablesRequest
+from raftctl.cluster.state import ClusterState
+from raftctl.cluster.variables import PREFIX, Variable, canonical, changes, differences, whole_number
+from raftctl.errors import NoQuorumError, RefusedError, of_member
+from raftctl.status.model import ClusterStatus
+
+READ_SECONDS = 6.0
+
+
+class VariableChange:
+    """What one command does to the shared variables. `named`: keys to set again where a DBA has changed them."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        now: ClusterStatus,
+        state: ClusterState,
+        after: Mapping[str, str],
+        named: Collection[str],
+    ) -> None:
+        self._api, self._state, before = cluster.api, state, state.settings.mysqld
+        rows = {row.name: row.mysql for row in now.members if row.mysql and row.raft.state and row.leader_contact}
+        working = [name for name, row in rows.items() if row.state in (MySQLState.PRIMARY, MySQLState.REPLICA)]
+        self._working = {name: state.members[name] for name in working if name in state.members}
+        self._sessions = max((row.connections or 0 for row in rows.values()), default=0)
+        self._changes = changes(before, after)
+        self._new = {name: value for name, value in after.items() if before.get(name) != value}
+        same = {canonical(key.removeprefix(PREFIX)) for key in named if key.startswith(PREFIX)} - self._new.keys()
+        reports = variables.wait_for_reports(self._api, self._working, 0) if same & after.keys() else {}
+        differing = {name for told in reports.values() for name in told.differing}
+        self._again = {name: after[name] for name in sorted(same & differing & after.keys())}
+
+    def plan(self) -> list[str]:
+        """Let every working member check the values, which changes nothing. Raises RefusedError."""
+        lines = [f"{key}: {change}" for key, change in self._changes.items()]
+        lines += [f"{PREFIX}{name}: {value} again, where it differs" for name, value in self._again.items()]
+        if not (values := self._new | self._again):
+            return lines
+        if not self._working:
+            raise RefusedError("no mysqld can check the values", reason="not-healthy", hint="see `raftctl status`")
+        if 0 < (whole_number(values.get("max_connections", "")) or 0) <= self._sessions:
+            text = f"a member has {self._sessions} sessions, so this max_connections would shut replicas out"
+            raise RefusedError(text, reason="invalid-settings", hint="choose more, or close sessions first")
+        answers = variables.ask(self._api, self._working, VariablesRequest(values=values))
+        later = sorted({name for answer in answers for name in answer["needs_restart"]})
+        return lines + [f"{name} needs a restart of mysqld" for name in later]
+
+    def try_out(self) -> list[str]:
+        """Give one replica the new values for a moment, and say what MySQL makes of them. Raises RefusedError."""
+        replicas = [name for name in self._working if name != self._state.primary and self._new]
+        chosen = {name: self._working[name] for name in replicas[-1:]}
+        answers = variables.ask(self._api, chosen, VariablesRequest(values=self._new, action="try")) if chosen else []
+        return [f"MySQL sets {name} to {value}" for answer in answers for name, value in answer["made"].items()]
+
+    def finish(self, number: int, timeout: float | None) -> tuple[list[str], dict[str, Any]]:
+        """Wait for the members to follow the settings with this `number`. Return lines and fields for the result."""
+        if not (self._changes or self._again):
+            return [], {}
+        if self._again:
+            variables.ask(self._api, self._working, VariablesRequest(values=self._again, action="renew"))
+        reports = variables.wait_for_reports(self._api, self._working, number, timeout or variables.SET_SECONDS)
+        for name, told in reports.items():
+            for why in told.differing.values():
+                warn(f"{name}: {why}. See `raftctl status`")
+        late = [name for name, member in self._state.members.items() if member.mysql and name not in reports]
+        pending = {name: sorted(told.pending) for name, told in reports.items() if told.pending}
+        lines = [f"{name} gets the change as soon as it can" for name in late]
+        lines += [f"restart pending on {', '.join(pending)}: run `raftctl restart --pending`"] if pending else []
+        return lines, {"restart_pending": pending, "not_yet_set": late}
+
+
+def read(cluster: Cluster, state: ClusterState, options: Options) -> tuple[dict[str, dict[str, Variable]], list[str]]:
+    """Return each mysqld's variables, and a line for each that does not tell them."""
+    members = {name: member for name, member in sorted(state.members.items()) if member.mysql}
+    answers = cluster.api.fetch_all(members, variables.PATH, options.timeout or READ_SECONDS, dict[str, Variable])
+    errors = [of_member(name, answer) for name, answer in answers.items() if isinstance(answer, str)]
+    return {name: answer for name, answer in sorted(answers.items()) if not isinstance(answer, str)}, errors
+
+
+def in_force(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, Variable]]:
+    """Return {shared variable: {member: its running value}}."""
+    found = read(cluster, state, options)[0] if state.settings.mysqld else {}
+    return {name: {m: own[name] for m, own in found.items() if name in own} for name in state.settings.mysqld}
+
+
+def show_differences(cluster: Cluster, state: ClusterState, options: Options) -> None:
+    found, errors = read(cluster, state, options)
+    if not found:
+        raise NoQuorumError("no member tells its variables", causes=errors, hint="see `raftctl status`")
+    for error in errors:
+        warn(f"not compared: {error}")
+    rows = differences(found)
+    if options.output is not Output.TABLE:
+        listed = [{"name": name, "values": {m: one.value for m, one in row.items()}} for name, row in rows.items()]
+        sources = {name: {m: one.source for m, one in row.items()} for name, row in rows.items()}
+        emit({"variables": listed, "sources": sources, "compared": list(found)}, options.output)
+    elif rows:
+        show_values(rows)
+    else:
+        line(f"no variable differs between {', '.join(found)}")
+
+
+def show_values(rows: Mapping[str, Mapping[str, Variable]]) -> None:
+    """Members with the same value from the same source share a line."""
+    cells = [
+        [Cell(text) for text in ("" if i else name, ", ".join(m for m in row if row[m] == one), one.value, one.source)]
+        for name, row in rows.items()
+        for i, one in enumerate(dict.fromkeys(row.values()))
+    ]
+    screen = console()
+    columns = [Column("VARIABLE"), Column("MEMBERS"), Column("IN MYSQLD", wraps=True), Column("FROM", wraps=True)]
+    screen.print(table(columns, cells, screen.width))

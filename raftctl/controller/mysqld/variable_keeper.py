@@ -1,0 +1,135 @@
+"""Give this host's mysqld the shared variables, and give back those that the log no longer has.
+
+Each value is set once, so what a DBA sets afterwards stays. `mysqld_unit/new_values.py` guards the next start."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from raftctl.cluster.variables import VariablesReport
+from raftctl.member_files.variables import LEDGER, STARTS, Ledger, Managed, Starts
+from raftctl.mysql import shared_variables as sql
+from raftctl.mysql.connection.client import Connection
+
+
+class VariableKeeper:
+    """For one thread at a time. The methods block, and raise MySQLError and OSError."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.managed = (LEDGER.load(directory) or Ledger()).variables
+
+    def note_start(self, conn: Connection) -> list[str]:
+        """If mysqld has started since the last call, record with what. Return the variables with which it failed."""
+        if (starts := STARTS.load(self._directory)) is None:
+            return []
+        running, stored = sql.running(conn), sql.persisted(conn)  # after the file: so its last attempt has succeeded
+        self._save({n: _after_start(n, one, starts, running.get(n), stored.get(n)) for n, one in self.managed.items()})
+        STARTS.remove(self._directory)
+        return [name for name in self.managed if starts.blames(name)]
+
+    def renew(self, names: Collection[str]) -> None:
+        """Let the next `converge` set these again."""
+        again = {name: replace(one, made=None, is_fatal=False) for name, one in self.managed.items() if name in names}
+        self._save(self.managed | again)
+
+    def converge(self, conn: Connection, wanted: Mapping[str, str], number: int, may_try: bool) -> VariablesReport:
+        """`may_try`: mysqld's next start may have values that it has never run with."""
+        running, stored = sql.running(conn), sql.persisted(conn)
+        differing = self._record(conn, wanted, running, stored)
+        for name in sql.in_order(self.managed.keys() - differing.keys()):
+            try:
+                if (one := self.managed[name]).made is None and one.needs_restart:
+                    self._prepare(conn, name, running[name], stored.get(name), may_try=may_try)
+                elif one.made is None:
+                    self._set(conn, name)
+                elif running[name] != one.made:
+                    differing[name] = f"{name} is {running[name]!r} instead of {one.made!r}: somebody has changed it"
+            except sql.Refused as error:
+                differing[name] = str(error)
+        self._save({name: one for name, one in self.managed.items() if one.value is not None or one.made is None})
+        waiting = {n: one for n, one in self.managed.items() if one.made is None and n not in differing}
+        fatal = {name: f"mysqld did not start with the new {name}" for name, one in waiting.items() if one.is_fatal}
+        pending = {name: one.started for name, one in waiting.items()}
+        return VariablesReport(number, pending, tuple(fatal), differing | fatal)
+
+    def _record(
+        self, conn: Connection, wanted: Mapping[str, str], running: Mapping[str, str], stored: Mapping[str, str]
+    ) -> dict[str, str]:
+        """Bring the ledger up to the log. Return why this server refuses a value."""
+        managed, refused = dict(self.managed), {}
+        for name in managed.keys() - running.keys():  # MySQL was upgraded, or a plugin is gone
+            sql.store(conn, name, None)
+            del managed[name]
+        for name in {*wanted, *managed}:
+            one, value = managed.get(name), wanted.get(name)
+            if one is not None and one.value == value:
+                continue
+            try:
+                needs_restart = managed[name].needs_restart if value is None else sql.check(conn, name, value, running)
+            except sql.Refused as error:
+                refused[name] = str(error)
+                continue
+            one = one or Managed(
+                value=value,
+                needs_restart=needs_restart,
+                original=sql.snapshot(conn, name),
+                original_persisted=stored.get(name),
+                started_persisted=stored.get(name),
+            )
+            managed[name] = replace(one, value=value, needs_restart=needs_restart, made=None, is_fatal=False)
+        self._save(managed)
+        return refused
+
+    def _set(self, conn: Connection, name: str) -> None:
+        one = self.managed[name]
+        self.renew([sql.COUPLED.get(name, "")])
+        if one.value is None:
+            sql.store(conn, name, _to_persist(name, one))
+            sql.restore(conn, one.original)
+        else:
+            sql.assign(conn, "PERSIST", name, _to_persist(name, one))
+        self._save(self.managed | {name: replace(one, made=sql.running(conn)[name])})
+
+    def _prepare(self, conn: Connection, name: str, running: str, stored: str | None, *, may_try: bool) -> None:
+        """Persist a value that needs a restart, or keep it out of the next start."""
+        one = self.managed[name]
+        value = _to_persist(name, one)
+        runs = one.value == one.started or sql.is_same(running, one.original[name] if value is None else value)
+        if not runs and (one.is_fatal or not may_try):
+            value = _typed(name, one, one.started_persisted)
+        if not sql.is_same(stored, value):
+            sql.store(conn, name, value)
+        if runs:
+            self._save(self.managed | {name: _proven(one, running, sql.persisted(conn).get(name))})
+
+    def _save(self, managed: dict[str, Managed]) -> None:
+        if managed != self.managed:
+            LEDGER.save(self._directory, Ledger(managed))
+            self.managed = managed
+
+
+def _after_start(name: str, one: Managed, starts: Starts, running: str | None, stored: str | None) -> Managed:
+    if name in starts.withheld:
+        return replace(one, made=None, is_fatal=one.needs_restart and starts.blames(name))
+    if sql.is_same(stored, _to_persist(name, one)) if one.needs_restart else sql.is_same(stored, one.made):
+        return _proven(one, running, stored) if one.needs_restart or running == one.made else replace(one, made=None)
+    # Either the file is gone with the data directory, or somebody has persisted another value, which stays.
+    is_pending = one.made is None and sql.is_same(stored, one.started_persisted)
+    made = None if stored is None else one.made
+    return one if is_pending else replace(one, made=made, started=None, started_persisted=stored)
+
+
+def _proven(one: Managed, running: str | None, stored: str | None) -> Managed:
+    return replace(one, made=running, started=one.value, started_persisted=stored, is_fatal=False)
+
+
+def _to_persist(name: str, one: Managed) -> sql.Value:
+    return _typed(name, one, one.original_persisted if one.value is None else one.value)
+
+
+def _typed(name: str, one: Managed, text: str | None) -> sql.Value:
+    return None if text is None else sql.typed(name, text, one.original[name])

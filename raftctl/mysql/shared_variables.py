@@ -1,0 +1,179 @@
+"""Read, check and set the variables that all members share. Each function raises MySQLError.
+
+Manual: https://dev.mysql.com/doc/refman/8.4/en/persisted-system-variables.html"""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import os
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from raftctl.cluster.variables import Variable, canonical, is_name, is_secret, whole_number, why_refused
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.variables import pairs
+
+Value = int | float | str | None
+
+SET_SECONDS: Final = 20.0
+# Setting the first may change the second.
+COUPLED: Final = {
+    "character_set_server": "collation_server",
+    "max_join_size": "sql_big_selects",
+    "innodb_io_capacity_max": "innodb_io_capacity",
+    "innodb_max_dirty_pages_pct": "innodb_max_dirty_pages_pct_lwm",
+}
+# InnoDB resizes these in the background, and takes no other value meanwhile.
+RESIZED: Final = ("innodb_buffer_pool_size", "innodb_redo_log_capacity")
+_ALLOCATED: Final = ("innodb_buffer_pool_size", "innodb_log_buffer_size", "key_buffer_size")
+_MEMORY_SHARE: Final = 0.9
+_FLAG_SETS: Final = ("optimizer_switch", "optimizer_trace", "optimizer_trace_features")
+_SWITCH: Final = {"1": "ON", "true": "ON", "on": "ON", "0": "OFF", "false": "OFF", "off": "OFF"}
+_READ_ONLY: Final = 1238  # ER_INCORRECT_GLOBAL_LOCAL_VAR
+_SOURCES: Final = {"COMPILED": "default", "DYNAMIC": "SET GLOBAL", "COMMAND_LINE": "command line"}
+# MySQL checks all assignments of a SET before it makes the first. So with this one at its end, a SET only checks.
+_STOP: Final = "SESSION completion_type = 'raftctl only checks'"
+
+
+class Refused(MySQLError):
+    """This server does not take the value."""
+
+
+def running(conn: Connection) -> dict[str, str]:
+    return pairs(conn, "SELECT VARIABLE_NAME, IFNULL(VARIABLE_VALUE, '') FROM performance_schema.global_variables")
+
+
+def persisted(conn: Connection) -> dict[str, str]:
+    return pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables")
+
+
+def with_sources(conn: Connection) -> dict[str, Variable]:
+    """Return all global variables but secrets and old spellings."""
+    source = "IF(VARIABLE_PATH = '' OR VARIABLE_SOURCE = 'DYNAMIC', VARIABLE_SOURCE, VARIABLE_PATH)"
+    sources = pairs(conn, f"SELECT VARIABLE_NAME, {source} FROM performance_schema.variables_info")  # noqa: S608
+    sources = {name: _SOURCES.get(source, source) for name, source in sources.items()}
+    values = running(conn)
+    sources |= {name: "SET PERSIST" for name, value in persisted(conn).items() if values.get(name) == value}
+    names = (name for name in values if name == canonical(name) and not is_secret(name))
+    return {name: Variable(values[name], sources.get(name, "")) for name in names}
+
+
+def snapshot(conn: Connection, name: str) -> dict[str, Value]:
+    """Return what to assign, in this order, to undo a change of the variable."""
+    names = filter(None, (name, COUPLED.get(name)))
+    return {one: conn.scalar(f"SELECT @@GLOBAL.{_quoted(one)}") for one in names}
+
+
+def in_order(names: Iterable[str]) -> list[str]:
+    return sorted(names, key=lambda name: (name not in COUPLED, name))
+
+
+def typed(name: str, text: str, like: Value) -> Value:
+    """Convert `text` for a variable that has had the value `like`. The flags that it does not name are those."""
+    if name in _FLAG_SETS and "default" not in text.lower().split(","):
+        return ",".join({flag.partition("=")[0]: flag for flag in f"{like},{text}".lower().split(",")}.values())
+    if not isinstance(like, int | float):
+        return _SWITCH.get(text.lower(), text) if like in ("ON", "OFF") else text
+    if (number := whole_number(text)) is not None:
+        return number
+    is_fraction = re.fullmatch(r"-?[0-9]{0,20}\.?[0-9]{1,20}(e-[0-9]{1,2})?", text)
+    return float(text) if is_fraction else _SWITCH.get(text.lower(), text)
+
+
+def is_same(one: Value, other: Value) -> bool:
+    def plain(value: Value) -> str | None:
+        text = re.sub(r"^([0-9]+\.[0-9]*?)0*$", r"\1", str(value).lower()).removesuffix(".")
+        return None if value is None else _SWITCH.get(text, text)
+
+    return plain(one) == plain(other)
+
+
+def check(conn: Connection, name: str, text: str, known: Mapping[str, str]) -> bool:
+    """Return whether the variable needs a restart. Changes nothing. `known`: from `running`. Raises Refused.
+
+    Of such a variable, MySQL checks only the type."""
+    if why := why_refused(name, text):
+        raise Refused(f"{name} {why}")
+    if name not in known:
+        near = "".join(f"; did you mean {one}?" for one in difflib.get_close_matches(name, known, n=1, cutoff=0.8))
+        raise Refused(f"MySQL {known['version']} has no global variable {name}{near}")
+    like = snapshot(conn, name)[name]
+    value = typed(name, text, like)
+    if isinstance(value, int) and isinstance(like, int):
+        _check_number(conn, name, value)
+    error = _objection(conn, "GLOBAL", name, value)
+    if needs_restart := error is not None and error.code == _READ_ONLY:
+        error = _objection(conn, "PERSIST_ONLY", name, value)
+        if known["persisted_globals_load"] == "OFF" or (error and error.code == _READ_ONLY):
+            raise Refused(f"MySQL cannot persist {name}: only an option file can set it")
+        if known[name] in ("ON", "OFF") and isinstance(like, int) and text.lower() not in _SWITCH:
+            raise Refused(f"{name} must be ON or OFF")
+    elif error is None:
+        error = _objection(conn, "PERSIST", name, value)
+    if error:
+        raise error
+    return needs_restart
+
+
+def _check_number(conn: Connection, name: str, value: int) -> None:
+    """MySQL would take the nearest limit instead, and try to allocate any size."""
+    limits = "SELECT MIN_VALUE, MAX_VALUE FROM performance_schema.variables_info WHERE VARIABLE_NAME = %s"
+    for row in conn.query(limits, (name,)):
+        least, most = map(int, row.values())
+        if least < most and not least <= value <= most:
+            raise Refused(f"{name} must be from {least} to {most}")
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    if name in _ALLOCATED and value > _MEMORY_SHARE * memory:
+        raise Refused(f"{name} would take more than {_MEMORY_SHARE:.0%} of the host's {memory >> 20} MiB of memory")
+
+
+def _objection(conn: Connection, scope: str, name: str, value: Value) -> Refused | None:
+    try:
+        assign(conn, scope, name, value, then=f", {_STOP}")
+    except Refused as error:
+        return None if "raftctl only checks" in str(error) else error
+    raise MySQLError(f"{conn.endpoint}: MySQL has set {name}, which it should only check")
+
+
+def try_out(conn: Connection, values: Mapping[str, str], log_in: Callable[[], Connection]) -> dict[str, str]:
+    """Set checked variables, log in once more, and set them back. Return those of which MySQL made another value."""
+    before = {name: snapshot(conn, name) for name in in_order(values) if name not in RESIZED}
+    asked = {name: typed(name, values[name], old[name]) for name, old in before.items()}
+    with contextlib.ExitStack() as undo:
+        for name, value in asked.items():
+            assign(conn, "GLOBAL", name, value)
+            undo.callback(restore, conn, before[name])
+        with log_in() as another:
+            made = running(another)
+    return {name: made[name] for name, value in asked.items() if not is_same(value, made[name])}
+
+
+def restore(conn: Connection, values: Mapping[str, Value]) -> None:
+    for name, value in values.items():
+        assign(conn, "GLOBAL", name, value)
+
+
+def store(conn: Connection, name: str, value: Value) -> None:
+    """Set the value for the next start. With None, that is the one from the option files."""
+    if value is None:
+        conn.execute(f"RESET PERSIST IF EXISTS {_quoted(name)}")
+    else:
+        assign(conn, "PERSIST_ONLY", name, value)
+
+
+def assign(conn: Connection, scope: str, name: str, value: Value, *, then: str = "") -> None:
+    try:
+        conn.execute(f"SET {scope} {_quoted(name)} = %s{then}", (value,), timeout=SET_SECONDS)
+    except MySQLError as error:
+        if not conn.is_open:
+            raise
+        raise Refused(f"{name}: {str(error).removeprefix(f'{conn.endpoint}: ')}", code=error.code) from None
+
+
+def _quoted(name: str) -> str:
+    if not is_name(name):
+        raise Refused(f"{name!r} is not the name of a variable")
+    return ".".join(f"`{part}`" for part in name.split("."))

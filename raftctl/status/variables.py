@@ -1,0 +1,58 @@
+"""Find the members that lack a shared MySQL variable, or could not serve the primary's applications."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raftctl.cluster.facts import MemberReport
+from raftctl.status.evidence import Evidence
+from raftctl.status.model import Issue, IssueCode
+
+ACCOUNTS_SHOWN = 5
+
+
+def pending_variables(evidence: Evidence, name: str) -> tuple[str, ...]:
+    told = evidence.facts[name].report.variables if name in evidence.facts else None
+    return tuple(sorted(told.pending.keys() - told.fatal)) if told else ()
+
+
+def variable_issues(evidence: Evidence) -> Iterator[Issue]:
+    if (state := evidence.state) is None:
+        return
+    reports = {name: facts.report for name, facts in sorted(evidence.peers.items()) if evidence.observation(name)}
+    for name, report in reports.items():
+        if report.variables and report.variables.differing:
+            texts = (text for _, text in sorted(report.variables.differing.items()))
+            yield Issue(IssueCode.SETTING_DIFFERS, name, _inert("; ".join(texts)))
+        is_candidate = name in state.data_members and name != state.primary and state.primary in reports
+        if is_candidate and (lacks := ". ".join(_shortfalls(report, reports[state.primary]))):
+            yield Issue(IssueCode.CANNOT_SERVE, name, f"could not serve today's applications: {lacks}")
+
+
+def _shortfalls(candidate: MemberReport, primary: MemberReport) -> Iterator[str]:
+    def too_low(name: str, value: int, need: str, theirs: int) -> str:
+        return f"{name} is {value}, but {primary.member} {need}. Run `raftctl config set mysqld.{name}={theirs}`"
+
+    own, busy = candidate.observation, primary.observation
+    if own and busy and 0 < own.connections_max < min(busy.connections + 1, busy.connections_max):
+        yield too_low("max_connections", own.connections_max, f"has {busy.connections} sessions", busy.connections_max)
+    offer, use = candidate.clientele, primary.clientele
+    if offer is None or use is None:
+        return
+    if 0 < offer.max_user_connections < min(use.most_of_one_user, use.max_user_connections or use.most_of_one_user):
+        need = f"has {use.most_of_one_user} sessions of one user"
+        yield too_low("max_user_connections", offer.max_user_connections, need, use.max_user_connections)
+    if offer.max_allowed_packet < (packet := use.max_allowed_packet):
+        yield too_low("max_allowed_packet", offer.max_allowed_packet, f"allows {packet}", packet)
+    if lacking := [f"{user!r}@{host!r}" for user, host in offer.lacking if (user, host) in use.in_use]:
+        more = f" and {len(lacking) - ACCOUNTS_SHOWN} more" if len(lacking) > ACCOUNTS_SHOWN else ""
+        yield (
+            f"accounts in use are missing or locked here: {_inert(', '.join(lacking[:ACCOUNTS_SHOWN]))}{more}. "
+            f"On {primary.member}, repeat their CREATE USER IF NOT EXISTS, GRANT or ACCOUNT UNLOCK with the binary "
+            f"log on. Or run `raftctl member rebuild {candidate.member} --from-primary`"
+        )
+
+
+def _inert(text: str) -> str:
+    """Names and values must not look like a command that raftctl advises."""
+    return text.replace("`", "'").replace("Run: ", "run: ")
