@@ -46,7 +46,7 @@ _PATHS: Final = {
     "/v1/status": "the cluster, as `raftctl status -o json` shows it",
     "/v1/history": "the last 1000 decisions, the oldest first",
     "/v1/explain": "what happens if `?member=NAME` or `?zone=NAME` is lost now. Only the leader answers",
-    "/v1/variables": "for `raftctl config`: read the variables of this member's mysqld, or try values there",
+    "/v1/variables": "for `raftctl config`: GET reads this member's MySQL variables, POST tries values on it",
     "/v1/switchover": "change the primary, as planned",
     "/v1/failover": "replace an unhealthy primary",
     "/v1/members/add": "add a member. `raftctl member add` also prepares its host",
@@ -103,6 +103,7 @@ default.
 `bootstrap` reads the section `raftctl:` when it creates the cluster. Afterwards the cluster's own log has the settings:
 `raftctl config show` lists them, and `raftctl config set` changes {changeable}.
 With `engine: group`, it also changes {in_group}.
+It sets [MySQL variables](../operate/operations.md#mysql-variables) as `mysqld.NAME`.
 To change `backup`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
 
 ```yaml

@@ -154,8 +154,9 @@ def plan_server(server: Server, *, engine: Engine, server_id: str, restart_for: 
     ours, theirs = server.options(own=True), server.options(own=False)
     settings = _chosen(_wanted(server, engine, server_id, ours, theirs), state, ours, theirs)
     files = mysqld_options.plan_files(server.startup, version, settings)
-    changes = [*_changes(settings, state, ours), *_given_back(settings, state, ours, theirs)]
-    values = {setting.variable: setting.value for setting in settings} | {"server_id": server_id}
+    enforced = [setting for setting in settings if not _is_overridden(setting, state, ours)]
+    changes = [*_changes(enforced, state, ours), *_given_back(settings, state, ours, theirs)]
+    values = {setting.variable: setting.value for setting in enforced} | {"server_id": server_id}
     return ServerPlan(
         server=server,
         settings=tuple(settings),
@@ -170,6 +171,14 @@ def plan_server(server: Server, *, engine: Engine, server_id: str, restart_for: 
         plugins=(state.plugins - FORMER_PLUGINS.keys()) | frozenset(profile_for(engine).plugins),
         restart=any(change.when in restart_for for change in changes),
     )
+
+
+def _is_overridden(setting: Setting, state: RunState, ours: Mapping[str, str]) -> bool:
+    """Whether a persisted value that will do, as from `config set`, has replaced an earlier correction."""
+    name, accepts = setting.variable, setting.accepts
+    if accepts is None or name not in ours or name not in state.persisted:
+        return False
+    return accepts(state.persisted[name]) and accepts(state.variables.get(name, setting.value))
 
 
 def _is_in_the_way(name: str, value: str, wanted: Mapping[str, str]) -> bool:

@@ -19,7 +19,7 @@ from raftctl.mysql.connection.variables import pairs
 Value = int | float | str | None
 
 SET_SECONDS: Final = 20.0
-# Setting the first may change the second.
+# Setting the first may change the second, or each limits the other.
 COUPLED: Final = {
     "character_set_server": "collation_server",
     "max_join_size": "sql_big_selects",
@@ -145,14 +145,17 @@ def try_out(conn: Connection, values: Mapping[str, str], log_in: Callable[[], Co
     with contextlib.ExitStack() as undo:
         for name, value in asked.items():
             assign(conn, "GLOBAL", name, value)
-            undo.callback(restore, conn, before[name])
+            undo.callback(set_all, conn, before[name])
+        if asked.keys() & COUPLED:
+            set_all(conn, asked)
         with log_in() as another:
             made = running(another)
     return {name: made[name] for name, value in asked.items() if not is_same(value, made[name])}
 
 
-def restore(conn: Connection, values: Mapping[str, Value]) -> None:
-    for name, value in values.items():
+def set_all(conn: Connection, values: Mapping[str, Value]) -> None:
+    """Run SET GLOBAL. Coupled variables need a second round."""
+    for name, value in [*values.items()] * (2 if values.keys() & COUPLED else 1):
         assign(conn, "GLOBAL", name, value)
 
 

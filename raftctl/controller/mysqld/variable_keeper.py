@@ -86,10 +86,12 @@ class VariableKeeper:
 
     def _set(self, conn: Connection, name: str) -> None:
         one = self.managed[name]
-        self.renew([sql.COUPLED.get(name, "")])
+        if (other := sql.COUPLED.get(name, "")) in self.managed:  # it is set before and after this one
+            self._set(conn, other)
+            self.renew([other])
         if one.value is None:
             sql.store(conn, name, _to_persist(name, one))
-            sql.restore(conn, one.original)
+            sql.set_all(conn, one.original)
         else:
             sql.assign(conn, "PERSIST", name, _to_persist(name, one))
         self._save(self.managed | {name: replace(one, made=sql.running(conn)[name])})

@@ -105,7 +105,9 @@ def test_online_values_survive_a_crash_and_are_given_back(host: Host) -> None:
         "long_query_time": "0.250000",
         "slow_query_log": "ON",
     }
-    assert (host.converge(**wanted), host.converge()) == (SETTLED, SETTLED)
+    lower = {"innodb_io_capacity": "100", "innodb_io_capacity_max": "150"}
+    assert (host.converge(**wanted | lower), lower.items() <= host.values()[0].items()) == (SETTLED, True)
+    assert host.converge() == SETTLED
     after, left = host.values()
     assert ([name for name in (*wanted, "collation_server") if after[name] != before[name]], left) == ([], stored)
 

@@ -110,6 +110,13 @@ def test_values_from_set_persist_and_set_global_are_the_dbas_too(state):
     assert plan(found()).online["replica_parallel_workers"] == "16"
 
 
+def test_a_shared_variable_outlasts_an_earlier_correction():
+    corrected = plan(found(max_allowed_packet="1024"))
+    shared = {"max_allowed_packet": str(1 << 30)}
+    made = plan(after(found(state={"persisted": shared}, **shared), corrected))
+    assert (shared.keys() & made.online.keys(), made.unpersist) == (set(), ())
+
+
 def test_safety_overrides_the_dba_and_says_so():
     server = found(options="sync_binlog = 0", sync_binlog="0", state={"persisted": {"binlog_format": "MIXED"}})
     made = plan(server)
