@@ -37,6 +37,7 @@ READING = {
     "backup list",
     "backup find",
     "config show",
+    "config diff",
     "member list",
     "generate haproxy",
     "generate prometheus",
