@@ -64,6 +64,8 @@ ifneq ($(shell command -v micromamba),)
 	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/rclone --override-channels --channel conda-forge rclone
 	test -d build/glibc-2.17/conda-meta \
 	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/glibc-2.17 --override-channels --channel conda-forge sysroot_linux-64=2.17
+	test -d build/glibc-2.17-aarch64/conda-meta \
+	  || micromamba create --yes --quiet --prefix $(CURDIR)/build/glibc-2.17-aarch64 --override-channels --channel conda-forge sysroot_linux-aarch64=2.17
 endif
 
 lint: $(READY) ## style and common mistakes
@@ -177,10 +179,10 @@ lock: $(VENV)/.release ## choose the newest libraries, tools and Python for the 
 	sed -i "s/ ; python_full_version [^&|]* \\\\$$/ \\\\/" raftctl/bootstrap/install/libraries.txt
 	$(if $(UPGRADE),$(BIN)/python -m packages --lock)
 
-packages: $(READY) ## a .deb, an .rpm and a tarball with their own Python, in dist/; needs micromamba, binutils, dpkg and rpm. ARGS=--help
+packages: $(READY) ## a .deb, an .rpm and a tarball with their own Python, in dist/; needs micromamba, binutils, dpkg and rpm. ARGS='--machine arm64', ARGS=--help
 	$(BIN)/python -m packages $(ARGS)
 
-release: $(VENV)/.release ## check version, changelog and tag; build the packages in dist/ and try them
+release: $(VENV)/.release ## check version, changelog and tag; build the packages for x86_64 and arm64 in dist/, and try those that run here
 	.ci/release $(BIN)/python
 
 add-release: $(READY) ## record the release COMMIT for the compatibility tests; starts a sandbox of it

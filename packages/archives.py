@@ -13,24 +13,23 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
 
-from packages.bundle import open_to_all
-from packages.third_party import GLIBC, HOME, MACHINE
+from packages.bundle import machine_of, open_to_all
+from packages.machines import in_debian
+from packages.third_party import GLIBC, HOME
 from packages.tools import FILES, ROOT, files_in, run, write
 from raftctl import __version__
 
-_DEBIAN_MACHINE: Final = {"x86_64": "amd64", "aarch64": "arm64", "ppc64le": "ppc64el"}.get(MACHINE, MACHINE)
-
 
 def deb(bundle: Path, out: Path, *, revision: int = 1, fast: bool = False) -> Path:
-    package = out / f"raftctl_{__version__}-{revision}_{_DEBIAN_MACHINE}.deb"
+    machine = in_debian(machine_of(bundle))
+    package = out / f"raftctl_{__version__}-{revision}_{machine}.deb"
     with _installed(bundle) as root:
         (root / "usr/share/zsh/site-functions").rename(root / "usr/share/zsh/vendor-completions")
         files = files_in(root)
         kilobytes = sum(path.stat().st_size // 1024 + 1 for path in files)
         builder = f"{os.environ.get('DEBFULLNAME', 'Local build')} <{os.environ.get('DEBEMAIL', 'root@localhost')}>"
-        control = _filled("control", revision, machine=_DEBIAN_MACHINE, kilobytes=str(kilobytes), maintainer=builder)
+        control = _filled("control", revision, machine=machine, kilobytes=str(kilobytes), maintainer=builder)
         write(root / "DEBIAN/control", control)
         write(root / "DEBIAN/md5sums", "".join(f"{_md5(path)}  {path.relative_to(root)}\n" for path in files))
         write(root / "DEBIAN/postrm", (FILES / "after-removal.sh").read_text(), mode=0o755)
@@ -40,18 +39,19 @@ def deb(bundle: Path, out: Path, *, revision: int = 1, fast: bool = False) -> Pa
 
 
 def rpm(bundle: Path, out: Path, *, revision: int = 1, fast: bool = False) -> Path:
-    package = out / f"raftctl-{__version__}-{revision}.{MACHINE}.rpm"
+    machine = machine_of(bundle)
+    package = out / f"raftctl-{__version__}-{revision}.{machine}.rpm"
     with _installed(bundle) as root:
         top, script = root.parent, (FILES / "after-removal.sh").read_text()
         payload = "w0.gzdio" if fast else "w6.xzdio"  # rpm reads zstd only from RHEL 8.2 on
         write(top / "raftctl.spec", _filled("raftctl.spec", revision, payload=payload, after_removal=script))
-        run("rpmbuild", "-bb", "--quiet", "--define", f"_topdir {top}", top / "raftctl.spec")
-        shutil.move(top / "RPMS" / MACHINE / package.name, package)
+        run("rpmbuild", "-bb", "--quiet", f"--target={machine}-linux", "--define", f"_topdir {top}", top / "raftctl.spec")
+        shutil.move(top / "RPMS" / machine / package.name, package)
     return package
 
 
 def tarball(bundle: Path, out: Path, *, fast: bool = False) -> Path:
-    name = f"raftctl-{__version__}-linux-{MACHINE}"
+    name = f"raftctl-{__version__}-linux-{machine_of(bundle)}"
     package = out / f"{name}.tar.gz"
     run(
         *("tar", "--create", "--file", package, "--use-compress-program", f"gzip -n -{1 if fast else 9}"),

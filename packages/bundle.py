@@ -17,16 +17,18 @@ from pathlib import Path
 from typing import Final
 
 from packages import third_party
-from packages.third_party import STDLIB
+from packages.machines import NATIVE
+from packages.third_party import INTERPRETER, STDLIB
 from packages.tools import FILES, ROOT, files_in, run, write
 from raftctl import __version__
 
 _PYPROJECT: Final = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 
-def build(bundle: Path) -> Path:
+def build(bundle: Path, machine: str = NATIVE) -> Path:
     """Create `bundle` from the source tree as it is now. Raises HostError."""
-    shutil.copytree(third_party.cached(), bundle, copy_function=shutil.copy)
+    native = third_party.cached()
+    shutil.copytree(third_party.cached(machine), bundle, copy_function=shutil.copy)
     for path in _own_files():
         write(bundle / "lib" / path.relative_to(ROOT), path.read_bytes())
     write(bundle / "licenses/raftctl/LICENSE", (ROOT / "LICENSE").read_bytes())
@@ -35,12 +37,17 @@ def build(bundle: Path) -> Path:
     for name in ("raftctl", "python/bin/python3"):
         script = (FILES / f"{Path(name).name}.sh").read_text()
         write(bundle / name, script.replace("@VERSION@", third_party.VERSION), mode=0o755)
-    third_party.precompile(bundle, "lib/raftctl", f"{STDLIB}/sitecustomize.py")
-    run(bundle / "python/bin/python3", Path(__file__).with_name("shell_help.py"), bundle / "share")
-    facts = {"release": f"{__version__}-{digest(bundle)}", "machine": third_party.MACHINE, "glibc": third_party.GLIBC}
+    third_party.precompile(bundle, "lib/raftctl", f"{STDLIB}/sitecustomize.py", native=native)
+    python = ("env", "-i", f"PYTHONPATH={native}/lib:{bundle}/lib", native / INTERPRETER, "-P", "-S", "-B")
+    run(*python, Path(__file__).with_name("shell_help.py"), bundle / "share")
+    facts = {"release": f"{__version__}-{digest(bundle)}", "machine": machine, "glibc": third_party.GLIBC}
     write(bundle / "bundle.json", json.dumps(facts) + "\n")
     open_to_all(bundle)
     return bundle
+
+
+def machine_of(bundle: Path) -> str:
+    return str(json.loads((bundle / "bundle.json").read_text())["machine"])
 
 
 def open_to_all(directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""Write the .pyc files for these parts of a bundle. The bundle's Python runs this file.
+"""Write the .pyc files for these parts of a bundle. The locked Python runs this file.
 
 Python does not compare them with their sources (PEP 552), so they stay valid whatever a copy does to the files' times.
 Their docstrings are blank, which saves a controller more memory than the bundle's larger OpenSSL costs. `-OO` would

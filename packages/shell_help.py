@@ -1,6 +1,6 @@
 """Write the man page and the shells' completion into a directory.
 
-The bundle's Python runs this file, so that the scripts fit the bundle's version of typer."""
+It runs with the locked Python and libraries, so that the scripts fit the bundle's version of typer."""
 
 from __future__ import annotations
 

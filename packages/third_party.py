@@ -1,6 +1,6 @@
 """The part of a bundle that others wrote: conda-forge's Python, the wheels, and their licences.
 
-It changes only with the locks, so it is kept in the user's cache."""
+It changes only with the locks, so it is kept in the user's cache. The build runs no program of another processor."""
 
 from __future__ import annotations
 
@@ -16,17 +16,16 @@ import zipfile
 from pathlib import Path
 from typing import Any, Final
 
+from packages.machines import NATIVE, in_conda, strip_for
 from packages.tools import ROOT, files_in, remove, require, run, write
 from raftctl.errors import HostError
 from raftctl.hosts.local import cache_directory
 
 VERSION: Final = "3.11"  # the one that the tests run on
 GLIBC: Final = "2.17"
-MACHINE: Final = platform.machine()
 HOME: Final = "/usr/lib/raftctl"
 INTERPRETER: Final = f"python/bin/python{VERSION}"
 STDLIB: Final = f"python/lib/python{VERSION}"
-PYTHON_LOCK: Final = ROOT / "packages" / f"python-{MACHINE}.txt"
 WHEEL_LOCK: Final = ROOT / "raftctl/bootstrap/install/libraries.txt"
 _COMPILER: Final = Path(__file__).with_name("bytecode.py")
 
@@ -63,58 +62,65 @@ _OF_THE_HOST: Final = {
 _LICENCE: Final = re.compile(r"licen[cs]e|copying|notice|sboms/", re.IGNORECASE)
 
 
-def renew_lock() -> None:
+def python_lock(machine: str) -> Path:
+    return ROOT / "packages" / f"python-{machine}.txt"
+
+
+def renew_lock(machine: str) -> None:
     """Choose the newest Python and libraries that run on GLIBC. Raises HostError."""
     require("micromamba")
     with tempfile.TemporaryDirectory() as scratch:
         plan = run(
             *("micromamba", "create", "--dry-run", "--json", "--yes", "--prefix", f"{scratch}/python"),
-            *("--override-channels", "--channel", "conda-forge", f"python={VERSION}"),
+            *("--override-channels", "--channel", "conda-forge", "--platform", in_conda(machine), f"python={VERSION}"),
             variables={"CONDA_OVERRIDE_GLIBC": GLIBC},
         )
     chosen = {one["name"]: one for one in json.loads(plan)["actions"]["LINK"]}
     line = "https://conda.anaconda.org/conda-forge/{subdir}/{fn}#{sha256}\n"
     lines = (line.format_map(chosen[name]) for name in sorted([*TAKEN, _HAS_GPL_TEXT]))
-    write(PYTHON_LOCK, "# Written by `make lock`.\n@EXPLICIT\n" + "".join(lines))
+    write(python_lock(machine), "# Written by `make lock`.\n@EXPLICIT\n" + "".join(lines))
 
 
-def cached() -> Path:
+def cached(machine: str = NATIVE) -> Path:
     """Return a directory with python/, lib/ and licenses/. Raises HostError."""
-    if sys.platform != "linux" or not PYTHON_LOCK.exists():
+    if sys.platform != "linux" or not python_lock(machine).exists():
         raise HostError(
-            f"no Python is locked for {platform.system()} on {MACHINE}",
-            hint="build on Linux with the hosts' kind of processor; for a new kind, run `make lock` there first",
+            f"no Python is locked for {platform.system()} on {machine}",
+            hint="build on Linux; on a processor other than x86_64 and aarch64, run `make lock` there first",
         )
-    key = hashlib.sha256(b"".join(path.read_bytes() for path in (PYTHON_LOCK, WHEEL_LOCK, _COMPILER, Path(__file__))))
+    inputs = (python_lock(machine), WHEEL_LOCK, _COMPILER, Path(__file__))
+    key = hashlib.sha256(b"".join(path.read_bytes() for path in inputs))
     cache = cache_directory().absolute() / "packages"
     directory = cache / key.hexdigest()[:12]
     cache.mkdir(parents=True, exist_ok=True)
     with directory.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not directory.exists():
-            require("micromamba", "strip")
+            require("micromamba", strip_for(machine))
             with tempfile.TemporaryDirectory(dir=cache) as scratch:
-                _assemble(Path(scratch)).rename(directory)
+                _assemble(Path(scratch), machine).rename(directory)
     return directory
 
 
-def precompile(bundle: Path, *parts: str) -> None:
-    """`no_debug_ranges` saves memory. A traceback still shows the line, but marks no columns."""
-    run(bundle / INTERPRETER, "-I", "-S", "-B", "-X", "no_debug_ranges", _COMPILER, bundle, *parts)
+def precompile(bundle: Path, *parts: str, native: Path) -> None:
+    """Compile with the Python in `native`: bytecode is the same for all processors.
+
+    `no_debug_ranges` saves memory. A traceback still shows the line, but marks no columns."""
+    run(native / INTERPRETER, "-I", "-S", "-B", "-X", "no_debug_ranges", _COMPILER, bundle, *parts)
 
 
-def _assemble(scratch: Path) -> Path:
+def _assemble(scratch: Path, machine: str) -> Path:
     bundle = scratch / "bundle"
-    contents = _add_python(bundle, scratch) + _add_wheels(bundle, scratch)
+    contents = _add_python(bundle, scratch, machine) + _add_wheels(bundle, scratch, machine)
     write(bundle / "licenses/CONTENTS", "".join(f"{line}\n" for line in contents))
-    run("strip", "--strip-unneeded", bundle / INTERPRETER, *bundle.rglob("*.so"), *bundle.rglob("*.so.*"))
-    precompile(bundle, STDLIB, "lib")
+    run(strip_for(machine), "--strip-unneeded", bundle / INTERPRETER, *bundle.rglob("*.so"), *bundle.rglob("*.so.*"))
+    precompile(bundle, STDLIB, "lib", native=bundle if machine == NATIVE else cached())
     return bundle
 
 
-def _add_python(bundle: Path, scratch: Path) -> list[str]:
+def _add_python(bundle: Path, scratch: Path, machine: str) -> list[str]:
     """Return a line about each package."""
-    packages = _fetch_python(scratch)
+    packages = _fetch_python(scratch, machine)
     for name, wanted in TAKEN.items():
         source = Path(packages[name]["extracted_package_dir"])
         for entry in json.loads((source / "info/paths.json").read_text())["paths"]:
@@ -133,10 +139,11 @@ def _add_python(bundle: Path, scratch: Path) -> list[str]:
     return ["{name} {version}: {url}".format_map(packages[name]) for name in TAKEN]
 
 
-def _fetch_python(scratch: Path) -> dict[str, dict[str, Any]]:
+def _fetch_python(scratch: Path, machine: str) -> dict[str, dict[str, Any]]:
     """Return conda's records by name. With an empty cache, micromamba checks the hash of every package."""
     run(
-        *("micromamba", "create", "--yes", "--prefix", scratch / "python", "--file", PYTHON_LOCK),
+        *("micromamba", "create", "--yes", "--prefix", scratch / "python"),
+        *("--platform", in_conda(machine), "--file", python_lock(machine)),
         variables={"CONDA_PKGS_DIRS": str(scratch / "conda")},
     )
     records = (json.loads(path.read_text()) for path in scratch.glob("python/conda-meta/*.json"))
@@ -156,13 +163,13 @@ def relocated(content: bytes, prefix: bytes, *, is_binary: bool) -> bytes:
     return re.sub(re.escape(prefix) + rb"[^\0]*", lambda old: replaced(old[0]).ljust(len(old[0]), b"\0"), content)
 
 
-def _add_wheels(bundle: Path, scratch: Path) -> list[str]:
+def _add_wheels(bundle: Path, scratch: Path, machine: str) -> list[str]:
     """Return a line about each wheel."""
     lib, contents = bundle / "lib", []
     run(
         *(sys.executable, "-P", "-m", "pip", "download", "--quiet", "--dest", scratch / "wheels"),
         *("--only-binary=:all:", "--implementation", "cp", "--python-version", VERSION),
-        *("--platform", f"manylinux2014_{MACHINE}", "--platform", f"manylinux_{GLIBC.replace('.', '_')}_{MACHINE}"),
+        *("--platform", f"manylinux2014_{machine}", "--platform", f"manylinux_{GLIBC.replace('.', '_')}_{machine}"),
         *("--no-deps", "--require-hashes", "--requirement", WHEEL_LOCK),
     )
     for path in files_in(scratch / "wheels"):

@@ -17,6 +17,8 @@ _SECONDS: Final = 900.0
 _SOURCES: Final = {
     "micromamba": "micromamba from conda-forge",
     "strip": "the package binutils",
+    "aarch64-linux-gnu-strip": "the package binutils-aarch64-linux-gnu",
+    "x86_64-linux-gnu-strip": "the package binutils-x86-64-linux-gnu",
     "dpkg-deb": "the package dpkg",
     "rpmbuild": "the package rpm (Debian, Ubuntu) or rpm-build (RHEL)",
     "tar": "the package tar",

@@ -21,7 +21,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: sudo apt-get update && sudo apt-get install --yes binutils rpm
+      - run: sudo apt-get update && sudo apt-get install --yes binutils binutils-aarch64-linux-gnu rpm
       - run: make release
       - uses: actions/upload-artifact@v6
         with:

@@ -50,7 +50,7 @@ class Bundle(msgspec.Struct, frozen=True):
         if machine != self.machine:
             return (
                 f"the host's processor is {machine}, and this package is for {self.machine}. "
-                f"Install the package of raftctl {self.version} for {machine} there"
+                f"Install the .deb or .rpm of raftctl {self.version} for {machine} there, or run raftctl from its wheel"
             )
         if libc and not (libc.startswith("glibc ") and libc_version(libc) >= libc_version(self.glibc)):
             return f"the host has {libc}, and this package needs glibc {self.glibc}. Run raftctl from its wheel"

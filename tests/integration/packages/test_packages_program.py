@@ -19,7 +19,7 @@ from raftctl import __version__
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.layout import Shape
 from tests.bench.sandboxes import planned
-from tests.support.packages import built_bundle, need
+from tests.support.packages import built_bundle, emulated_bundle, need
 from tests.support.programs.receivers import a_webhook
 from tests.support.sandboxes import CALM_SETTINGS
 from tests.support.waiting import wait_until
@@ -52,8 +52,9 @@ COMPLETE = {
 }
 
 
-def python(*arguments: str | Path, **variables: str) -> str:
-    return run(built_bundle() / "python/bin/python3", *arguments, variables=variables)
+@pytest.fixture(params=[built_bundle, emulated_bundle], ids=["native", "arm64"])
+def python(request) -> Path:
+    return request.param() / "python/bin/python3"
 
 
 @pytest.fixture
@@ -86,7 +87,7 @@ def test_ansible_gets_the_users_variables_and_no_others(tmp_path: Path, foreign)
     assert {name: value for name, value in seen.items() if not re.match("ANSIBLE_|PWD|SHLVL|_$", name)} == given
 
 
-def test_its_python_has_all_of_the_standard_library_that_raftctl_names() -> None:
+def test_its_python_has_all_of_the_standard_library_that_raftctl_names(python: Path) -> None:
     names = set()
     for path in (ROOT / "raftctl").rglob("*.py"):
         text = path.read_text()
@@ -99,17 +100,17 @@ def test_its_python_has_all_of_the_standard_library_that_raftctl_names() -> None
     asked = sorted(name for name in names if re.split("[.:]", name)[0] in sys.stdlib_module_names)
     here = set(run(sys.executable, "-c", EXISTING, *asked).split())
     assert "os:getpid" in here
-    assert here - set(python("-c", EXISTING, *asked).split()) == set()
+    assert here - set(run(python, "-c", EXISTING, *asked).split()) == set()
 
 
-def test_it_has_pidfds() -> None:
-    assert python("-c", PIDFDS).split() == ["-9", "False", "gone"]
+def test_it_has_pidfds(python: Path) -> None:
+    assert run(python, "-c", PIDFDS).split() == ["-9", "False", "gone"]
 
 
-def test_openssl_reads_its_configuration_where_only_root_writes() -> None:
+def test_openssl_reads_its_configuration_where_only_root_writes(python: Path) -> None:
     directories = {
         found.decode()
-        for path in built_bundle().rglob("*.so*")
+        for path in python.parents[2].rglob("*.so*")
         for found in re.findall(rb'(?:OPENSSL|MODULES|ENGINES)DIR: "(/[^"]*)"', path.read_bytes())
     }
     assert {"/".join(path.split("/")[:3]) for path in directories} == {"/usr/lib", "/opt/pyca"}
