@@ -25,7 +25,7 @@ def variable_issues(evidence: Evidence) -> Iterator[Issue]:
             texts = (text for _, text in sorted(report.variables.differing.items()))
             yield Issue(IssueCode.SETTING_DIFFERS, name, _inert("; ".join(texts)))
         is_candidate = name in state.data_members and name != state.primary and state.primary in reports
-        if is_candidate and (lacks := ". ".join(_shortfalls(report, reports[state.primary]))):
+        if is_candidate and (lacks := ". Also, ".join(_shortfalls(report, reports[state.primary]))):
             yield Issue(IssueCode.CANNOT_SERVE, name, f"could not serve today's applications: {lacks}")
 
 

@@ -93,7 +93,6 @@ def test_a_fatal_value_costs_one_replica_one_restart(either: Stage) -> None:
     run(either, f"config set {FATAL}=1 --yes")
     assert "lower_case" not in (either.data_directory(members[0]) / "mysqld-auto.cnf").read_text()
     done = either.raftctl("restart", "--pending", "--yes")
-    print(done.stderr, either.raftctl("config", "show").stdout, either.raftctl("history").stdout[-1500:])
     assert (done.returncode, FATAL in run(either, "config show")["settings"]) == (1, False), done
     assert [name for name in roles(either) if mysqld_pid(either.sandbox, name) != pids[name]] == [members[1]]
     assert pending(either) == {()}
@@ -130,7 +129,6 @@ def test_candidates_that_could_not_serve(either: Stage) -> None:
             held.enter_context(connect(either.endpoint(primary), connect_timeout=30))
         either.wait(lambda now: warnings(now) == {small: 3, other: 1}, "the warnings")
         assert either.raftctl("check").returncode == 1
-        print(either.raftctl("status").stdout)
         assert [one["host"] for one in run(either, "doctor")["findings"] if named[0] in one["what"]] == [small]
         assert either.raftctl("config", "set", "mysqld.max_connections=50", "--yes").returncode == 1
         run(either, "config set mysqld.max_connections=500 mysqld.max_allowed_packet=64M --yes")
