@@ -21,7 +21,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m packages", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=_TOOLS, default=list(_TOOLS), help="default: all")
     parser.add_argument(
-        "--machine", nargs="+", type=named, choices=MACHINES, help="also arm64, amd64; default: this one, or all for --lock"
+        "--machine",
+        nargs="+",
+        type=named,
+        choices=MACHINES,
+        help="also arm64, amd64; default: this one, or all for --lock",
     )
     parser.add_argument("--out", type=Path, default=Path("dist"), help="default: dist")
     parser.add_argument("--revision", type=int, default=1, help="raise it to upgrade a package of the same version")

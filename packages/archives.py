@@ -45,7 +45,15 @@ def rpm(bundle: Path, out: Path, *, revision: int = 1, fast: bool = False) -> Pa
         top, script = root.parent, (FILES / "after-removal.sh").read_text()
         payload = "w0.gzdio" if fast else "w6.xzdio"  # rpm reads zstd only from RHEL 8.2 on
         write(top / "raftctl.spec", _filled("raftctl.spec", revision, payload=payload, after_removal=script))
-        run("rpmbuild", "-bb", "--quiet", f"--target={machine}-linux", "--define", f"_topdir {top}", top / "raftctl.spec")
+        run(
+            "rpmbuild",
+            "-bb",
+            "--quiet",
+            f"--target={machine}-linux",
+            "--define",
+            f"_topdir {top}",
+            top / "raftctl.spec",
+        )
         shutil.move(top / "RPMS" / machine / package.name, package)
     return package
 
