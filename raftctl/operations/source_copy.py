@@ -123,12 +123,14 @@ class SourceCopy:
                 raise RaftctlError(f"the database {listed(taken)} exists here already", hint="drop it, or leave it out")
         with self._open:
             pipe, snapshot = self._start_dump(progress)
-            self._load(pipe, progress)
-        with self._source() as source:
-            now = definitions(source, self._databases)
-        if changed := listed(kind for kind in now if now[kind] != snapshot.definitions[kind]):
-            hint = f"pause schema changes on the source, and {_AGAIN}"
-            raise RaftctlError(f"the source's schema has changed during the copy ({changed})", hint=hint)
+            try:
+                self._load(pipe, progress)
+            except RaftctlError:
+                pipe.close()
+                with contextlib.suppress(MySQLError):
+                    self._require_same_schema(snapshot)  # mysqldump's own errors do not name this cause
+                raise
+        self._require_same_schema(snapshot)
         with self._member(self._host) as here:
             if differing := listed(map(str, objects(here, self._databases) ^ snapshot.objects)):
                 raise RaftctlError(f"only one of the source and its copy has {differing}", hint=_AGAIN)
@@ -182,6 +184,13 @@ class SourceCopy:
                 if self._cluster.status().primary not in (None, self._host.name):
                     raise RaftctlError(f"{self._host.name} lost its role as the primary during the copy", hint=_AGAIN)
                 stall.renew()
+
+    def _require_same_schema(self, snapshot: _Snapshot) -> None:
+        with self._source() as source:
+            now = definitions(source, self._databases)
+        if changed := listed(kind for kind in now if now[kind] != snapshot.definitions[kind]):
+            hint = f"pause schema changes on the source, and {_AGAIN}"
+            raise RaftctlError(f"the source's schema has changed during the copy ({changed})", hint=hint)
 
     def _ask(self, pipe: socket.socket, line: str = "") -> dict[str, Any]:
         """Send a line to pipe_dump.py, and return its report."""

@@ -10,9 +10,11 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.client.mysql_login import admin_endpoint
 from raftctl.errors import MySQLError, RaftctlError
+from raftctl.inventory.model import ConnectionType
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import UnknownServer
 from raftctl.mysql.sources.copy_snapshot import SourceBusy, objects, writes_paused
@@ -21,7 +23,8 @@ from raftctl.mysql.table_definitions import quoted
 from raftctl.operations.source_copy import SourceCopy
 from raftctl.secret import Secret
 from tests.support.outside_source import USER, outside_source
-from tests.support.stage import CALM, start_stage
+from tests.support.programs.sshd import sshd
+from tests.support.stage import CALM, reopened, start_stage
 from tests.support.waiting import wait_until
 
 ODD = "-ö d`d %s{0};"
@@ -149,7 +152,8 @@ def test_everything_arrives_and_no_event_runs_even_on_the_next_primary(stage, so
     source.sql(*ODD_OBJECTS)
     with copy_of(stage, source, ODD) as copy:
         plan = copy.check()
-        assert (plan.problems, plan.tables, len(plan.warnings)) == ([], 2, 1)
+        assert (plan.problems, plan.tables) == ([], 2)
+        assert "PRESERVE ENABLE" in plan.warnings[-1]
         assert copy.run(print).executed <= stage.executed(stage.healthy_primary())
         assert len(copy.check().problems) == 1  # it exists now
     source.sql(f"DROP EVENT {quoted(ODD)}.`PRESERVE ENABLE`")
@@ -207,9 +211,26 @@ def test_the_check_knows_what_later_versions_refuse(stage, source):
         assert named == ([] if conn.scalar("SELECT @@version").startswith("8.0") else ["old.p.id", "old.c"])
 
 
-def test_a_schema_change_fails_the_copy(stage, source):
-    with copy_of(stage, source, "big", again=True) as copy, pytest.raises(RaftctlError, match="columns"):
-        copy.run(during_the_load(lambda: source.sql("ALTER TABLE big.z ADD more INT")))
+@pytest.mark.parametrize(
+    ("change", "named"), [("ALTER TABLE big.z ADD more INT", "columns"), ("CREATE TABLE big.a (id SERIAL)", "tables")]
+)
+def test_a_schema_change_fails_the_copy(stage, source, change, named):
+    with copy_of(stage, source, "big", again=True) as copy, pytest.raises(RaftctlError, match=named):
+        copy.run(during_the_load(lambda: source.sql(change)))
+
+
+def test_a_copy_through_ssh(stage, source, tmp_path):
+    source.sql("CREATE DATABASE far", "CREATE TABLE far.t (id SERIAL) SELECT 7 AS id")
+    with sshd(tmp_path / "sshd") as server:
+        cluster, access = reopened(stage).cluster, server.access(become=False)
+        hosts = tuple(replace(host, connection=ConnectionType.SSH, ssh=access) for host in cluster.inventory.hosts)
+        cluster.inventory = replace(cluster.inventory, hosts=hosts)
+        login = read_login(source.defaults_file)
+        with SourceCopy(cluster, stage.healthy_primary(), *login, ("far",), replaces=()) as copy:
+            assert copy.check().problems == []
+            copy.run(print)
+    with on_primary(stage) as conn:
+        assert conn.scalar("SELECT id FROM far.t") == 7
 
 
 def test_a_truncated_dump_fails_the_copy(stage, source):
