@@ -132,7 +132,7 @@ class Addition(SourceChange):
         if not has_one_writer(state, state.settings):
             self._refuse(["a group with several primaries cannot follow a source. Use the single-primary mode"])
         if copy and not state.engine.traits.uses_channel:
-            self._refuse(["a running group cannot record the GTIDs of a copy. See docs/start/move-from-outside.md"])
+            self._refuse(["a running group cannot record the GTIDs of a copy. See docs/operate/replication.md"])
         if len({*state.sources, self._name}) > SOURCES_MAX:
             self._refuse([f"a cluster has at most {SOURCES_MAX} sources. Cut over from one first"])
         new = OutsideSource(self._name, secrets.token_hex(4), login, databases, None if copy else GTIDSet())

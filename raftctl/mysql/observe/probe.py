@@ -153,7 +153,7 @@ def observe(conn: Connection, *, timeout: float | None = None, purged: GTIDSet |
 def _observe(conn: Connection, timeout: float | None, purged: GTIDSet | None) -> MySQLObservation:
     (found,) = _query(conn, _CHANNEL, timeout)
     found["idle_owners"] = _owners(conn, found["gtid_owned"], _IDLE, timeout)
-    if found["has_sources"]:
+    if found.get("has_sources"):
         found["sources"] = read_channels(conn, timeout=timeout)
         if not (found["channel"] or _NO_CHANNEL)["source_host"]:
             found["applying_owners"] = _owners(conn, found["gtid_owned"], _BEFORE_COMMIT, timeout)

@@ -8,7 +8,17 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.access import CREDENTIALS_MAX
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import AccessRole, ClusterState, Credential, MemberRole, Phase, ServerCertificate, Settings
+from raftctl.cluster.state import (
+    AccessRole,
+    ClusterState,
+    Credential,
+    MemberRole,
+    OutsideSource,
+    Phase,
+    ServerCertificate,
+    Settings,
+    SourceLogin,
+)
 from tests.support.builders.apply_builders import (
     FAILOVER,
     PROMOTING,
@@ -29,6 +39,11 @@ OTHER = Settings(failover_cooldown=1.0)
 VIEWERS = [Credential(f"v{i}", f"{i:032x}", AccessRole.VIEWER, 2 * 10**12, "01") for i in range(CREDENTIALS_MAX + 1)]
 FULL = msgspec.structs.replace(STEADY, cluster_version=4, credentials={one.name: one for one in VIEWERS[1:]})
 REJECTIONS = {
+    "a source whose name is a path": (
+        Rejection.INVALID_SOURCE,
+        a_state(cluster_version=5),
+        c.SetSource(source=OutsideSource("../x", "0123abcd", SourceLogin("old", 3306, "move"))),
+    ),
     "a credential too many": (Rejection.TOO_MANY_CREDENTIALS, FULL, c.GrantAccess(credential=VIEWERS[0])),
     "a second credential with one name": (
         Rejection.ALREADY_GRANTED,

@@ -7,7 +7,17 @@ from hypothesis import strategies as st
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
-from raftctl.cluster.state import AccessRole, ClusterState, Credential, Engine, MemberRole, ServerCertificate, Settings
+from raftctl.cluster.state import (
+    AccessRole,
+    ClusterState,
+    Credential,
+    Engine,
+    MemberRole,
+    OutsideSource,
+    ServerCertificate,
+    Settings,
+    SourceLogin,
+)
 from raftctl.cluster.timers import with_times
 from tests.support.builders.apply_builders import a_forced_membership
 from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
@@ -87,8 +97,12 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             )
         case c.RevokeAccess:
             return c.RevokeAccess(name=name)
+        case c.SetSource:
+            return c.SetSource(source=OutsideSource(name, "0123abcd", SourceLogin(name, 3306, "move")))
+        case c.RemoveSource:
+            return c.RemoveSource(name=name)
         case c.RaiseVersion:
-            return c.RaiseVersion(version=draw(st.integers(1, 4)), program="9.0.0")
+            return c.RaiseVersion(version=draw(st.integers(1, 5)), program="9.0.0")
         case c.AdvanceTimers:
             return c.AdvanceTimers(serial=draw(st.integers(0, 3)))
         case c.Record:

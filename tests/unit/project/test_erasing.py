@@ -23,6 +23,7 @@ NO_DATA = {
     ("mysql/replication/existing_setup.py", "DELETE"),  # the row of a plugin that raftctl has just installed
     ("mysql/copies.py", "TRUNCATE"),  # the member's replication channels, on a backup's copy
     ("mysql/copies.py", "CHANGE"),  # a new channel, on a restored copy
+    ("mysql/sources/survey.py", "CHANGE"),  # only printed, as the way back
     ("mysql/binlog/reader.py", "os.ftruncate"),  # for `erasing.cut`
     ("mysql/binlog/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
 }

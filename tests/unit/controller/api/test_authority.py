@@ -32,6 +32,7 @@ from raftctl.controller.coordination.messages import (
     MemberRequest,
     PreStop,
     ShowCertificate,
+    SourcePassword,
     WriteHistory,
 )
 from raftctl.controller.node import Node
@@ -177,11 +178,11 @@ async def test_what_a_member_may_request_from_the_leader(leader: Node, tmp_path:
 
 async def test_what_members_may_ask_each_other(leader: Node, tmp_path: Path) -> None:
     """A question alone never causes a fencing."""
-    answers = {Holdings: "a witness has no mysqld", FenceLost: "this failover is over", Facts: ""}
+    answers = {Holdings: "a witness has no mysqld", FenceLost: "this failover is over", Facts: "", SourcePassword: ""}
     assert set(answers) == set(get_args(MemberQuestion))
     for name, answered in {"db1": True, "w1": True, "db3": False}.items():
         async with calling(name, leader, tmp_path, certificate(name)) as caller:
-            for question in (Holdings(), FenceLost(leader.state.epoch), Facts()):
+            for question in (Holdings(), FenceLost(leader.state.epoch), Facts(), SourcePassword("any")):
                 said = await caller.ask_member(question)
                 assert said == (answers[type(question)] if answered else None), name
 

@@ -167,7 +167,6 @@ GROUP = a_state(engine=Engine.GROUP, cluster_version=5)
     [
         (a_state(), c.SetSource(source=OLD), "needs-upgrade"),
         (STEADY, c.SetSource(source=OLD), "stale"),
-        (STEADY, c.SetSource(source=replace(OLD, name="../x")), "invalid-source"),
         (STEADY, c.RemoveSource(name="old", epoch=STEADY.epoch - 1), "stale"),
         (GROUP, c.SetSource(source=OLD, copied=COPIED), "wrong-engine"),
         (replace(GROUP, settings=SEVERAL), c.SetSource(source=OLD), "wrong-engine"),
