@@ -38,6 +38,7 @@ from raftctl.status.model import (
     VipRow,
 )
 from raftctl.status.sources import judge_sources
+from raftctl.status.variables import pending_variables, variable_issues
 from raftctl.status.verdicts import Verdicts, judge_members
 
 Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], FaultTolerance]
@@ -77,8 +78,7 @@ def build_status(
     issues += (
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
-    issues += of_sources
-    issues += slow_failover(state, tolerance.forecast)
+    issues += slow_failover(state, tolerance.forecast) + tuple(variable_issues(evidence)) + of_sources
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -213,7 +213,7 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         row,
         connections=seen.connections,
         connections_max=seen.connections_max or None,
-        restart_pending=seen.restart_pending,
+        restart_pending=seen.restart_pending + pending_variables(evidence, name),
         backlog=None if row.state == MySQLState.REBUILDING else seen.backlog.count(),
         error=row.error or _group_error(seen),
         applier_running=False if _group_error(seen) else None,
