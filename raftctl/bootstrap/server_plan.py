@@ -232,7 +232,7 @@ def _chosen(
 
     def is_needed(setting: Setting) -> bool:
         name = setting.variable
-        is_theirs = bool(theirs.get(name)) or name in persisted or (name in state.dynamic and name not in ours)
+        is_theirs = bool(theirs.get(name)) or (name in (*persisted, *state.dynamic) and name not in ours)
         if setting.is_default and not is_theirs:
             return True
         if setting.accepts is None:

@@ -213,6 +213,8 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
     if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
         return Rejection.INVALID_SETTINGS
     after = _with_settings(state, command.settings)
+    if command.by == "raftctl" and command.settings.mysqld != state.settings.mysqld:
+        after = replace(after, settings_before=state.settings_before)  # an undo must not bring a fatal value back
     if command.settings.durability_policy != "available":
         return after
     # The policy `available` never requires more acknowledgements than there are replicas in the sync set.

@@ -17,13 +17,19 @@ LENGTH_MAX: Final = 1024  # performance_schema shows no more
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,63}(\.[a-z][a-z0-9_]{0,63})?")
 _SIZE: Final = re.compile(r"([-+]?[0-9]{1,20})([KMGTPE]?)", re.IGNORECASE)
-_RENAMED: Final = {"master_verify_checksum": "source_verify_checksum", "sync_master_info": "sync_source_info"}
+_RENAMED: Final = {
+    "default_time_zone": "time_zone",
+    "master_verify_checksum": "source_verify_checksum",
+    "sync_master_info": "sync_source_info",
+}
 _CONFIDENTIAL: Final = r".*((?<!_expired)_password|_pwd|_token|_auth|_headers|_role_id)|.*secret.*"
 _OF_ONE_HOST: Final = (
     r"server_(id|uuid)|hostname|report_.*|(mysqlx_|admin_)?(port|socket|(bind_)?address)|gtid_(executed|owned|purged)"
 )
 _GROUP_TUNING: Final = r"flow_control_(?!mode)|transaction_size_limit|message_cache_size|compression_threshold|poll_"
 _REFUSED: Final = {
+    r"mysql_native_password": "is an option, which only an option file can set",
+    r"log_raw": "would write the passwords of replication into the general log",
     _CONFIDENTIAL: "is a secret, and every viewer can read the cluster's settings",
     _OF_ONE_HOST: "differs from member to member",
     r"(super_|transaction_)?read_only|offline_mode|rpl_semi_sync_.*|gtid_mode|enforce_gtid_consistency"
@@ -89,8 +95,8 @@ class Clientele(msgspec.Struct, frozen=True, omit_defaults=True):
     max_allowed_packet: int
     max_user_connections: int = 0
     most_of_one_user: int = 0  # sessions
-    in_use: tuple[tuple[str, str], ...] = ()
-    lacking: tuple[tuple[str, str], ...] = ()
+    in_use: tuple[tuple[str, ...], ...] = ()
+    lacking: tuple[tuple[str, ...], ...] = ()
 
 
 def canonical(name: str) -> str:

@@ -13,6 +13,7 @@ from typing import Final
 
 from raftctl.cluster.variables import Variable, canonical, is_name, is_secret, whole_number, why_refused
 from raftctl.errors import MySQLError
+from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import pairs
 
@@ -33,6 +34,7 @@ _MEMORY_SHARE: Final = 0.9
 _FLAG_SETS: Final = ("optimizer_switch", "optimizer_trace", "optimizer_trace_features")
 _SWITCH: Final = {"1": "ON", "true": "ON", "on": "ON", "0": "OFF", "false": "OFF", "off": "OFF"}
 _READ_ONLY: Final = 1238  # ER_INCORRECT_GLOBAL_LOCAL_VAR
+_NEVER_RUNS: Final = (1064, 1115, 1193, 1273)  # wrong syntax; an unknown character set, variable or collation
 _SOURCES: Final = {"COMPILED": "default", "DYNAMIC": "SET GLOBAL", "COMMAND_LINE": "command line"}
 # MySQL checks all assignments of a SET before it makes the first. So with this one at its end, a SET only checks.
 _STOP: Final = "SESSION completion_type = 'raftctl only checks'"
@@ -104,6 +106,8 @@ def check(conn: Connection, name: str, text: str, known: Mapping[str, str]) -> b
     value = typed(name, text, like)
     if isinstance(value, int) and isinstance(like, int):
         _check_number(conn, name, value)
+    if name == "init_connect":
+        _check_statements(conn, text)
     error = _objection(conn, "GLOBAL", name, value)
     if needs_restart := error is not None and error.code == _READ_ONLY:
         error = _objection(conn, "PERSIST_ONLY", name, value)
@@ -128,6 +132,22 @@ def _check_number(conn: Connection, name: str, value: int) -> None:
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     if name in _ALLOCATED and value > _MEMORY_SHARE * memory:
         raise Refused(f"{name} would take more than {_MEMORY_SHARE:.0%} of the host's {memory >> 20} MiB of memory")
+
+
+def _check_statements(conn: Connection, text: str) -> None:
+    """A mistake in init_connect shuts all applications out. raftctl's own login is exempt, and would not notice."""
+    reader, start, parts = Statement(text, doubts=False), 0, []
+    while not reader.has_ended:
+        if reader.upcoming == ";":
+            parts.append(reader.text[start : reader.offset])
+            start = reader.offset + 1
+        reader.skip()
+    for part in (*parts, reader.text[start:]):
+        try:
+            conn.execute("PREPARE raftctl_check FROM %s", (part,))
+        except MySQLError as error:
+            if error.code in _NEVER_RUNS or not conn.is_open:
+                raise Refused(f"init_connect would fail for each new connection: {error}") from None
 
 
 def _objection(conn: Connection, scope: str, name: str, value: Value) -> Refused | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from secrets import token_hex
 from typing import Final
@@ -82,7 +82,7 @@ def addition(request: MemberRequest, progress: Progress, *, erases: bool) -> tup
     if not (resumes := name in request.state().joining):
         plan_with(uid=token_hex(4))  # if the cluster refuses the member, the host is not checked for nothing
     require_known(request.state())  # the host gets this program
-    newcomer = Newcomer(cluster, name)
+    newcomer = Newcomer(cluster, name, request.state().settings.mysqld)
     newcomer.require_own_identity(_observations(request).items())
     if not erases:
         newcomer.require_no_foreign_data(partial(_gtids_of_primary, request))
@@ -112,9 +112,9 @@ class Newcomer:
     """A host of the inventory that joins the running cluster.
 
     The constructor checks the host and changes nothing. Raises PreflightError if a check fails, and UsageError if the
-    operator's own files are invalid."""
+    operator's own files are invalid. `shared`: the MySQL variables that its controller will set."""
 
-    def __init__(self, cluster: ClusterInventory, name: str) -> None:
+    def __init__(self, cluster: ClusterInventory, name: str, shared: Collection[str]) -> None:
         self.host = cluster.host(name)
         self._now = dt.datetime.now(dt.UTC)
         self._credentials: Credentials = own_files.prepare(cluster.credentials, cluster.name, now=self._now)[0]
@@ -132,7 +132,9 @@ class Newcomer:
             if host.name in self.others
         ]
         members = Others(servers, are_all=len(servers) == len(hosts))
-        findings = check_cluster(alone, {name: self.found}, secrets, repairs=True, members=members)
+        findings = check_cluster(
+            alone, {name: self._with_character_sets(shared)}, secrets, repairs=True, members=members
+        )
         findings += check_receivers(cluster)
         if self.found.mysql is not None:
             backups = BackupSurvey(cluster, {**self.others, name: self.found.mysql}, is_formed=True, repairs=True)
@@ -142,6 +144,16 @@ class Newcomer:
         if failures(self.findings):
             raise PreflightError(self.findings)
         self._server: ServerPlan | None = None
+
+    def _with_character_sets(self, shared: Collection[str]) -> HostFacts:
+        """CLONE needs equal ones. If they are shared, the server has them by then."""
+        own, other = self.found.mysql, next(iter(self.others.values()), None)
+        if own is None or other is None:
+            return self.found
+        groups = ({"character_set_server", "collation_server"}, {"character_set_filesystem"})
+        coming = {name: other.variables[name] for names in groups if not names.isdisjoint(shared) for name in names}
+        own = msgspec.structs.replace(own, variables=own.variables | coming)
+        return msgspec.structs.replace(self.found, mysql=own)
 
     def plan_server(self, others: Mapping[str, MySQLObservation], state: ClusterState) -> list[str]:
         """Plan the changes to its mysqld, and return them as text. `others`: the members. Raises PreflightError."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import posixpath
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -90,7 +91,7 @@ class RollingRestart:
             status = self._wait_until_healthy(progress, deadline, _FIRST_TROUBLE_SECONDS)
             plan = restart_plan.plan_restart(status, names)
         self.primary, self.left, self._down = plan.primary, list(plan.names), plan.down
-        self._are_named, self.skipped = bool(names), list(plan.skipped)
+        self._are_named, self.skipped = bool(typed), list(plan.skipped)
         self._drained = restart_plan.drained(status)
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
@@ -103,7 +104,9 @@ class RollingRestart:
 
         def check(host: InventoryHost) -> None:
             self._servers[host.name] = Mysqld(host)
-            warnings[host.name] = self._servers[host.name].check(secrets, is_down=host.name in plan.down)
+            facts = self._facts(host.name)
+            new = facts.report.variables.pending if facts and facts.report.variables else {}
+            warnings[host.name] = self._servers[host.name].check(secrets, is_down=host.name in plan.down, new=[*new])
 
         on_all(check, hosts)
         if elects := asks and change is None:
@@ -244,7 +247,7 @@ class RollingRestart:
 
     def _check_versions(self, status: ClusterStatus, change: PrimaryChange | None) -> None:
         """A later series of MySQL takes over only if the operator has named the primary alone."""
-        is_meant = len(self._servers) == 1
+        is_meant = self._are_named and len(self._servers) == 1
         installed = self._servers[self.primary or ""].installed() if is_meant or change is None else None
         target = change.target if change else restart_plan.require_way_back_in(status, installed)
         restart_plan.require_no_upgrade(status, target or "", installed if is_meant else None)
@@ -285,10 +288,10 @@ class Mysqld:
         self._error_log: str | None = None
         self._old_errors: list[LogLine] = []
 
-    def check(self, secrets: Secrets, *, is_down: bool) -> str | None:
+    def check(self, secrets: Secrets, *, is_down: bool, new: Sequence[str] = ()) -> str | None:
         """Make sure that a restart would reach the running mysqld, and that it would accept its option files.
 
-        Return a warning for the operator, if there is one."""
+        Return a warning for the operator, if there is one. `new`: shared variables that a failed start takes back."""
         name, pid = self._host.name, self._pid()
         if is_down:
             return None
@@ -304,6 +307,8 @@ class Mysqld:
             is_replaced = not error and read_startup(machine, self._host.mysql_socket, variables).is_replaced
         except (HostError, MySQLError) as cause:  # a server that refuses logins may need the restart most
             return f"the option files of {name} cannot be checked: {cause}"
+        if error and set(new) & set(re.findall(r"\w+", error.replace("-", "_"))):
+            return f"{name} will probably refuse a new value, which is then taken back: {error}"
         if error:
             raise RefusedError(
                 f"the mysqld of {name} would not start again with its option files",

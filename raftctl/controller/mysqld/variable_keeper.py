@@ -73,10 +73,12 @@ class VariableKeeper:
             except sql.Refused as error:
                 refused[name] = str(error)
                 continue
+            # A coupled variable that came earlier has changed this one, and knows what it was before.
+            earlier = {key: old for other in managed.values() for key, old in other.original.items()}
             one = one or Managed(
                 value=value,
                 needs_restart=needs_restart,
-                original=sql.snapshot(conn, name),
+                original={key: earlier.get(key, now) for key, now in sql.snapshot(conn, name).items()},
                 original_persisted=stored.get(name),
                 started_persisted=stored.get(name),
             )

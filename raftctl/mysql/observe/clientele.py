@@ -10,7 +10,7 @@ from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICAT
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 
-Account = tuple[str, str]  # user and host
+Account = tuple[str, ...]  # user and host
 
 _SESSIONS: Final = """SELECT CAST(PROCESSLIST_USER AS BINARY) AS user, PROCESSLIST_HOST AS host, COUNT(*) AS count
 FROM performance_schema.threads WHERE CONNECTION_TYPE IS NOT NULL AND PROCESSLIST_USER IS NOT NULL

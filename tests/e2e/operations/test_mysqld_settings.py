@@ -87,16 +87,18 @@ def test_a_pending_restart(either: Stage) -> None:
     assert run(either, "restart --pending --yes")["restarted"] == []
 
 
-def test_a_fatal_value_costs_one_replica_one_restart(either: Stage) -> None:
+@pytest.mark.parametrize(("key", "value"), [(FATAL, "1"), ("mysqld.innodb_flush_method", "bogus")])
+def test_a_fatal_value_costs_one_replica_one_restart(either: Stage, key: str, value: str) -> None:
     members = roles(either)
     pids = {name: mysqld_pid(either.sandbox, name) for name in members}
-    run(either, f"config set {FATAL}=1 --yes")
-    assert "lower_case" not in (either.data_directory(members[0]) / "mysqld-auto.cnf").read_text()
+    run(either, f"config set {key}={value} --yes")
+    assert key.removeprefix("mysqld.") not in (either.data_directory(members[0]) / "mysqld-auto.cnf").read_text()
     done = either.raftctl("restart", "--pending", "--yes")
-    assert (done.returncode, FATAL in run(either, "config show")["settings"]) == (1, False), done
+    assert (done.returncode, key in run(either, "config show")["settings"]) == (1, False), done
     assert [name for name in roles(either) if mysqld_pid(either.sandbox, name) != pids[name]] == [members[1]]
     assert pending(either) == {()}
     assert either.wait_for_entries("setting-withheld", members[1])
+    assert not run(either, "config undo --yes")["changed"]
 
 
 @pytest.mark.only_engine("semi-sync")
@@ -139,7 +141,9 @@ def test_candidates_that_could_not_serve(either: Stage) -> None:
 def test_members_that_are_down_rebuilt_or_added(either: Stage) -> None:
     _, down, rebuilt = roles(either)
     either.sandbox.stop(down, Target.HOST)
-    assert run(either, "config set mysqld.net_read_timeout=44 --yes")["not_yet_set"] == [down]
+    assert run(either, "config set mysqld.net_read_timeout=44 mysqld.collation_server=utf8mb4_bin --yes")[
+        "not_yet_set"
+    ] == [down]
     assert down not in run(either, "config diff")["compared"]
     either.sandbox.start(down, Target.HOST)
     either.wait_healthy()

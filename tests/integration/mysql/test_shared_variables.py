@@ -58,6 +58,7 @@ def test_checks_change_nothing(standing: MySQLMember) -> None:
         "skip_name_resolve": "perhaps",
         "datadir": "/elsewhere",
         "sql_log_bin": "0",
+        "init_connect": "SET @a = ';'; SET NAMSE utf8mb4",
     }
     with standing.admin() as conn:
         before = sql.running(conn)
@@ -152,6 +153,13 @@ def test_a_size_that_innodb_rounds_and_changes_in_the_background(host: Host) -> 
     assert host.converge(innodb_buffer_pool_size="100M") == SETTLED
     wait_until(lambda: host.converge() == SETTLED, what="it is given back")
     wait_until(lambda: host.values()[0]["innodb_buffer_pool_size"] == before, what="the old size")
+
+
+def test_coupled_variables_that_were_set_in_turn_are_given_back(host: Host) -> None:
+    before = host.values()
+    host.converge(character_set_server="latin1")
+    host.converge(character_set_server="latin1", collation_server="latin1_bin")
+    assert (host.converge(), host.values()) == (SETTLED, before)
 
 
 def test_the_accounts_in_use(standing: MySQLMember) -> None:
