@@ -32,8 +32,10 @@ from raftctl.mysql.sources.copy_snapshot import (
     HOLD_SECONDS,
     SchemaObject,
     SourceBusy,
+    changes,
     definitions,
     objects,
+    sessions_since,
     writes_paused,
 )
 from raftctl.mysql.sources.login import connect_to_source
@@ -44,6 +46,7 @@ SNAPSHOT_SECONDS: Final = 60.0
 LOAD_SECONDS: Final = Patience(600.0)
 _PAUSE_SECONDS: Final = 2.0  # between two attempts to lock, so that the source's clients catch up
 _STALL_SECONDS: Final = Patience(5.0)
+_LINE_SECONDS: Final = 30.0  # between two lines of progress; a terminal shows the figures in between, too
 _LOGIN_SECONDS: Final = 10.0
 _CALL_SECONDS: Final = 100.0
 _PIPE: Final = program_source("pipe_dump")
@@ -163,18 +166,23 @@ class SourceCopy:
             what = "cannot start the copy"
             pipe = self._machine.dial_script(_PIPE, "copy", *self._mysqld, what=what, timeout=_CALL_SECONDS)
             self._open.enter_context(pipe).settimeout(_CALL_SECONDS)
-            with writes_paused(self._source(), source, found, insists=insists) as gtids:
+            with writes_paused(locker := self._source(), source, found, insists=insists) as gtids:
                 if not self._ask(pipe, json.dumps(order))["has_snapshot"]:
                     raise SourceBusy(f"mysqldump did not begin within {HOLD_SECONDS} s")
+                if not sessions_since(locker):
+                    raise SourceBusy("mysqldump has reached another server than the lock, as behind a load balancer")
             if (found, events) != (objects(source, databases), copy_load.read_events(source, databases)):
                 raise SourceBusy("its schema is changing")
         return pipe, _Snapshot(gtids, before, found, events)
 
     def _load(self, pipe: socket.socket, progress: Callable[[str], None]) -> None:
-        deadline, stall = Deadline(LOAD_SECONDS), Deadline(_STALL_SECONDS)
+        deadline, stall, line = Deadline(LOAD_SECONDS), Deadline(_STALL_SECONDS), Deadline(0)
         while not (report := self._ask(pipe))["is_done"]:
             done, expected = report["bytes"], self._expected_bytes
-            progress(f"copied {size(done)}" + (f" of about {size(expected)}" if done < expected else ""))
+            text = f"copied {size(done)}" + (f" of about {size(expected)}" if done < expected else "")
+            progress(text if (is_due := line.has_passed) else f"waiting: {text}")
+            if is_due:
+                line.restart(_LINE_SECONDS)
             deadline.note(done)
             stall.note(done)
             if deadline.has_passed:
@@ -188,7 +196,7 @@ class SourceCopy:
     def _require_same_schema(self, snapshot: _Snapshot) -> None:
         with self._source() as source:
             now = definitions(source, self._databases)
-        if changed := listed(kind for kind in now if now[kind] != snapshot.definitions[kind]):
+        if changed := listed(changes(snapshot.definitions, now)):
             hint = f"pause schema changes on the source, and {_AGAIN}"
             raise RaftctlError(f"the source's schema has changed during the copy ({changed})", hint=hint)
 

@@ -55,6 +55,8 @@ def why_not_to_add(state: ClusterState, new: OutsideSource, facts: SourceFacts, 
                 "channel has filtered it. Follow all of that server's databases as one source"
             )
     if new.loaded is None:
+        if _series(theirs) < (8, 0):
+            yield "--copy needs a source of MySQL 8.0 or later. Load a dump by hand, and add the source without it"
         return
     for uuid, databases in state.followed.items():
         is_wider = databases and not (new.databases and set(new.databases) <= set(databases))

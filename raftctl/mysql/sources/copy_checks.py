@@ -45,6 +45,9 @@ _FOREIGN_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHE
 WHERE TABLE_SCHEMA IN {copied} AND REFERENCED_TABLE_NAME IS NOT NULL GROUP BY 1, 2, 3, 4, CONSTRAINT_NAME"""
 _UNIQUE_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, LOWER(GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX)),
   INDEX_NAME FROM STATISTICS WHERE TABLE_SCHEMA IN {copied} AND NOT NON_UNIQUE GROUP BY 1, 2, 4"""
+_ROUNDED: Final = "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL"
+_IN_GENERAL_TABLESPACES: Final = """SELECT REPLACE(NAME, '/', '.') FROM INNODB_TABLES
+WHERE SPACE_TYPE = 'General' AND SUBSTRING_INDEX(NAME, '/', 1) IN {copied}"""
 _RESERVED: Final = "SELECT WORD FROM information_schema.KEYWORDS WHERE RESERVED"
 
 
@@ -212,10 +215,14 @@ class CopyCheck:
             "the encrypted table {} stops replication on a member without a keyring. Check that each has one",
         )
         self._warn(
-            self._rows(_COLUMNS + "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL"),
-            "mysqldump rounds the FLOAT values of {} to six digits. If that matters, or if replication needs them "
-            "to find a row, change the type to DOUBLE on the source",
+            self._rows(_COLUMNS + _ROUNDED),
+            "mysqldump rounds the FLOAT values of {} to six digits. If that matters, change the type to DOUBLE first",
         )
+        if "PROCESS" in self._source.allows():
+            self._refuse(
+                self._rows(_IN_GENERAL_TABLESPACES),
+                "the general tablespace of {} is not copied. Run ALTER TABLE ... TABLESPACE innodb_file_per_table there",
+            )
         if self._is_8_0:
             odd = (name for name in self._databases if set(name) & set("'\"\\"))
             self._warn(odd, "8.0's mysqldump may fail at the quote or backslash in {}. Then upgrade this cluster first")
@@ -241,6 +248,15 @@ class CopyCheck:
             )
         keyed = {row[:2] for row in unique if row[3] == "PRIMARY"}
         keyless = set(self._rows(_TABLES + "TABLE_TYPE = 'BASE TABLE'")) - keyed
+        floats = self._rows(_COLUMNS + _ROUNDED)
+        self._refuse(
+            [
+                *(row for row in floats if row[:2] in keyless),
+                *self._rows(f"{_COLUMNS}{_ROUNDED} AND COLUMN_KEY = 'PRI'"),
+            ],
+            "replication needs the FLOAT values of {} to find a row, but mysqldump rounds them. On the source, change "
+            "the type to DOUBLE, or give the table a primary key without them",
+        )
         if self._here.has("sql_require_primary_key"):
             self._refuse(keyless, "sql_require_primary_key is ON here. Add a primary key to {} on the source")
 

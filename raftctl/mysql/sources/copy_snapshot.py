@@ -7,13 +7,14 @@ A snapshot does not cover definitions, so the caller compares those before and a
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly, StatementTimeout
+from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly, StatementTimeout
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.connection.variables import gtid_executed, pairs
 from raftctl.mysql.table_definitions import quoted
@@ -29,6 +30,9 @@ _OBJECTS: Final = (
     "SELECT ROUTINE_TYPE, ROUTINE_SCHEMA, ROUTINE_NAME FROM ROUTINES WHERE ROUTINE_SCHEMA IN {copied}",
     "SELECT 'TRIGGER', TRIGGER_SCHEMA, TRIGGER_NAME FROM TRIGGERS WHERE TRIGGER_SCHEMA IN {copied}",
 )
+_RENAMES, _IDS = "RENAME TABLE", "table ids"
+_TABLE_IDS: Final = """SELECT SUM(CRC32(SHA2(CONCAT(TABLE_ID, ' ', NAME), 256))) FROM INNODB_TABLES
+WHERE SUBSTRING_INDEX(NAME, '/', 1) IN {copied}"""
 # The first column is the database.
 _DEFINITIONS: Final = {
     "SCHEMATA": "SCHEMA_NAME DEFAULT_COLLATION_NAME",
@@ -69,14 +73,32 @@ def objects(conn: Connection, databases: Sequence[str]) -> set[SchemaObject]:
 
 
 def definitions(conn: Connection, databases: Sequence[str]) -> dict[str, object]:
-    """Return checksums that a schema change alters. Only the counter shows that two like tables have swapped names."""
+    """Return checksums that a schema change alters."""
     found: dict[str, object] = {"server_uuid": conn.scalar("SELECT @@server_uuid")}
-    found["RENAME TABLE in any database"] = pairs(conn, "SHOW GLOBAL STATUS LIKE 'Com_rename_table'")
+    found[_RENAMES] = pairs(conn, "SHOW GLOBAL STATUS LIKE 'Com_rename_table'")
+    if all(re.fullmatch(r"\w+", name, re.ASCII) for name in databases):  # InnoDB encodes other names
+        with contextlib.suppress(AccessDenied):  # it needs PROCESS
+            found[_IDS] = catalogue(conn, _TABLE_IDS, databases)
     for view, names in _DEFINITIONS.items():
         row = ", ".join(f"CAST({name} AS BINARY)" for name in names.split())
         sql = f"SELECT SUM(CRC32(SHA2(CONCAT_WS(0x00, {row}), 256))) FROM {view} WHERE {names.split()[0]} IN {{copied}}"  # noqa: S608
         found[view.lower()] = catalogue(conn, sql, databases)
     return found
+
+
+def changes(before: dict[str, object], after: dict[str, object]) -> set[str]:
+    """Compare two results of `definitions`.
+
+    No definition shows that two like tables have swapped names. The counter of renames does, but it covers all
+    databases; and a table's id also changes with a harmless TRUNCATE. So only both together count."""
+    changed = {kind for kind in after if after[kind] != before.get(kind)}
+    return changed - ({_RENAMES} if _IDS in after.keys() - changed else {_IDS})
+
+
+def sessions_since(conn: Connection) -> int:
+    """Count the later sessions of this account on this server."""
+    later = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID > CONNECTION_ID() AND USER = %s"
+    return int(conn.scalar(later, (conn.endpoint.user,)))
 
 
 @contextlib.contextmanager

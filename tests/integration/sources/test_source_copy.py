@@ -17,7 +17,7 @@ from raftctl.errors import MySQLError, RaftctlError
 from raftctl.inventory.model import ConnectionType
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import UnknownServer
-from raftctl.mysql.sources.copy_snapshot import SourceBusy, objects, writes_paused
+from raftctl.mysql.sources.copy_snapshot import SourceBusy, changes, definitions, objects, writes_paused
 from raftctl.mysql.sources.login import connect_to_source, read_login
 from raftctl.mysql.table_definitions import quoted
 from raftctl.operations.source_copy import SourceCopy
@@ -180,6 +180,8 @@ def test_everything_arrives_and_no_event_runs_even_on_the_next_primary(stage, so
         ("SET GLOBAL log_bin_trust_function_creators = 1; CREATE FUNCTION f() RETURNS INT RETURN 1", "bad.f"),
         ("SET GLOBAL binlog_expire_logs_seconds = 60", "binlog_expire_logs_seconds"),
         ("SET GLOBAL sql_select_limit = 1000", "sql_select_limit"),
+        ("CREATE TABLE t (f FLOAT)", "bad.t.f"),
+        ("CREATE TABLESPACE shared; CREATE TABLE t (id INT) TABLESPACE shared", "bad.t"),
         ("REVOKE TRIGGER ON *.* FROM mover", "TRIGGER"),
         ("CREATE PROCEDURE mysql.rds_show_configuration() SELECT 'binlog retention hours' name, NULL value", "rds_set"),
     ],
@@ -217,6 +219,14 @@ def test_the_check_knows_what_later_versions_refuse(stage, source):
 def test_a_schema_change_fails_the_copy(stage, source, change, named):
     with copy_of(stage, source, "big", again=True) as copy, pytest.raises(RaftctlError, match=named):
         copy.run(during_the_load(lambda: source.sql(change)))
+
+
+def test_only_a_swap_of_copied_tables_counts_as_a_schema_change(source):
+    source.sql("CREATE DATABASE swap", "CREATE TABLE swap.a (id INT)", "CREATE TABLE swap.b (id INT)")
+    with connect(source.endpoint, connect_timeout=30, timeout=30) as conn:
+        before = {name: definitions(conn, [name]) for name in ("big", "swap")}
+        source.sql("USE swap", "RENAME TABLE a TO c, b TO a, c TO b")
+        assert [name for name, old in before.items() if changes(old, definitions(conn, [name]))] == ["swap"]
 
 
 def test_a_copy_through_ssh(stage, source, tmp_path):
