@@ -221,7 +221,7 @@ class CopyCheck:
         if "PROCESS" in self._source.allows():
             self._refuse(
                 self._rows(_IN_GENERAL_TABLESPACES),
-                "the general tablespace of {} is not copied. Run ALTER TABLE ... TABLESPACE innodb_file_per_table there",
+                "{} is in a general tablespace. Run ALTER TABLE ... TABLESPACE innodb_file_per_table there",
             )
         if self._is_8_0:
             odd = (name for name in self._databases if set(name) & set("'\"\\"))
