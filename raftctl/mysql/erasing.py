@@ -6,6 +6,7 @@
     the relay log                      RESET REPLICA; a change of the source   replica.py, existing_setup.py
     the relay log from before a CLONE  RESET REPLICA                           clone.py
     a source's relay log               RESET REPLICA                           sources/channel.py
+    an unfinished copy of a source     DROP DATABASE                           sources/copy_load.py
     the end of the binary log          truncating the file                     unacknowledged.py
     binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
     expired, archived binary logs      PURGE BINARY LOGS                       expiry.py

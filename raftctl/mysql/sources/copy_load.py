@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.state import SourceLogin
 from raftctl.errors import MySQLError
-from raftctl.mysql import option_files
+from raftctl.mysql import erasing, option_files
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection import session_settings
 from raftctl.mysql.connection.client import Connection
@@ -69,8 +69,9 @@ def remove_earlier_copy(conn: Connection, databases: Sequence[str], *, timeout: 
 
     end_sessions(conn, loaders, timeout=_LOCK_SECONDS)
     conn.execute("SET SESSION foreign_key_checks = OFF, lock_wait_timeout = %s", (_LOCK_SECONDS,))
+    clearance = erasing.clear(erasing.NOTHING, accepted=True)  # the confirmed plan of `source add` names them
     for name in databases:
-        conn.execute(f"DROP DATABASE IF EXISTS {quoted(name)}", timeout=timeout)
+        erasing.erase(conn, clearance, f"DROP DATABASE IF EXISTS {quoted(name)}", timeout=timeout)
 
 
 def read_events(conn: Connection, databases: Sequence[str]) -> list[SourceEvent]:
