@@ -187,7 +187,7 @@ operator's `by` is ignored, and `accept_data_loss` is for the administrator.
 """
     node: Any = SimpleNamespace(config=SimpleNamespace(monitoring=True))
     routes = Api(node).application().router.routes()
-    known = {(route.method, route.resource.canonical) for route in routes if route.resource}
+    known = sorted({(route.method, route.resource.canonical) for route in routes if route.resource})
     for path in _PATHS:
         assert any(path == other for _, other in known), f"{path} is no path of the API"
     for method, path in sorted(known, key=lambda one: list(_PATHS).index(one[1])):

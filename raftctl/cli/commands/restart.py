@@ -53,7 +53,13 @@ def restart(
         with shown(lines=False) as progress:
             steps = rolling.prepare(names or (), progress, only_pending=pending)
         if not steps:
-            idle = {"restarted": [], "primary": rolling.primary, "before": rolling.primary, "seconds": 0.0, "plan": []}
+            idle: dict[str, object] = {
+                "restarted": [],
+                "primary": rolling.primary,
+                "before": rolling.primary,
+                "seconds": 0.0,
+                "plan": [],
+            }
             result(["nothing to do: no setting waits for a restart"], idle, options.output)
             return
         question = f"Restart mysqld on {', '.join(rolling.left)}?"
