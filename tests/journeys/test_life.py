@@ -64,7 +64,7 @@ def test_bootstrap_repairs_a_host(journey: Journey) -> None:
     assert file.read_bytes() == before
 
 
-@stage("config set", "config edit", "config undo")
+@stage("config set", "config edit", "config undo", "config diff")
 def test_settings(journey: Journey, monkeypatch) -> None:
     def cooldown() -> str:
         return journey.run("config show")["settings"]["failover.cooldown"]
