@@ -190,6 +190,7 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
         ("backup/programs.py", "os.killpg", "self.process.pid"),  # restic, tar, or the mysqld on a copy
         ("hosts/programs/run_as_job.py", "os.killpg", "child.pid"),  # a restic that keeps retrying
         ("hosts/local.py", "os.killpg", "process.pid"),  # a command that hangs
+        ("hosts/programs/pipe_dump.py", "client.process.kill"),  # its own mysqldump and mysql
         ("hosts/services.py", "self._services.kill", "self._unit"),  # controller and watchdog restart each other
         ("operations/restore_hosts.py", "services_of(self.host).kill", "Unit.CONTROLLER"),
         ("operations/force_members.py", "services.kill", "Unit.CONTROLLER"),
