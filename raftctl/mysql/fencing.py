@@ -67,8 +67,10 @@ def end_client_sessions(conn: Connection, *, timeout: float) -> int:
 
 
 def end_sources(conn: Connection, *, timeout: float) -> None:
-    """End the channels from outside sources, which write to a read-only server too (rule R22). Raises NotVerified."""
-    if threads.applies(conn, timeout=timeout) and not threads.end_channels(conn, seconds=timeout):
+    """End the channels from outside sources, which write to a read-only server too (rule R22). Raises NotVerified.
+
+    `timeout` is for the appliers. The queries have the connection's own, because a busy server answers slowly."""
+    if threads.applies(conn) and not threads.end_channels(conn, seconds=timeout):
         raise NotVerified(f"{conn.endpoint}: the applier of a source has not ended within {timeout:g} s")
 
 

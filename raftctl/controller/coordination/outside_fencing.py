@@ -27,7 +27,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, Password, connect
-from raftctl.mysql.sources.threads import end_channels
+from raftctl.mysql.sources.threads import applies, end_channels
 from raftctl.planner.engines import rules_for
 
 logger = logging.getLogger(__name__)
@@ -125,7 +125,7 @@ class OutsideFence:
             with connect(there, connect_timeout=CONNECT_SECONDS, timeout=READ_ONLY_SECONDS) as conn:
                 if self.state().primary == member.name:
                     return "it is the primary again", False
-                if state.sources:
+                if state.sources and applies(conn):
                     end_channels(conn, seconds=SOURCES_SECONDS)
                 fencing.set_offline(conn, timeout=OFFLINE_SECONDS)
                 fencing.end_client_sessions(conn, timeout=SESSIONS_SECONDS)
