@@ -68,7 +68,7 @@ class Entry:
     topics: tuple[Topic, ...] = ()  # besides `all` and `availability`
     stops_writes: bool = False
     hinders_writes: bool = False  # if its member is writable
-    is_about_speed: bool = False  # it may last on a cluster whose members all work
+    is_advisory: bool = False  # it may last on a cluster whose members all work
 
     advice: str = ""  # "" if the issue's own text says what to do
     manual: str = ""  # further advice, only for the reference page
@@ -95,7 +95,7 @@ class Entry:
     @property
     def concerns_availability(self) -> bool:
         """If not, no operation waits for the issue's end, or is refused because of it."""
-        return {Topic.BACKUP, Topic.SOURCE}.isdisjoint(self.topics) and not self.is_about_speed
+        return {Topic.BACKUP, Topic.SOURCE}.isdisjoint(self.topics) and not self.is_advisory
 
     def belongs_to(self, topic: Topic) -> bool:
         return self.concerns_availability if topic is Topic.AVAILABILITY else topic in (Topic.ALL, *self.topics)
@@ -478,7 +478,7 @@ class IssueCode(enum.StrEnum):
         meaning="a failover would stop writes for longer than `failover.max_outage`. Also if the time is unknown, and "
         "the backlog that it would wait for is older than that",
         topics=(Topic.REPLICATION, Topic.LAG),
-        is_about_speed=True,
+        is_advisory=True,
         advice="if a replica is behind, throttle bulk writes, and look for long transactions, tables without a primary "
         "key, or a slow disk. If none is, failover.max_outage is shorter than the detection: raise it",
         begun="a failover would take too long",
@@ -490,7 +490,7 @@ class IssueCode(enum.StrEnum):
         meaning="as the primary, this member would turn applications away: it allows fewer connections than are open "
         "now or smaller packets, or lacks an account that is in use. A failover may still promote it",
         topics=(Topic.REPLICATION,),
-        is_about_speed=True,
+        is_advisory=True,
         manual="do what the line says; `raftctl config diff` shows all differences",
         begun="{member} could not serve today's applications",
         alert_after="5m",
@@ -499,7 +499,7 @@ class IssueCode(enum.StrEnum):
         "setting-differs",
         meaning="a `mysqld.NAME` setting is not in force on this member: somebody has changed the variable there, or "
         "its mysqld refuses the value or does not start with it",
-        is_about_speed=True,
+        is_advisory=True,
         advice="see `raftctl config show`. Set the variable again with `raftctl config set`, to the same value or "
         "another",
         alert_after="5m",
@@ -615,7 +615,7 @@ class IssueCode(enum.StrEnum):
         meaning="its disk, or its link to another member, is many times slower than usual, and load does not explain "
         "that. It is promoted last. A primary hands over if `failover.when_slow` is `switchover`",
         topics=(Topic.REPLICATION,),
-        is_about_speed=True,
+        is_advisory=True,
         advice="check that disk or link, and what else uses it. To take the work off {member}, run `raftctl "
         "switchover` if it is the primary, else `raftctl member drain {member}`",
         urgency=Urgency.URGENT,
@@ -765,3 +765,8 @@ _ENTRIES: Final = {code.entry.code: code.entry for code in IssueCode}
 def entry_of(code: str) -> Entry:
     """Look up a stored code. One from a later release counts as a warning."""
     return _ENTRIES.get(code) or Entry(code, meaning="")
+
+
+def without_commands(text: str) -> str:
+    """Return somebody else's text for an issue, without what would mark a command in it as raftctl's advice."""
+    return text.replace("`", "'").replace("Run: ", "run: ")

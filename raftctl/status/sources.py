@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, OutsideSource
+from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
 from raftctl.status.issues import LAG_WARNING_SECONDS
 from raftctl.status.model import Issue, IssueCode, SourceRow, SourceState
@@ -62,5 +63,4 @@ def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator
 
 
 def _quoted(error: str) -> str:
-    """The text comes from another server, so it loses what would mark a command as raftctl's advice."""
-    return " ".join(error.split()).replace("`", "'").replace("Run: ", "run: ")
+    return without_commands(" ".join(error.split()))

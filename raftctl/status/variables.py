@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftctl.cluster.facts import MemberReport
+from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode
 
@@ -23,7 +24,7 @@ def variable_issues(evidence: Evidence) -> Iterator[Issue]:
     for name, report in reports.items():
         if report.variables and report.variables.differing:
             texts = (text for _, text in sorted(report.variables.differing.items()))
-            yield Issue(IssueCode.SETTING_DIFFERS, name, _inert("; ".join(texts)))
+            yield Issue(IssueCode.SETTING_DIFFERS, name, without_commands("; ".join(texts)))
         is_candidate = name in state.data_members and name != state.primary and state.primary in reports
         if is_candidate and (lacks := ". Also, ".join(_shortfalls(report, reports[state.primary]))):
             yield Issue(IssueCode.CANNOT_SERVE, name, f"could not serve today's applications: {lacks}")
@@ -47,12 +48,7 @@ def _shortfalls(candidate: MemberReport, primary: MemberReport) -> Iterator[str]
     if lacking := [f"{user!r}@{host!r}" for user, host in offer.lacking if (user, host) in use.in_use]:
         more = f" and {len(lacking) - ACCOUNTS_SHOWN} more" if len(lacking) > ACCOUNTS_SHOWN else ""
         yield (
-            f"accounts in use are missing or locked here: {_inert(', '.join(lacking[:ACCOUNTS_SHOWN]))}{more}. "
+            f"accounts in use are missing or locked here: {without_commands(', '.join(lacking[:ACCOUNTS_SHOWN]))}{more}. "
             f"On {primary.member}, repeat their CREATE USER IF NOT EXISTS, GRANT or ACCOUNT UNLOCK with the binary "
             f"log on. Or run `raftctl member rebuild {candidate.member} --from-primary`"
         )
-
-
-def _inert(text: str) -> str:
-    """Names and values must not look like a command that raftctl advises."""
-    return text.replace("`", "'").replace("Run: ", "run: ")

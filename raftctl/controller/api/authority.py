@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from raftctl.cluster.access import author
 from raftctl.cluster.state import Credential, Member
 from raftctl.controller.process.log_lines import printable
+from raftctl.status.catalogue import without_commands
 from raftctl.tls import ADMINISTRATOR, Subject
 
 REASON_LENGTH_MAX: Final = 500  # a history that is full of these still fits into a snapshot
@@ -112,7 +113,7 @@ def signed(body: Any, credential: Credential) -> Any:
     Hooks and decisions read `by`, so it comes from the certificate. Problems quote a reason, and the terminal and the
     page offer the commands in a problem as raftctl's advice. So a reason loses what marks a command."""
     if reason := getattr(body, "reason", ""):
-        reason = printable(" ".join(reason.split())).replace("`", "'").replace("Run: ", "run: ")
+        reason = without_commands(printable(" ".join(reason.split())))
         if len(reason) > REASON_LENGTH_MAX:
             raise ValueError(f"an operator's reason may have at most {REASON_LENGTH_MAX} characters")
         body = replace(body, reason=reason)
