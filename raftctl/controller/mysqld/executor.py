@@ -78,7 +78,7 @@ _FREEING: Final[Mapping[type[do.Action], Callable[..., Iterable[str]]]] = {
 class ActionExecutor:
     """Carries out the planner's actions on this host's mysqld. Use it in one thread only.
 
-    The constructor takes three callbacks. `spare` returns the ids of MySQL sessions that no action may kill.
+    The callback `spare` returns the ids of MySQL sessions that no action may kill.
     `cloning` is called just before a CLONE statement is sent. `kill` is `MysqldKiller.kill`."""
 
     def __init__(
