@@ -46,9 +46,10 @@ def _shortfalls(candidate: MemberReport, primary: MemberReport) -> Iterator[str]
     if offer.max_allowed_packet < (packet := use.max_allowed_packet):
         yield too_low("max_allowed_packet", offer.max_allowed_packet, f"allows {packet}", packet)
     if lacking := [f"{user!r}@{host!r}" for user, host in offer.lacking if (user, host) in use.in_use]:
+        shown = without_commands(", ".join(lacking[:ACCOUNTS_SHOWN]))
         more = f" and {len(lacking) - ACCOUNTS_SHOWN} more" if len(lacking) > ACCOUNTS_SHOWN else ""
         yield (
-            f"accounts in use are missing or locked here: {without_commands(', '.join(lacking[:ACCOUNTS_SHOWN]))}{more}. "
+            f"accounts in use are missing or locked here: {shown}{more}. "
             f"On {primary.member}, repeat their CREATE USER IF NOT EXISTS, GRANT or ACCOUNT UNLOCK with the binary "
             f"log on. Or run `raftctl member rebuild {candidate.member} --from-primary`"
         )
