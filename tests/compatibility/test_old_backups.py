@@ -1,4 +1,4 @@
-"""The repository of release 1.2.0 restores and goes on, and that release can still read it."""
+"""The repository of an earlier release restores and goes on, and that release can still read it."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtur
 IDS = "SELECT id FROM app.t"
 
 
-def test_backups_of_1_2_0_restore_whole_and_go_on(tmp_path):
-    release = Release("1.2.0", tmp_path)
+@pytest.mark.parametrize("version", ["1.2.0", "1.3.0"])
+def test_backups_of_an_earlier_release_restore_whole_and_go_on(tmp_path, version):
+    release = Release(version, tmp_path)
     settings = (f"--set={one}" for one in (*CALM, *sandbox_settings(tmp_path, is_quick=False)))
     with made_by(release, "--nodes", "2", "--witnesses", "1", *settings) as stage:
         wait_idle(stage)
