@@ -12,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs packages
 
-.PHONY: help demo test test-all lint types unit search quick journeys core integration durations server older long simulate mutants \
+.PHONY: help demo test shards shard test-all coverage lint types unit search quick journeys core integration durations server older long simulate mutants \
   bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock packages release add-release clean
 
 help: ## list the targets
@@ -50,8 +50,21 @@ demo: $(READY) ## a cluster on this machine that survives its primary
 
 test: lint types unit quick ## less than 10 minutes: lint, types, fast tests, some on real MySQL and real clusters
 
-test-all: older test docs search integration ## `make test`, the documentation, all other tests except those marked `long`, and the mutants
-	$(BIN)/python -m tests.simulation.mutants
+SHARDS := $(BIN)/python -m tests.shards
+shards: $(READY) ## list the shards, which together have every test and every mutant, with their last results
+	@$(SHARDS) show
+
+shard: $(READY) ## run the shard N, and record its result and its coverage; as root, and it installs what it needs
+	@[[ " $$($(SHARDS) numbers | tr '[,]' ' ') " == *" $(or $(N),none) "* ]] \
+	  || { echo 'name a shard, as in `make shard N=1`; `make shards` lists them' >&2; exit 1; }
+	.ci/shard $(BIN)/python $(N)
+
+test-all: $(READY) ## run the shards that have not passed on this code; as `make shard`
+	@pending=$$($(SHARDS) pending) && { [ -z "$$pending" ] || .ci/shard $(BIN)/python $$pending; }
+	@$(SHARDS) show
+
+coverage: $(READY) ## the lines of raftctl that the shards' last runs did not execute
+	@$(SHARDS) coverage
 
 older: ## fetch MySQL 8.0 and 8.4, Python 3.6, glibc 2.17, rclone and an S3 server with micromamba; without them, some tests are skipped
 ifneq ($(shell command -v micromamba),)
@@ -118,7 +131,7 @@ simulate: $(READY) ## SEEDS lives of simulated Raft groups and clusters; every i
 	  --timeout 0
 
 mutants: $(READY) ## break every rule of Raft and of the decisions once, and see who notices
-	$(BIN)/python -m tests.simulation.mutants
+	$(BIN)/pytest tests/mutants -n auto -v
 	$(BIN)/pytest tests/simulation -k broken_rule -n auto -v
 
 ROUNDS ?= 5

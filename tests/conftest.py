@@ -7,6 +7,7 @@ import functools
 import os
 import shutil
 import sys
+import zlib
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -75,13 +76,16 @@ def _has_its_engine(item: pytest.Item) -> bool:
 
 
 def _queue_of(item: pytest.Item, directory: str) -> str:
-    """Container hosts need much memory and processor time, so they get only two workers."""
+    """Name the tests that may share a cluster with this one."""
     name = item.path.stem.removeprefix("test_")
     if directory == "journeys":
         return f"{name}-{item.callspec.id}"
-    if directory == "containers":
-        upgrades = ("upgrade", "migration", "playbooks_on_hosts", "packages_on_hosts", "mysql_series")
-        return "upgrades" if name in upgrades else "hosts"
+    if item.get_closest_marker("independent"):
+        return f"{name}-{zlib.crc32(item.name.encode())}"
+    if "either" in item.fixturenames:
+        return f"{name}-{item.callspec.params['either']}"
+    if "adopted" in item.fixturenames:
+        return "adopted"
     return "shared-group" if "shared_group" in item.fixturenames else name
 
 

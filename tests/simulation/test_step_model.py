@@ -1,7 +1,7 @@
 """The controller's own step in a simulated cluster: its gate, the drain, the lease and the failsafe.
 
 Every random life checks the gate too. These scripts stop a controller at the moments that chance seldom hits, and
-`mutants.py` breaks the step to show that they notice."""
+tests/mutants breaks the step to show that they notice."""
 
 from __future__ import annotations
 

@@ -63,6 +63,7 @@ def test_the_seeds_cover_what_they_must(draw_for_mysqld):
     assert usual[Engine.SEMI_SYNC].past is Past.REPLICATION
 
 
+@pytest.mark.independent
 @pytest.mark.parametrize("seed", seeds())
 def test_doctor_names_the_cause_or_everything_works(seed, draw_for_mysqld):
     drawn = draw_for_mysqld(seed)

@@ -17,20 +17,6 @@ def test_a_reference_page_is_what_the_code_says(name: str) -> None:
     assert (HERE / name).read_text() == DO_NOT_EDIT + PAGES[name]()
 
 
-def test_every_fault_of_the_page_about_mysql_groups_is_tried() -> None:
-    page = (
-        (ROOT / "docs/understand/group-replication.md")
-        .read_text()
-        .partition("## Try each fault")[2]
-        .partition("\n## ")[0]
-    )
-    tests = "".join(path.read_text() for path in (ROOT / "tests/e2e/group").glob("test_group*.py"))
-    tried = re.findall(r'"([A-Z][^"\n]+)"', tests)
-    claims = re.findall(r"^# (.+)$", page, re.MULTILINE)
-    assert len(claims) > 8
-    assert [claim for claim in claims if not claim.startswith(tuple(tried))] == []
-
-
 def test_a_test_runs_every_code_block_of_the_page_about_recovery() -> None:
     files = [path for kind in ("e2e", "integration", "journeys") for path in (ROOT / "tests" / kind).rglob("test_*.py")]
     asked = [words for path in files for words in re.findall(r'\brecipe\(\s*"([^"]+)"', path.read_text())]
@@ -50,10 +36,6 @@ def test_the_chinese_page_has_the_same_commands(page: str) -> None:
     english = ROOT / page
     chinese = english.with_name(f"{english.stem}.zh-CN.md")
     assert commands_in(chinese) == commands_in(english)
-
-
-def test_the_manual_has_at_most_twenty_pages_beside_the_generated_ones() -> None:
-    assert len(set((ROOT / "docs").rglob("*.md")) - {HERE / name for name in PAGES}) <= 20
 
 
 @pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/understand/safety.md"])

@@ -1,24 +1,8 @@
-"""Break each rule of Raft, and rules R15 to R22, on purpose: the simulation or a test must notice.
-
-`python -m tests.simulation.mutants [NAME...]` copies the package, breaks one rule at a time and prints who noticed: the
-first test that fails, or else the first seed of RAFT_SEEDS (a range). For the mutants in NAME, it always tries both.
-"""
+"""The mutants: each rule of Raft, and rules R15 to R22, broken on purpose by one replacement in the source."""
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
-import tempfile
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from pathlib import Path
-
-ROOT = Path(__file__).resolve().parents[2]
-SEEDS = os.environ.get("RAFT_SEEDS", "0:200")
-DEADLINE = 600.0
-UNFINISHED = "-"  # nobody noticed before the deadline, which proves nothing
 
 
 @dataclass(frozen=True)
@@ -28,6 +12,11 @@ class Mutant:
     old: str
     new: str
     tests: str = ""  # for a rule outside Raft: the file or test that must notice
+
+    def applied_to(self, source: str) -> str:
+        if (count := source.count(self.old)) != 1:
+            raise LookupError(f"{self.name}: the text to break stands {count} times in {self.module}")
+        return source.replace(self.old, self.new)
 
 
 MUTANTS = [
@@ -433,7 +422,7 @@ MUTANTS += [
     Mutant("R19: guess between two histories", "backup/restore_point.py", "elif newest[1:]:", "elif False:", DRILLS),
     Mutant("R19: expire in a damaged repository", CATALOG, " or self.verified(history).outcome.is_damage", "", TRIALS),
     Mutant("step: open for an earlier state", STEP, "do.OPENING) and is_outdated", "do.OPENING) and False", STEP_MODEL),
-    Mutant("step: open without a lease", STEP, "and not self._may_be_open(state, now)", "and False", STEP_MODEL),
+    Mutant("step: open without a lease", STEP, "EnableWrites) and not ", "EnableWrites) and 0 and not ", STEP_MODEL),
     Mutant("step: stop writes during the drain", STEP, "return Turn.DRAIN", "pass", STEP_MODEL),
     Mutant("step: drain for ever", "planner/local/drain.py", " and now < self.holds_until", "", STEP_MODEL),
     Mutant("step: stop writes for an aborted switchover", STEP, "REPLAN if is_outdated", "REPLAN if False", STEP_MODEL),
@@ -527,81 +516,9 @@ FOLLOWING, SOURCES = "planner/local/sources.py", "tests/unit/planner/local/test_
 MUTANTS += [
     Mutant("R22: follow on a read-only server", FOLLOWING, "if not seen.writable or ", "if ", SOURCES),
     Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
+    Mutant("R22: follow without a lease", STEP, "FollowSource) and not ", "FollowSource) and 0 and not ", SOURCES),
     Mutant("R22: acknowledge to the source", FOLLOWING, "seen.semi_sync.replica_enabled or ", "", SOURCES),
     Mutant("R22: follow without the whole copy", FOLLOWING, " if one.is_loaded_in(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: count as fenced beside an applier", "cluster/observation.py", "any(one.applies ", "any(0 ", SOURCES),
 ]
-POWER_CUT = (
-    "tests/integration/raft/test_raft_power_cut.py"  # only as root; no other test notices a log that is not synced
-)
-
-
-def break_rule(mutant: Mutant, copy: Path) -> None:
-    shutil.copytree(ROOT / "raftctl", copy / "raftctl")  # with the bytecode: only the broken module is compiled anew
-    shutil.copytree(ROOT / "tests", copy / "tests")
-    shutil.copy(ROOT / "pyproject.toml", copy)
-    path = copy / "raftctl" / mutant.module
-    text = path.read_text()
-    if text.count(mutant.old) != 1:
-        raise LookupError(f"{mutant.name}: the text to break stands {text.count(mutant.old)} times in {path.name}")
-    path.write_text(text.replace(mutant.old, mutant.new))
-
-
-def run(copy: Path, *arguments: str) -> str:
-    """Return the last line of output if the run fails, "" if it passes."""
-    environment = {**os.environ, "PYTHONPATH": str(copy)}
-    command = [sys.executable, "-m", *arguments]
-    try:
-        done = subprocess.run(
-            command, cwd=copy, env=environment, capture_output=True, text=True, timeout=DEADLINE, check=False
-        )
-    except subprocess.TimeoutExpired:
-        return UNFINISHED
-    if done.returncode > 1:  # pytest has not run the tests, so none has noticed anything
-        raise RuntimeError(f"{' '.join(arguments)}: {done.stdout}{done.stderr}")
-    return "" if done.returncode == 0 else (done.stdout.strip() or done.stderr.strip())
-
-
-def noticed_by_simulation(copy: Path) -> str:
-    output = run(copy, "tests.simulation", "--seeds", SEEDS)
-    return next((line for line in output.splitlines() if line.startswith("seed ")), _last(output))
-
-
-def noticed_by_tests(copy: Path, mutant: Mutant) -> str:
-    places = ["tests/unit/consensus", "tests/scenarios/raft"]
-    if mutant.module.startswith("raftnode/"):
-        places = ["tests/unit/raftnode", POWER_CUT]
-    # No tracebacks: Python 3.11.2 can fail while pytest parses the source for one.
-    output = run(copy, "pytest", "-q", "-x", "--tb=no", *([mutant.tests] if mutant.tests else places))
-    failed = next((line for line in output.splitlines() if line.startswith("FAILED")), _last(output))
-    return failed.removeprefix("FAILED ").partition(" - ")[0].rpartition("/")[2]
-
-
-def _last(output: str) -> str:
-    return output.splitlines()[-1] if output else ""
-
-
-def is_noticed(mutant: Mutant) -> bool:
-    with tempfile.TemporaryDirectory(prefix="raft-mutant-") as folder:
-        copy = Path(folder)
-        break_rule(mutant, copy)
-        tests = noticed_by_tests(copy, mutant)
-        is_needed = bool(sys.argv[1:]) or tests in ("", UNFINISHED)
-        simulation = "" if mutant.tests else noticed_by_simulation(copy) if is_needed else "not needed"
-    print(f"| {mutant.name} | {simulation[:80] or UNFINISHED} | {tests or UNFINISHED} |", flush=True)
-    return not {simulation, tests} <= {"", UNFINISHED}
-
-
-def main() -> int:
-    chosen = [mutant for mutant in MUTANTS if any(words in mutant.name for words in sys.argv[1:] or [""])]
-    print(f"| broken on purpose | simulation, seeds {SEEDS} | tests |\n|---|---|---|")
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        verdicts = zip(chosen, pool.map(is_noticed, chosen), strict=True)
-        unnoticed = [mutant.name for mutant, noticed in verdicts if not noticed]
-    print(f"not noticed: {', '.join(unnoticed) or 'none'}")
-    return 1 if unnoticed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,0 +1,99 @@
+"""Which test file belongs to which shard.
+
+A file belongs to the first shard with a pattern that matches its path below tests/, so a new file moves no other. Each
+directory ends in a pattern for the rest of its files. `make durations` shows when a shard has outgrown 20 minutes.
+
+Container hosts need much memory and processor time, so they are spread over the shards, among lighter tests."""
+
+from __future__ import annotations
+
+import dataclasses
+import fnmatch
+from pathlib import Path
+
+PROJECT = Path(__file__).resolve().parents[2]
+
+
+@dataclasses.dataclass(frozen=True)
+class Shard:
+    """`targets`: of the Makefile, which run before the tests. `reads_everything`: its tests check the whole project."""
+
+    number: int
+    title: str
+    patterns: tuple[str, ...]
+    workers: int = 4  # a test on a cluster waits for most of its time, so two cores have room for four
+    targets: tuple[str, ...] = ()
+    reads_everything: bool = False
+
+
+SHARDS = (
+    Shard(
+        1,
+        "lint, types, docs, logic, scenarios, simulation",
+        ("unit/*", "scenarios/*", "simulation/*"),
+        workers=3,
+        targets=("lint", "types", "docs"),
+        reads_everything=True,
+    ),
+    Shard(2, "the mutants", ("mutants/*",), workers=2),
+    Shard(
+        3,
+        "backups and restores on clusters",
+        ("e2e/backups/*", "integration/backup/*", "containers/test_lost_hosts.py"),
+    ),
+    Shard(
+        4,
+        "MySQL groups, the journeys, faults on container hosts",
+        (
+            *("e2e/group/*", "journeys/*", "containers/test_faults_on_hosts.py", "containers/test_hooks_on_hosts.py"),
+            *("containers/test_membership_over_ssh.py", "containers/test_open_ports.py", "containers/test_adoption.py"),
+        ),
+    ),
+    Shard(5, "option files that are drawn at random", ("e2e/operations/test_drawn_options.py",)),
+    Shard(
+        6,
+        "operations, upgrades of MySQL",
+        ("e2e/operations/*", "containers/test_mysql_series.py"),
+    ),
+    Shard(
+        7,
+        "integrations, zones, sources, earlier releases",
+        (
+            *("e2e/integrations/*", "e2e/zones/*", "e2e/sources/*", "compatibility/*"),
+            *("containers/test_upgrade.py", "containers/test_migration.py"),
+        ),
+    ),
+    Shard(
+        8,
+        "faults from a to k, layouts of hosts",
+        ("e2e/test_[a-k]*", "chaos/*", "containers/test_*layouts.py"),
+    ),
+    Shard(
+        9,
+        "the other faults, packages and playbooks on container hosts",
+        ("e2e/*", "containers/test_packages_on_hosts.py", "containers/test_playbooks_on_hosts.py"),
+    ),
+    Shard(
+        10,
+        "bootstrap, playbooks, packages",
+        ("integration/bootstrap/*", "integration/playbooks/*", "integration/packages/*"),
+    ),
+    Shard(11, "SQL, Raft, SSH and the other parts, the other container hosts", ("integration/*", "containers/*")),
+)
+
+
+def shard_of(file: Path) -> Shard | None:
+    """`file` is relative to the project."""
+    name = file.relative_to("tests").as_posix()
+    matching = (shard for shard in SHARDS if any(fnmatch.fnmatchcase(name, pattern) for pattern in shard.patterns))
+    return next(matching, None)
+
+
+def all_test_files(project: Path = PROJECT) -> list[Path]:
+    """Return all that pytest collects tests from, relative to the project."""
+    found = {path for pattern in ("test_*.py", "*_test.py") for path in (project / "tests").rglob(pattern)}
+    return sorted(path.relative_to(project) for path in found)
+
+
+def files_of(shard: Shard, project: Path = PROJECT) -> list[Path]:
+    return [file for file in all_test_files(project) if shard_of(file) == shard]
