@@ -16,6 +16,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
 from tests.journeys.journey import SECONDS, Journey, stage, start_journey
 from tests.support import vip
+from tests.support.backups import restored_into
 from tests.support.outside_source import outside_source
 from tests.support.program import run_program
 from tests.support.programs.hook_programs import a_program
@@ -101,9 +102,11 @@ def test_switchover(journey: Journey) -> None:
 def test_source(journey: Journey) -> None:
     with outside_source(journey.cluster.sandbox) as source:
         create_ledger(source, "moved")
+        source.sql("INSERT INTO moved.t (v) VALUES (-1)", "FLUSH BINARY LOGS")
+        source.sql("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")  # so only the copy can bring that row
         add = f"source add old --defaults-file {source.defaults_file} --yes"
         with writing_to(source, "moved"):
-            journey.run(add)
+            journey.run(f"{add} --copy moved")
             journey.run("source remove old --yes")
             assert journey.cluster.status().sources == ()
             journey.run(add)
@@ -253,11 +256,16 @@ def test_replaced_host(journey: Journey) -> None:
 
 @stage("backup find", "restore")
 def test_restore(journey: Journey) -> None:
-    """Without its table, no write of the writer succeeds. So the restore must bring back all that ever did."""
+    """Without its table, no write of the writer succeeds. So the restore must bring back all that ever did.
+
+    It does so first beside the cluster, which that leaves alone."""
     primary = journey.roles()[0]
     journey.sql(primary, f"DROP TABLE {journey.table}")
     journey.sql(primary, "CREATE DATABASE too_late")
     mistake = journey.run(f"backup find --table {journey.table} --ddl")["transactions"][-1]
+    beside = restored_into(journey.cluster, f"SELECT n FROM {journey.table}", "--before-gtid", mistake["gtid"])
+    assert set(journey.writer.acknowledged) <= beside
+    assert journey.sql(primary, "SHOW DATABASES LIKE 'too_late'") == "too_late"
     journey.run(f"restore --before-gtid {mistake['gtid']} --yes")
     assert [journey.sql(member, "SHOW DATABASES LIKE 'too_late'") for member in journey.roles()] == ["", "", ""]
 
