@@ -59,9 +59,9 @@ install_missing() {
   [ ${#missing[@]} = 0 ] || { apt_get update && apt_get install "${missing[@]}"; }
 }
 
-# Installs what network namespaces and container hosts need, and the arguments as `install_missing` does.
+# Installs what network namespaces and container hosts need, and starts a Docker engine unless one answers.
 prepare_hosts() {
-  local needs=(ip:iproute2 ssh-keygen:openssh-client debootstrap:debootstrap "$@")
+  local needs=(ip:iproute2 ssh-keygen:openssh-client debootstrap:debootstrap)
   engine_answers || needs+=(dockerd:docker.io iptables:iptables)
   install_missing "${needs[@]}"
   install_missing docker:docker-cli  # from Debian 13 on, a package of its own

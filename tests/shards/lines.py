@@ -24,7 +24,9 @@ _HOOK = (
 @contextlib.contextmanager
 def measuring(project: Path, target: Path) -> Iterator[dict[str, str]]:
     """Yield the environment variables that make this Python's processes record their lines. `target` gets them all."""
-    Path(sysconfig.get_path("purelib"), "raftctl_shards.pth").write_text(_HOOK)
+    hook = Path(sysconfig.get_path("purelib"), "raftctl_shards.pth")
+    if not hook.exists() or hook.read_text() != _HOOK:  # every Python that starts meanwhile reads it
+        hook.write_text(_HOOK)
     with tempfile.NamedTemporaryFile("r", prefix="raftctl-lines-") as appended:
         Path(appended.name).chmod(0o622)  # some processes run as mysqld's user
         yield {tracer.LINES_VARIABLE: appended.name, tracer.PACKAGE_VARIABLE: str(project / "raftctl")}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 from pathlib import Path
-from xml.etree import ElementTree
+from xml.etree import ElementTree as ET
 
 from tests.shards.digest import digest_of
 from tests.shards.table import Shard
@@ -58,7 +58,7 @@ def describe(shard: Shard, project: Path) -> str:
 
 def read_report(path: Path) -> tuple[int, list[str]]:
     """Return the number of tests in pytest's JUnit report, and those that did not pass. A skipped test did not."""
-    cases = list(ElementTree.parse(path).iter("testcase"))
+    cases = list(ET.parse(path).iter("testcase"))
     problems = [
         f"{outcome.tag}: {case.get('classname')} {case.get('name')}: {outcome.get('message', '')[:200]!r}"
         for case in cases

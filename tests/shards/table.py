@@ -96,4 +96,4 @@ def all_test_files(project: Path = PROJECT) -> list[Path]:
 
 
 def files_of(shard: Shard, project: Path = PROJECT) -> list[Path]:
-    return [file for file in all_test_files(project) if shard_of(file) == shard]
+    return [file for file in all_test_files(project) if shard_of(file) == SHARDS[shard.number - 1]]

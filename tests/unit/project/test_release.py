@@ -1,4 +1,4 @@
-"""`make release` needs equal versions in all places and a clean working tree."""
+"""`make release` needs equal versions in all places, a clean working tree, and every shard passed."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 SCRIPT = Path(__file__).parents[3] / ".ci" / "release"
+BUILDS = 42
 AUTHOR = ("-c", "user.name=ann", "-c", "user.email=ann@example.com", "-c", "commit.gpgsign=false")
 
 
@@ -31,12 +32,15 @@ def project(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def release(project: Path) -> str:
+def release(project: Path, pending: str = "") -> str:
     """Return the script's output.
 
-    `false` replaces Python, so the script ends where the build starts."""
-    done = subprocess.run([project / ".ci" / "release", "false"], capture_output=True, text=True, timeout=30)
-    assert done.returncode == 1
+    A program replaces Python: it names the `pending` shards, and ends the script where the build starts."""
+    python = project / ".git" / "python"
+    python.write_text(f'#!/bin/sh\n[ "$*" = "-m tests.shards pending" ] || exit {BUILDS}\necho {pending}\n')
+    python.chmod(0o755)
+    done = subprocess.run([project / ".ci" / "release", python], capture_output=True, text=True, timeout=30)
+    assert done.returncode == (1 if done.stderr else BUILDS)
     return done.stderr
 
 
@@ -48,6 +52,10 @@ def commit(project: Path, name: str, text: str) -> None:
 
 def test_a_release_that_agrees_is_built(project: Path) -> None:
     assert release(project) == ""
+
+
+def test_shards_that_have_not_passed_are_refused_and_named(project: Path) -> None:
+    assert "have not passed on this code: 3 7." in release(project, pending="3 7")
 
 
 def test_uncommitted_files_are_refused(project: Path) -> None:
