@@ -344,6 +344,7 @@ MUTANTS += [
     Mutant(
         "R18: take turns without a cooldown", PROMOTION, "is_allowed and not _rests(state, view)", "is_allowed", STUCK
     ),
+    Mutant("R18: give way to a dead primary", PROMOTION, "if report.epoch != state.epoch:", "if False:", STUCK),
     Mutant("R18: never give way to the old primary", PROMOTION, "member == state.previous_primary", "False", STUCK),
     Mutant(
         "R18: give way to a member that lacks writes",

@@ -161,6 +161,8 @@ def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:
     seen = report.observation if report else None
     if report is None or seen is None or report.unfit or report.incomplete:
         return False
+    if report.epoch != state.epoch:
+        return False  # the last report of a primary that has just died is still fresh, and shows a perfect member
     return state.required_gtids <= seen.gtid_executed and can_serve(state, view, member, if_all_return=True)
 
 

@@ -113,6 +113,15 @@ def test_a_slow_primary_gives_way_only_to_a_flawless_member_and_not_twice_in_a_r
     assert reconsider_target(second, replace(view, failover_seconds=1.0)) is None
 
 
+def test_the_last_report_of_the_dead_primary_does_not_end_a_promotion():
+    """Only during its promotion may the new primary apply without fsyncs (rule R21)."""
+    view = view_of(db2=AT_WORK, closed=0.0, backlog_seconds=120.0)
+    assert isinstance(reconsider_target(PROMOTING, view), c.CompletePromotion)
+    old = view.members["db1"]
+    before_the_failover = replace(old, report=replace(old.report, epoch=PROMOTING.epoch - 1))
+    assert reconsider_target(PROMOTING, replace(view, members=view.members | {"db1": before_the_failover})) is None
+
+
 def test_members_that_all_fail_to_open_do_not_take_turns_faster_than_the_cooldown():
     state = replace(PROMOTING, failover_cause=c.Cause.PROMOTION_STUCK.value)
     view = view_of(state, db2=READY, db3=READY, keeps_failing=True)
