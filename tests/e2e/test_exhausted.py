@@ -9,6 +9,7 @@ import errno
 import os
 import resource
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,7 @@ from tests.support.faults.own_disk import own_disk
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 
+LOGINS_AT_ONCE = 8
 SPARE_FILES = 1000
 SPACE_NOTICED_SECONDS = 240.0  # MySQL looks for space once a minute, for each file that it waits for
 NO_SPACE = os.strerror(errno.ENOSPC)
@@ -60,13 +62,21 @@ def _allow(stage: Stage, member: str, limit: int) -> bool:
 
 
 def _fill(stage: Stage, member: str, limit: int, clients: list[Connection]) -> list[Connection]:
+    """Several threads log in at once: on a busy machine, one login after the other takes a tenth of a second each."""
     endpoint = stage.endpoint(member)
-    for _ in range(limit + 1):
-        try:
-            clients.append(connect(endpoint, connect_timeout=10.0, timeout=10.0))
-        except TooManyConnections:
-            return clients
-    raise AssertionError("max_connections does not hold")
+
+    def connect_until_refused() -> None:
+        while len(clients) <= limit:
+            try:
+                clients.append(connect(endpoint, connect_timeout=30.0, timeout=30.0))
+            except TooManyConnections:
+                return
+        raise AssertionError("max_connections does not hold")
+
+    with ThreadPoolExecutor(LOGINS_AT_ONCE) as pool:
+        for logins in [pool.submit(connect_until_refused) for _ in range(LOGINS_AT_ONCE)]:
+            logins.result()
+    return clients
 
 
 def said_of(status: ClusterStatus, member: str) -> bool:
