@@ -9,6 +9,7 @@ Like a rotation by size, FLUSH waits for the commits under way, so unacknowledge
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 from typing import Final
 
@@ -20,21 +21,26 @@ from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.progress import commits_finish
-from raftctl.mysql.replication.dump_request import rotate_binary_log
+from raftctl.mysql.replication.dump_request import rotate_binary_log, wait_for_index
 
 SHORT_BYTES: Final = 16 << 20
-BYTES_PER_FILE: Final = 4096
+FILES_KEPT_SHORT: Final = 512
+FILES_PER_DOUBLING: Final = 128
+FILES_MAX: Final = 1280  # by then, the limit has reached MySQL's own of 1 GB
 FREE_BYTES_MIN: Final = 256 << 20  # mysqld aborts if it cannot begin the next file
 _CALL_SECONDS: Final = 2.0
 _ROTATE_SECONDS: Final = 3600.0  # a statement that hangs keeps its session, and these must not pile up
 
 
-def limit_bytes(file_count: int) -> int:
-    """Return the size at which to rotate.
+def is_due(size: int, file_count: int) -> bool:
+    """Whether to rotate an active file of this size.
 
-    mysqld copies its list of files at each rotation, and reads it for each replica that connects. So with very many
-    files, longer ones are quicker."""
-    return max(SHORT_BYTES, file_count * BYTES_PER_FILE)
+    A purge scans the index once for each file that it deletes, and no rotation or replica gets past it meanwhile. So
+    the number of files must stay small, and a server that keeps many gets longer ones."""
+    if file_count >= FILES_MAX:
+        return False
+    doublings = max(0, file_count - FILES_KEPT_SHORT) / FILES_PER_DOUBLING
+    return size >= SHORT_BYTES * math.exp2(doublings)
 
 
 class ActiveLog:
@@ -42,7 +48,7 @@ class ActiveLog:
 
     def __init__(self) -> None:
         self._index_stamp: object = None
-        self._newest: Path | None = None
+        self.newest: Path | None = None
         self._count = 0
 
     def should_rotate(self, files: ServerFiles) -> bool:
@@ -52,11 +58,11 @@ class ActiveLog:
             found = index.lstat()
             if (stamp := (index, found.st_ino, found.st_size, found.st_mtime_ns)) != self._index_stamp:
                 names = read_index(index, owner=files.owner)
-                self._newest = Path(files.datadir, names[-1]) if names else None
+                self.newest = Path(files.datadir, names[-1]) if names else None
                 self._index_stamp, self._count = stamp, len(names)
-            if self._newest is None or self._newest.lstat().st_size < limit_bytes(self._count):
+            if self.newest is None or not is_due(self.newest.lstat().st_size, self._count):
                 return False
-            return bytes_free(self._newest.parent) >= FREE_BYTES_MIN
+            return bytes_free(self.newest.parent) >= FREE_BYTES_MIN
         except FileNotFoundError:  # mysqld is replacing the index. A rehearsal reports a file that stays missing
             return False
 
@@ -87,6 +93,8 @@ class BinlogRotationWatch(Watcher):
 
     def _rotate(self) -> None:
         conn = self._session.open()
+        assert self._active.newest is not None
+        wait_for_index(conn, self._active.newest.name)
         # A FLUSH that hangs would keep out the empty transaction that releases a commit with a lost acknowledgement.
         seen = observe(conn, timeout=_CALL_SECONDS)
         if seen.semi_sync.source_enabled and not commits_finish(conn, seen.gtid_owned):

@@ -30,12 +30,12 @@ from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.connection.certificates import trusting
 from raftctl.mysql.connection.client import Connection, Endpoint, at_admin_port, connect
-from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.errors import LACKS_PRIVILEGE, AccessDenied
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.server_facts import missing_privileges
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import relay_log
-from raftctl.mysql.replication.dump_request import ask_for_binary_log
+from raftctl.mysql.replication.dump_request import ask_for_binary_log, surely_serves
 from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.view import UP_STATES
@@ -46,9 +46,8 @@ RETRY_SECONDS: Final = 1.0
 LASTS_SECONDS: Final = 3.0  # a shorter failure is not shown: raftctl may be repairing it
 CALL_SECONDS: Final = 2.0
 _TEXT_MAX: Final = 400
-_LACKS_PRIVILEGE: Final = 1227  # ER_SPECIFIC_ACCESS_DENIED_ERROR
 # The account is missing, mysqld has none for other hosts at all, the account is locked, or it has no grants.
-_NOT_MADE_YET: Final = frozenset({1045, 1130, 3118, _LACKS_PRIVILEGE})
+_NOT_MADE_YET: Final = frozenset({1045, 1130, 3118, LACKS_PRIVILEGE})
 _SETTLED: Final = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA})
 
 
@@ -164,12 +163,18 @@ class RehearsalWatch(Watcher):
             if source == self._context.me:
                 self._try_own(state)
             else:
-                with self._log_in(state, source, replication_user(self._context.me)) as conn:
-                    if self._follows(state):
-                        ask_for_binary_log(conn, self._holdings(source))
+                self._try_source(state, source)
         except MySQLError as error:
             return error
         return None
+
+    def _try_source(self, state: ClusterState, source: str) -> None:
+        user = replication_user(self._context.me)
+        with self._log_in(state, source, user) as conn:
+            if not self._follows(state) or surely_serves(conn, self._holdings(source)):
+                return
+        with self._log_in(state, source, user) as conn:
+            ask_for_binary_log(conn, self._holdings(source))
 
     def _follows(self, state: ClusterState) -> bool:
         """A member that is still joining needs its account, but may get its data by CLONE."""
@@ -239,6 +244,6 @@ def _with_privileges(endpoint: Endpoint, missing: Callable[[Connection], list[st
     with contextlib.ExitStack() as on_error:
         conn = on_error.enter_context(connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS))
         if names := missing(conn):
-            raise AccessDenied(f"the account {endpoint.user} lacks {', '.join(names)}", code=_LACKS_PRIVILEGE)
+            raise AccessDenied(f"the account {endpoint.user} lacks {', '.join(names)}", code=LACKS_PRIVILEGE)
         on_error.pop_all()
     return conn

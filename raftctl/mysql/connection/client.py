@@ -17,11 +17,12 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Final
 
-from raftctl.cluster.names import join_address
+from raftctl.cluster.names import ADMIN_USER, join_address
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.connection import session_settings
 from raftctl.mysql.connection.errors import (
     KIND_BY_CODE,
+    LACKS_PRIVILEGE,
     UNKNOWN_SYSTEM_VARIABLE,
     AccessDenied,
     ConnectFailed,
@@ -59,6 +60,7 @@ _SERVER_LOST = 2013  # CR_SERVER_LOST
 _PACKET_BYTES_MAX: Final = 0xFFFFFF  # the next packet continues such a one
 _ERROR: Final = 0xFF
 _SET_OPTION: Final = 0x1B
+_QUIT_PACKET: Final = b"\x01\x00\x00\x00\x01"  # one byte long, the first of its exchange, COM_QUIT
 _PIECE: Final = 4  # shorter pieces of a password also occur in ordinary words
 
 
@@ -109,13 +111,25 @@ class _Session(pymysql.connections.Connection):
         self.deadline = Deadline(timeout)
         self._read_timeout = self._write_timeout = timeout
 
-    def set_up(self) -> None:
-        try:
-            self.query(session_settings.COMPLETE)
-        except pymysql.MySQLError as error:
-            if error.args[:1] != (UNKNOWN_SYSTEM_VARIABLE,):
-                raise
-            self.query(session_settings.BASIC)
+    def set_up(self, user: str) -> None:
+        """Use the fullest settings that the server knows, and that the account may set."""
+        fuller = (session_settings.OF_CONTROLLER,) if user == ADMIN_USER else ()
+        for statement in (*fuller, session_settings.COMPLETE):
+            try:
+                self.query(statement)
+            except pymysql.MySQLError as error:
+                if _code_and_text(error)[0] not in (UNKNOWN_SYSTEM_VARIABLE, LACKS_PRIVILEGE):
+                    raise
+            else:
+                return
+        self.query(session_settings.BASIC)
+
+    def say_goodbye(self) -> None:
+        """Send COM_QUIT, if that needs no waiting. Without it, mysqld counts the session in `Aborted_clients`."""
+        if (sock := self._sock) is not None:  # type: ignore[attr-defined]
+            with contextlib.suppress(OSError):
+                sock.setblocking(False)
+                sock.send(_QUIT_PACKET)
 
     def packets(self) -> Iterator[bytes]:
         """Read up to an EOF packet. A binary log has millions, for which PyMySQL's own reader is too slow."""
@@ -166,6 +180,7 @@ class Connection:
         self.timeout = timeout
         self.thread_id: int = session.thread_id()
         self.listener = (0, 0, 0)  # for a session at the administrative port: who listens at the unix socket
+        self._awaits_answer = False
 
     def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
         """Run a statement and return the number of affected rows.
@@ -260,7 +275,11 @@ class Connection:
                 socket.socket.shutdown(sock, socket.SHUT_RDWR)  # TLS's own method would change the reader's state
 
     def close(self) -> None:
-        """Close the socket without telling the server. Never blocks."""
+        """Close the session. Never blocks.
+
+        GET_LOCK and SLEEP end if mysqld finds nothing but the socket's end, so a running statement gets no goodbye."""
+        if not self._awaits_answer:
+            self._session.say_goodbye()
         self._session._force_close()
 
     def __enter__(self) -> Connection:
@@ -276,6 +295,7 @@ class Connection:
     def _call(self, args: Sequence[Argument], timeout: float | None) -> Iterator[None]:
         if self.is_open:
             self._session.allow(self.timeout if timeout is None else timeout)
+        self._awaits_answer = True
         try:
             yield
         except pymysql.MySQLError as error:
@@ -286,6 +306,8 @@ class Connection:
         except BaseException:
             self.close()  # interrupted before the whole answer was read
             raise
+        finally:
+            self._awaits_answer = False
 
 
 @contextlib.contextmanager
@@ -368,7 +390,7 @@ def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> C
     while True:
         try:
             session.connect(_dialled(endpoint, session, connect_timeout))
-            session.set_up()
+            session.set_up(endpoint.user)
             return Connection(session, endpoint, timeout)
         except pymysql.MySQLError as error:
             session._force_close()

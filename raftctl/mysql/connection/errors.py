@@ -75,6 +75,7 @@ class NotVerified(MySQLError):
     """The server accepted the statements, but their effect did not show in time."""
 
 
+LACKS_PRIVILEGE = 1227  # ER_SPECIFIC_ACCESS_DENIED_ERROR
 UNKNOWN_SYSTEM_VARIABLE = 1193  # ER_UNKNOWN_SYSTEM_VARIABLE
 
 # https://dev.mysql.com/doc/mysql-errors/8.4/en/server-error-reference.html and client-error-reference.html
@@ -93,7 +94,7 @@ KIND_BY_CODE: dict[int, type[MySQLError]] = {
     1045: AccessDenied,  # ER_ACCESS_DENIED_ERROR
     1095: AccessDenied,  # ER_KILL_DENIED_ERROR
     1142: AccessDenied,  # ER_TABLEACCESS_DENIED_ERROR
-    1227: AccessDenied,  # ER_SPECIFIC_ACCESS_DENIED_ERROR
+    LACKS_PRIVILEGE: AccessDenied,
     1524: AccessDenied,  # ER_PLUGIN_IS_NOT_LOADED: MySQL 8.4 returns this for some accounts that do not exist
     1698: AccessDenied,  # ER_ACCESS_DENIED_NO_PASSWORD_ERROR
     3630: AccessDenied,  # ER_PERSIST_ONLY_ACCESS_DENIED_ERROR

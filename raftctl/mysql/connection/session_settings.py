@@ -39,6 +39,7 @@ _ALWAYS: Final = {
     "innodb_lock_wait_timeout": 50,
     "net_read_timeout": 30,
     "net_write_timeout": 60,
+    "long_query_time": _YEAR_SECONDS,  # a statement that waits on purpose is no slow query
     "wait_timeout": WAIT_SECONDS,  # a closed idle connection would look as if mysqld had died
 }
 
@@ -49,3 +50,6 @@ COMPLETE: Final = (
     f"{BASIC}, terminology_use_previous = 'NONE'"  # the names of replication threads; deprecated
     " /*!80030 , show_gipk_in_create_table_and_information_schema = ON */"  # a generated primary key is a key, too
 )
+
+OF_CONTROLLER: Final = f"{COMPLETE}, min_examined_row_limit = {_UNLIMITED}"
+"""Keeps the probes out of the slow log under `log_queries_not_using_indexes`. The other accounts may not set this."""

@@ -1,4 +1,4 @@
-"""Ask a server for its binary log as a replica does. A rehearsal hangs up at the first event (rule R17).
+"""Ask a server for its binary log as a replica does. A rehearsal reads no more than the first event (rule R17).
 
 By then the server has checked the account, that it still has every transaction that the replica lacks, and that it
 can open the first file to send. The request does no harm:
@@ -19,21 +19,39 @@ from collections.abc import Generator
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 
 _DUMP_GTID: Final = 0x1E
 _NON_BLOCKING: Final = 1
 _FIRST_EVENT: Final = 4
 _PACKETS: Final = 2  # the first one only names the file, before the server opens it
+_BEYOND_EVERY_FILE: Final = 1 << 62
+_CANNOT_SERVE: Final = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG, whatever the reason
 _TAGGED_FORMAT: Final = 1 << 56 | 1
 
 
-def ask_for_binary_log(conn: Connection, has: GTIDSet) -> None:
+def ask_for_binary_log(conn: Connection, has: GTIDSet, *, offset: int = _FIRST_EVENT) -> None:
     """Raise MySQLError if the server would not serve a replica that `has` these transactions. Closes `conn`."""
     conn.execute("SET @source_heartbeat_period = 1, @master_heartbeat_period = 1")  # in nanoseconds
-    with contextlib.closing(binary_log(conn, has)) as events:
+    with contextlib.closing(binary_log(conn, has, ("", offset))) as events:
         for _ in range(_PACKETS):
             next(events, None)
+
+
+def surely_serves(conn: Connection, has: GTIDSet) -> bool:
+    """Whether the server passes all checks of `ask_for_binary_log`, which must decide if this says no. Closes `conn`.
+
+    A server that finds the connection closed while it sends counts that in `Aborted_clients`. So this asks for an
+    offset that no file has. MySQL checks the offset last, and ends the session in good order. Only the error's text
+    tells that refusal from the others."""
+    try:
+        ask_for_binary_log(conn, has, offset=_BEYOND_EVERY_FILE)
+    except MySQLError as error:
+        if error.code != _CANNOT_SERVE:
+            raise
+        return "position > file size" in str(error)
+    return False
 
 
 def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = None) -> Generator[bytes, None, None]:
@@ -47,8 +65,15 @@ def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = N
     return conn.command(_DUMP_GTID, head + gtids)
 
 
+def wait_for_index(conn: Connection, file: str) -> None:
+    """Return when nobody holds the index of the binary logs, as a purge does. No commit waits behind this statement."""
+    conn.query("SHOW BINLOG EVENTS IN %s LIMIT 1", (file,))
+
+
 def rotate_binary_log(conn: Connection) -> None:
-    """Begin a new file, so that later requests have less to skip. This takes no GTID, and hangs while commits wait."""
+    """Begin a new file, so that later requests have less to skip. This takes no GTID, and hangs while commits wait.
+
+    While it waits for the index, it holds up all commits: call `wait_for_index` first."""
     conn.execute("FLUSH LOCAL BINARY LOGS")
 
 

@@ -1,12 +1,16 @@
 """What rehearsals, rotations and probes ask of a server with a long binary log or many sessions."""
 
 import contextlib
+import os
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
 from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.files import server_files
@@ -54,6 +58,43 @@ def test_a_rotation_leaves_an_unacknowledged_commit_in_the_last_file_and_lets_a_
         replica.execute("START REPLICA IO_THREAD")
         assert write.result(60) == 1
         wait_until(active.with_suffix(f".{int(active.suffix[1:]) + 1:06d}").exists, what="the rotation")
+
+
+def test_no_commit_waits_behind_a_rotation_while_the_index_is_held(mysqld_factory, writers):
+    """SHOW BINARY LOGS holds the index as a purge does. It stands still at a file that is a named pipe."""
+    (db1,) = start_members(mysqld_factory, "db1")
+    with db1.root() as root, db1.root() as listing, db1.admin() as rotating, ThreadPoolExecutor(2) as pool:
+
+        def runs(pattern):
+            return root.query("SELECT ID FROM performance_schema.processlist WHERE INFO REGEXP %s", (pattern,))
+
+        files = server_files(root, timeout=30)
+        pipe = last_file(files)
+        rotate_binary_log(root)
+        pipe.unlink()
+        os.mkfifo(pipe)
+        listing.timeout = rotating.timeout = 120.0
+        watch = BinlogRotationWatch(mock.Mock(), mock.Mock())
+        watch._session.open, watch._may_rotate = lambda: rotating, lambda: True
+        watch._active.newest = active = last_file(files)
+        try:
+            pool.submit(listing.query, "SHOW BINARY LOGS")
+            wait_until(lambda: waits_at_a_pipe(root.server_pid()), what="the index is held")
+            rotation = pool.submit(watch._rotate)
+            wait_until(lambda: runs("^(SHOW BINLOG|FLUSH)"), what="the rotation waits")
+            assert writers.write(db1, 1).result(30) == 1
+            assert not rotation.done()
+        finally:
+            os.close(os.open(pipe, os.O_RDWR))
+            pipe.unlink()
+        rotation.result(60)
+        assert last_file(files) != active
+
+
+def waits_at_a_pipe(pid):
+    return any(
+        path.read_text() in ("wait_for_partner", "fifo_open") for path in Path(f"/proc/{pid}/task").glob("*/wchan")
+    )
 
 
 def test_a_probe_finds_idle_owners_of_gtids_without_reading_all_sessions_again(standing):

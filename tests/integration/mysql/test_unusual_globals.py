@@ -179,7 +179,8 @@ def test_bootstrap_notices_that_the_authentication_policy_needs_a_privilege(pair
 def test_a_server_that_lacks_a_session_variable_still_lets_raftctl_in(
     pair: list[MySQLMember], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(session_settings, "COMPLETE", f"{session_settings.COMPLETE}, removed_one_day = 1")
+    for name in ("OF_CONTROLLER", "COMPLETE"):
+        monkeypatch.setattr(session_settings, name, f"{getattr(session_settings, name)}, removed_one_day = 1")
     with pair[0].admin() as admin:
         assert admin.scalar("SELECT @@autocommit") == 1
 

@@ -1,5 +1,6 @@
 """When a controller rotates its binary log."""
 
+import collections
 import os
 from unittest import mock
 
@@ -8,7 +9,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.watchers import binlog_rotation
-from raftctl.controller.watchers.binlog_rotation import SHORT_BYTES, ActiveLog, BinlogRotationWatch
+from raftctl.controller.watchers.binlog_rotation import FILES_MAX, SHORT_BYTES, ActiveLog, BinlogRotationWatch, is_due
 from raftctl.mysql.observe.files import ServerFiles
 from tests.support.builders.planner_builders import a_report, a_source, a_state
 
@@ -26,10 +27,30 @@ def logs(directory, count, size):
     return ServerFiles(str(directory), str(directory / "b.index"), "", os.geteuid())
 
 
-def test_the_limit_applies_to_the_newest_file_and_grows_with_very_many(tmp_path):
+def test_the_limit_applies_to_the_newest_file_and_grows_with_their_number(tmp_path):
     active = ActiveLog()
-    steps = [(1, SHORT_BYTES - 1), (1, SHORT_BYTES), (2, 200), (16384, 63 << 20), (16384, 64 << 20), (0, 0)]
+    steps = [(1, SHORT_BYTES - 1), (1, SHORT_BYTES), (2, 200), (768, 63 << 20), (768, 64 << 20), (0, 0)]
     assert [active.should_rotate(logs(tmp_path, *step)) for step in steps] == [False, True, False, False, True, False]
+
+
+@pytest.mark.parametrize("gigabytes_a_day", [0.1, 1, 10, 30, 100, 300])
+@pytest.mark.parametrize("at_first", [0, 30_000])
+def test_the_number_of_files_is_bounded_however_much_is_written(gigabytes_a_day, at_first):
+    """The logs are kept for 30 days, and MySQL itself rotates at 1 GB. Time passes in steps of 16 MB."""
+    kept_steps = round(30 * gigabytes_a_day * 64)
+    of_mysql = kept_steps // 64 + 1
+    closed = collections.deque(number * kept_steps // 30_000 - kept_steps for number in range(at_first))
+    size, most = 0, 0
+    for step in range(2 * kept_steps):
+        size += SHORT_BYTES
+        if size >= 1 << 30 or is_due(size, len(closed) + 1):
+            size = 0
+            closed.append(step)
+            while closed[0] < step - kept_steps:
+                closed.popleft()
+        most = max(most, len(closed))
+    assert most <= max(at_first + 1, of_mysql + FILES_MAX)
+    assert len(closed) <= max(of_mysql, FILES_MAX)
 
 
 def test_no_file_is_begun_on_a_disk_that_is_nearly_full(tmp_path, free):
