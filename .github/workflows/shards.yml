@@ -42,7 +42,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.13" # coverage costs least there; ci.yml has 3.11
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

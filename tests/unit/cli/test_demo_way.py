@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -19,7 +20,8 @@ from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.network import LOOPBACK, is_free
 from raftctl.secret import Secret
 from tests.support.builders.peer_certificates import write_certificates
-from tests.support.programs.haproxy import haproxy_command, missing
+from tests.support.programs.haproxy import haproxy_command
+from tests.support.programs.hook_programs import a_program
 from tests.support.waiting import wait_until
 
 LOGIN = demo.Login("app", Secret("secret"), "app")
@@ -50,10 +52,9 @@ def test_a_vip_comes_first(directory: Path) -> None:
         assert str(way.endpoint()) == "10.64.0.100:3306"
 
 
-def test_haproxy_comes_next_and_ends_with_the_demo(directory: Path) -> None:
-    program = one_address.find_haproxy()
-    if program is None or haproxy_command() != (program,):
-        missing("no HAProxy with Lua is installed")
+def test_haproxy_comes_next_and_ends_with_the_demo(directory: Path, tmp_path: Path, monkeypatch) -> None:
+    a_program(tmp_path, f'exec {shlex.join(haproxy_command())} "$@"', "haproxy")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     layout = layouts.plan(directory, layouts.Shape())
     with way_of(directory, layout, authority=Path(write_certificates(directory, "db1")["ca"])) as way:
         endpoint = way.endpoint()
