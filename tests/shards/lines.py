@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import re
 import sysconfig
 import tempfile
 from collections.abc import Iterable, Iterator
@@ -15,6 +16,7 @@ from tests.shards import tracer
 
 # These run without the project's libraries, and so without coverage.py.
 NOT_MEASURED = ("hosts/programs/*", "hosts/hook_process.py", "sandbox/supervisor.py", "share/*")
+_WHOLE_RECORD = re.compile(r"(?P<file>[^\t]+)\t(?P<lines>[0-9 ]*);")  # a kill can cut a write short
 _HOOK = (
     f"import os; {tracer.LINES_VARIABLE!r} in os.environ and "
     f"exec(compile(open({tracer.__file__!r}).read() + 'install()', {tracer.__file__!r}, 'exec'), {{}})\n"
@@ -31,9 +33,8 @@ def measuring(project: Path, target: Path) -> Iterator[dict[str, str]]:
         Path(appended.name).chmod(0o622)  # some processes run as mysqld's user
         yield {tracer.LINES_VARIABLE: appended.name, tracer.PACKAGE_VARIABLE: str(project / "raftctl")}
         executed: dict[str, set[int]] = collections.defaultdict(set)
-        for line in set(appended):
-            file, _, numbers = line.partition("\t")
-            executed[str(Path(file).relative_to(project))].update(map(int, numbers.split(",")))
+        for record in filter(None, map(_WHOLE_RECORD.match, set(appended))):
+            executed[str(Path(record["file"]).relative_to(project))].update(map(int, record["lines"].split()))
     data = coverage.CoverageData(target)  # with relative paths: hosted CI reads it on another machine
     data.erase()
     data.add_lines(executed)

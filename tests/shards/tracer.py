@@ -29,7 +29,7 @@ class _Appender:
         if not grown:
             return
         news = {file: lines - self._written.get(file, set()) for file, lines in grown.items()}
-        text = "".join(f"{file}\t{','.join(map(str, lines))}\n" for file, lines in news.items())
+        text = "".join(f"\n{file}\t{' '.join(map(str, lines))};" for file, lines in news.items())
         try:
             with open(self._target, "ab", buffering=0) as target:  # noqa: PTH123 (pathlib is slow to import)
                 target.write(text.encode())

@@ -16,6 +16,7 @@ ALLOWED = {
     "hosts/ssh/host.py": "avoids naming the host twice in a message",
     "member_files/config.py": "the text is msgspec's",
     "mysql/replication/clone.py": "the text is MySQL's",
+    "mysql/replication/dump_request.py": "the text is MySQL's, and another one only costs a second request",
     "mysql/shared_variables.py": "MySQL quotes the value that it refuses",
 }
 

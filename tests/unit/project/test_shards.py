@@ -122,4 +122,6 @@ def test_the_lines_of_a_process_that_is_killed_are_recorded(project: Path) -> No
                 wait_until(lambda: re.search(r"daemon.py\t.*3", appended.read_text()), what="it serves", timeout=50)
             finally:
                 daemon.kill()
+        with appended.open("a") as cut_short:
+            cut_short.write(f"\n{project}/raftctl/daemon.py\t;\n{project}/raftctl/daemon.py\t5")
     assert lines.missing(project, [recorded])[Path("raftctl/daemon.py")] == (5, 1, "5")
