@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import json
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from typer.testing import CliRunner
@@ -11,15 +13,24 @@ from typer.testing import CliRunner
 from raftctl.cli.main import app
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
+from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
-from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError, UsageError
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
 from raftctl.runner.steps import operation
-from tests.support.builders.member_facts import cluster_state, gtids, healthy, replace, replica_mysqld
+from tests.support.builders.member_facts import (
+    cluster_state,
+    gtids,
+    healthy,
+    replace,
+    replica_mysqld,
+    with_mysql,
+    with_mysql_state,
+)
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 FACTS = replace(healthy()["db2"], connected=())
@@ -241,3 +252,56 @@ def test_a_long_operation_does_not_block_it(orders, monkeypatch):
     with operation(load_inventory(orders.inventory).cluster(), "restart"):
         done = CliRunner().invoke(app, ["-i", str(orders.inventory), "force-members", "db2", "--confirm", "orders"])
     assert done.exit_code == 0, done
+
+
+def test_without_a_survivor_or_with_a_wrong_name_nothing_is_done(orders, monkeypatch):
+    orders.serve(healthy())
+    hosts = Hosts({})
+    hosts.replace(monkeypatch, ALONE, ALONE)
+    command = ["-i", str(orders.inventory), "force-members"]
+    assert isinstance(CliRunner().invoke(app, command).exception, UsageError)
+    assert type(CliRunner().invoke(app, [*command, "db2", "--confirm", "order"]).exception) is RaftctlError
+    monkeypatch.setattr(
+        "raftctl.cli.commands.force_members.sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+    )
+    assert type(CliRunner().invoke(app, [*command, "db2"], input="y\n").exception) is RaftctlError
+    assert hosts.done == []
+    assert CliRunner().invoke(app, [*command, "db2"], input="orders\n").exit_code == 0
+
+
+def test_the_credentials_that_the_survivors_log_accepts_are_named(orders, monkeypatch):
+    """That log may lack a revocation."""
+    orders.serve(healthy())
+    Hosts({}).replace(monkeypatch, ALONE, ALONE)
+    monkeypatch.setattr("raftctl.operations.access.valid_names", lambda *_: ["nagios"])
+    done = CliRunner().invoke(
+        app, ["-i", str(orders.inventory), "-o", "json", "force-members", "db2", "--confirm", "orders"]
+    )
+    assert "nagios" in json.loads(done.stdout)["notes"][-1]
+
+
+def test_a_new_primary_that_stays_read_only_is_no_success(orders, monkeypatch):
+    orders.serve(healthy())
+    waiting = force_members._wait_until_writable
+    Hosts({}).replace(monkeypatch, ALONE, ALONE)
+    monkeypatch.setattr(force_members, "_wait_until_writable", waiting)
+    command = ["-i", str(orders.inventory), "--timeout", "1s", "force-members", "db2", "--confirm", "orders"]
+    assert isinstance(CliRunner().invoke(app, command).exception, NoQuorumError)
+
+
+def test_a_host_that_cannot_be_asked_counts_for_the_more_careful_case(monkeypatch):
+    """Its controller is held back, its mysqld is not started past the pre-start check, and its told state stays."""
+    for name in ("reach", "services_of", "run_on_host"):
+        monkeypatch.setattr(force_members, name, mock.Mock(side_effect=HostError("the connection ended")))
+    host, found = SimpleNamespace(directory="/state"), replace(ALONE["db2"], facts=replace(FACTS, still_seconds=60.0))
+    assert force_members._has_controller(host)
+    assert not force_members._is_held(host, found)
+    assert force_members._with_logged_state(host, found) is found
+
+
+def test_the_survey_shows_a_backlog_and_an_unfinished_copy():
+    behind, said = with_mysql(FACTS, replica_mysqld(name="db2", executed=90, received=100)), []
+    force_members._Movement(60.0, said.append).note(behind)
+    assert "10 transactions" in said[0]
+    copying = replace(ALONE["db2"], facts=with_mysql_state(FACTS, MySQLState.REBUILDING))
+    assert force_members.comment(copying) != force_members.comment(ALONE["db2"])

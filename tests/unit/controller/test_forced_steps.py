@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -20,6 +23,7 @@ from raftctl.errors import CorruptLogError, HostError
 from raftctl.member_files import config as c
 from raftctl.member_files import incarnation
 from raftctl.member_files.forced_log import LogEnd, become_sole_voter, join_with_empty_log, log_end, logged_state
+from raftctl.raftnode.forced_membership import sole_voter
 from raftctl.raftnode.wal import LogInUseError, Wal
 from tests.support.builders.planner_builders import an_init
 from tests.support.syncs import recorded_syncs
@@ -189,3 +193,23 @@ def test_a_damaged_incarnation_file_is_an_error(directory: Path) -> None:
     (directory / "incarnation.json").write_text("{")
     with pytest.raises(CorruptLogError, match=r"incarnation\.json"):
         incarnation.current(directory)
+
+
+def test_a_log_that_ends_in_a_snapshot_is_as_long_as_that() -> None:
+    """Otherwise `force-members` would prefer a shorter log, and continue below decisions that were committed."""
+    recovered = SimpleNamespace(entries=[], snapshot=SimpleNamespace(term=3, index=70), hard_state=HardState(3, "db2"))
+    hard_state, (membership,) = sole_voter(recovered, node_id="db1")
+    assert (hard_state.term, membership.index) == (4, 71)
+
+
+@pytest.mark.parametrize(
+    "step",
+    [log_end, logged_state, lambda at: become_sole_voter(at, COMMAND), lambda at: join_with_empty_log(at, 2, "b")],
+    ids=["log-end", "log-state", "become-sole-voter", "join-with-empty-log"],
+)
+def test_a_failing_disk_is_an_error_of_the_host(directory: Path, config: Path, monkeypatch, step) -> None:
+    with monkeypatch.context() as failing:
+        failing.setattr(incarnation, "read", mock.Mock(side_effect=OSError(errno.EIO, "Input/output error")))
+        with pytest.raises(HostError, match="Input/output error"):
+            step(config)
+    assert log_end(config) == LogEnd(1, 3, 2)

@@ -186,3 +186,15 @@ def test_settings_that_the_region_cannot_meet_change(field, before, after):
 def test_an_unknown_zone_is_an_error(zone):
     with pytest.raises(UsageError):
         members_in(MEMBERS.values(), ["far", zone])
+
+
+def test_a_witness_alone_is_told_which_members_could_be_promoted():
+    probes = dict.fromkeys(MEMBERS, SILENT) | {name: alive(name) for name in ("w1", "db4")}
+    (refusal,) = judge_force(rules_for(STATE.engine), MEMBERS, probes, survivors=("w1",))
+    assert refusal.reason is ForceReason.NO_TARGET
+    assert "db4" in refusal.text
+
+
+def test_the_plan_says_why_a_chosen_member_may_lack_rows():
+    plan = judged("db4", target="db4", db4=alive("db4", unfit="it has a filter"))
+    assert plan.losses[-1].endswith("it has a filter")
