@@ -66,7 +66,7 @@ def test_a_primary_that_loses_packets_hands_over_and_a_slow_successor_stays():
             wait_named(stage, old)
             new = stage.wait_new_primary(old).primary
             stage.sandbox.heal()
-            stage.slow_disk(new, 0.1)
+            stage.slow_disk(new, 0.3)  # with 20 runnable threads on two cores, 0.1 s would count as their doing
             stage.wait(lambda s: "primary-slow" in codes(s, new), "the handover is overdue", timeout=120)
             assert stage.raftctl("check").returncode == 2
         stage.sandbox.heal()
