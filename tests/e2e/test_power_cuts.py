@@ -61,6 +61,7 @@ def last_writes_in_relay_logs(stage: Stage, writer: Writer, replicas: Sequence[s
     """Have writes acknowledged that these replicas do not apply, and that their controllers do not sync."""
     with appliers_held(stage, *replicas):
         for name in replicas:
+            stage.sandbox.freeze(name, Target.WATCHDOG)  # it would start a new controller after a few seconds
             stage.sandbox.freeze(name, Target.CONTROLLER)
         assert writer.wait_for(LAST_WRITES, SECONDS)
         yield

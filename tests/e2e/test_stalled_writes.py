@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
+from raftctl.client.cluster import PATIENT_SECONDS
 from raftctl.controller.mysqld.observer import PROBE_SECONDS
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import StatementTimeout
@@ -30,7 +31,7 @@ COSTLY = "SHA2(REPEAT(id, 200000), 512) <> ''"
 def stays(stage, before, *, without=("writes-stalled", "path-fails")):
     until = time.monotonic() + LONG_SECONDS
     while time.monotonic() < until:
-        status = stage.status()
+        status = stage.cluster.status(PATIENT_SECONDS)  # the default of 1 s is too short beside a busy mysqld
         assert (status.primary, status.epoch) == (before.primary, before.epoch), stage.story()
         assert not codes(status) & set(without), status.issues
         time.sleep(1)

@@ -24,8 +24,9 @@ from raftctl.mysql.connection.errors import ConnectionLost, OfflineMode, ServerG
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
+from tests.shards.tracer import LINES_VARIABLE
 from tests.support.faults.own_disk import own_disk
-from tests.support.stage import SideClient, Stage, connect_soon
+from tests.support.stage import CALM, SideClient, Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
@@ -246,16 +247,6 @@ def test_a_watchdog_without_its_secrets_fences_all_the_same(stage: Stage) -> Non
     assert [entry.detail["killed"] for entry in fenced] == [True], fenced
 
 
-def test_memory(stage: Stage) -> None:
-    stage.wait_healthy()
-    for member in stage.sandbox.layout.names:
-        watchdog = pid_of(stage, member, Unit.WATCHDOG)
-        assert megabytes(watchdog) <= WATCHDOG_MB_MAX
-        # one that a test before this one had restarted may be on its way up
-        wait_until(lambda watchdog=watchdog: megabytes(watchdog, "VmLck") > 0, what="it cannot be swapped out")
-        assert megabytes(pid_of(stage, member, Unit.CONTROLLER)) <= CONTROLLER_MB_MAX
-
-
 def test_planned_stop_of_the_primarys_mysqld_hands_over(stage: Stage) -> None:
     old = stage.healthy_primary()
     count = len(stage.history())
@@ -351,3 +342,16 @@ def test_planned_stop_while_commits_wait_acknowledges_nothing(stage: Stage) -> N
     stage.sandbox.heal()
     stage.sandbox.start(old, Target.MYSQLD)
     stage.wait_healthy()
+
+
+def test_memory(distribution, monkeypatch) -> None:
+    """It has a cluster of its own, because coverage.py would add 10 MB to each process."""
+    monkeypatch.delenv(LINES_VARIABLE, raising=False)
+    with start_stage(settings=CALM) as stage:
+        with stage.writing():
+            stage.switch_over()
+        for member in stage.sandbox.layout.names:
+            watchdog = pid_of(stage, member, Unit.WATCHDOG)
+            assert megabytes(watchdog) <= WATCHDOG_MB_MAX
+            assert megabytes(watchdog, "VmLck") > 0, "it cannot be swapped out"
+            assert megabytes(pid_of(stage, member, Unit.CONTROLLER)) <= CONTROLLER_MB_MAX
