@@ -91,7 +91,16 @@ def take_fencings(files: WatchdogFiles) -> list[dict[str, Any]]:
     taken = files.fencings.with_suffix(".taken")
     with contextlib.suppress(FileNotFoundError):
         files.fencings.rename(taken)
-        noted = [json.loads(line) for line in taken.read_text().splitlines()]
+        lines = taken.read_text().splitlines()
         taken.unlink()
-        return noted
+        return [entry for line in lines if (entry := _last_entry(line))]
     return []
+
+
+def _last_entry(line: str) -> dict[str, Any] | None:
+    """A full disk can cut an entry short. The next one then stands behind it, in the same line."""
+    try:
+        entry: dict[str, Any] = json.loads(line[max(0, line.rfind('{"kind": ')) :])
+    except ValueError:
+        return None
+    return entry
