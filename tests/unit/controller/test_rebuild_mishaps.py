@@ -1,0 +1,268 @@
+"""A rebuild that meets a full disk, a refusal or a change of primary loses nothing, and says why (rule R15)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import json
+import os
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from raftctl.cluster.events import Event
+from raftctl.controller import kept_files
+from raftctl.controller.kept_files import REQUEST, Copy, Request
+from raftctl.controller.mysqld import rebuilder as rebuilding
+from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
+from raftctl.controller.watchers import kept_data
+from raftctl.controller.watchers.kept_data import KeptDataWatch
+from raftctl.errors import HostError, MySQLError
+from raftctl.hosts.held_process import StillExiting
+from raftctl.member_files import clone_mark
+from raftctl.mysql.connection.errors import ConnectionLost, NotVerified, StatementTimeout
+from raftctl.mysql.data_directory import PERSISTED_FILE, change_persisted
+from raftctl.mysql.erasing import NOTHING, clear
+from raftctl.mysql.observe.files import ServerFiles
+from raftctl.mysql.replication import clone
+from raftctl.mysql.replication.clone import DROP_DATA, AfterClone, CloneProgress
+from raftctl.mysql.replication.replica import Source
+from raftctl.planner.high_water import Held
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import ProbeResult
+from raftctl.secret import Secret
+from tests.support.builders.planner_builders import a_report, a_state, gtids
+from tests.unit.controller.test_rebuilder import Executor
+
+FULL = OSError(errno.ENOSPC, "No space left on device")
+ACTION = do.Rebuild("db1", "test")
+COPYING = CloneProgress("In Progress", "FILE COPY", 3 << 30, 12 << 30, began="now", dropped_tables=200)
+
+
+def failing(error):
+    return mock.Mock(side_effect=error)
+
+
+@pytest.fixture
+def rebuilder(tmp_path):
+    """Its member has nothing that the donor lacks, and its data are a fresh copy."""
+    context = mock.Mock(me="db2", log=SimpleNamespace(state=a_state()), reports=dict)
+    context.clock.return_value, context.held_by = 0.0, mock.AsyncMock(return_value=gtids("A:1-200,B:1-3"))
+    with ThreadPoolExecutor(2) as threads:
+        yield Rebuilder(
+            context=context,
+            keeper=mock.Mock(covered=lambda: NOTHING),
+            high_water=Held,
+            clone_watch=CloneWatch(tmp_path),
+            executor=Executor(saved="", left=""),
+            acting=threads,
+            killing=threads,
+            kill=mock.Mock(),
+            verdict=lambda *_: None,
+            ended=mock.Mock(),
+        )
+
+
+async def attempt(rebuilder):
+    """Return the attempt's error, "" if it has none."""
+    assert rebuilder.begin(ACTION)
+    await asyncio.wait_for(rebuilder._task, 30)
+    return rebuilder.ended.call_args.args[0]
+
+
+async def test_no_clone_begins_unless_its_mark_is_on_disk(rebuilder, tmp_path, monkeypatch):
+    clone_mark.save(tmp_path, clone_mark.CloneMark("db1"))
+    monkeypatch.setattr(clone_mark, "save", failing(FULL))
+    assert not rebuilder.begin(ACTION)
+    assert (rebuilder.running, rebuilder.executor.cloned) == (False, False)
+    assert "No space left" in rebuilder.ended.call_args.args[0]
+
+
+async def test_a_clone_that_lacks_room_gets_that_of_the_precautionary_copies(rebuilder):
+    rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
+    assert await attempt(rebuilder)
+    assert (rebuilder.keeper.clone_needs_room.call_count, rebuilder.kill.call_count) == (1, 0)
+
+
+async def test_a_server_whose_applier_cannot_be_stopped_is_restarted(rebuilder):
+    rebuilder.executor.rebuild = failing(NotVerified("cannot stop replication"))
+    assert await attempt(rebuilder)
+    assert (rebuilder.keeper.clone_needs_room.call_count, rebuilder.kill.call_count) == (0, 1)
+
+
+@pytest.mark.parametrize("has_begun", [True, False])
+async def test_a_clone_that_copies_outlives_the_deadline_of_its_statement(rebuilder, has_begun):
+    def clone_for_long(*_):
+        rebuilder.clone_watch.sending("")
+        rebuilder.clone_watch.is_futile("db1", COPYING if has_begun else None, 0.0)
+        raise StatementTimeout("no answer before the deadline")
+
+    rebuilder.executor.rebuild = clone_for_long
+    assert (not await attempt(rebuilder), rebuilder.running) == (has_begun, has_begun)
+
+
+async def test_the_wait_for_a_near_donor_ends_with_the_epoch(rebuilder, monkeypatch):
+    def none_is_ready(*_):
+        rebuilder.context.log.state = a_state(epoch=a_state().epoch + 1)
+        return ""
+
+    monkeypatch.setattr(rebuilding, "neighbours", lambda *_: ["db3"])
+    monkeypatch.setattr(rebuilding, "near_donor", none_is_ready)
+    assert await attempt(rebuilder)
+    assert not rebuilder.executor.cloned
+
+
+async def test_a_near_donor_gets_another_chance_once_the_member_has_replicated(rebuilder):
+    state, rebuilder._tried_neighbour = a_state(), True
+    await rebuilder.watch(ProbeResult(1), None, state, confirmed=True)
+    assert rebuilder._tried_neighbour
+    rebuilder.context.reports = lambda: {"db2": a_report("db2", state=state)}
+    await rebuilder.watch(ProbeResult(1), None, state, confirmed=True)
+    assert not rebuilder._tried_neighbour
+
+
+@pytest.mark.parametrize(("error", "withdrawn"), [(StillExiting("it is slow"), 0), (HostError("not permitted"), 1)])
+async def test_the_request_for_a_copy_stays_only_if_mysqld_will_restart(rebuilder, error, withdrawn):
+    rebuilder.keeper.covered, rebuilder.kill = lambda: None, failing(error)
+    assert bool(await attempt(rebuilder)) == bool(withdrawn)
+    assert (rebuilder.keeper.withdraw.call_count, rebuilder.executor.cloned) == (withdrawn, False)
+
+
+async def test_the_note_tells_the_progress_and_what_blocks_it(rebuilder, monkeypatch):
+    monkeypatch.setattr(rebuilding, "connect", failing(MySQLError("too many connections")))
+    rebuilder.clone_watch.begin(donor="db1", why="test", now=0.0)
+    rebuilder.clone_watch.sending("")
+    rebuilder.context.clock.return_value = max(BLOCKED_SECONDS, STALL_STEP_SECONDS)
+    await rebuilder.watch(ProbeResult(1), None, a_state(), confirmed=True)
+    note = rebuilder.note(COPYING)
+    assert [part for part in ("200 tables", "25 %", "3 GiB", "too many connections") if part not in note] == []
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_a_copy_that_keeps_its_donors_channels_never_counts(tmp_path, monkeypatch, is_removed):
+    done = CloneProgress("Completed", "RECOVERY", 1, 1, began="now")
+    conn = mock.Mock() if is_removed else mock.Mock(execute=failing(MySQLError("the channel runs")))
+    monkeypatch.setattr(rebuilding, "clone_progress", lambda _: done)
+    clone_mark.save(tmp_path, clone_mark.CloneMark("db1", before="earlier", starts=1))
+    watch = CloneWatch(tmp_path)
+    with contextlib.nullcontext() if is_removed else pytest.raises(MySQLError):
+        watch.clean_copy(conn, has_sources=True)
+    assert conn.execute.call_args.args[0] == "RESET REPLICA ALL"
+    assert watch.state(done, sound=True) is (rebuilding.Copy.COMPLETE if is_removed else rebuilding.Copy.INCOMPLETE)
+
+
+# --- the statement ---
+
+
+def cloned_from(host, conn):
+    donor = Source(host=host, port=3306, user="repl", password=Secret("pw"), authority="")
+    return clone.clone_from(conn, donor, clear(NOTHING), timeout=1.0)
+
+
+def test_a_donor_that_mysql_cannot_name_is_refused_before_anything_stops():
+    conn = mock.Mock()
+    with pytest.raises(MySQLError):
+        cloned_from("2001:db8::1", conn)
+    assert conn.mock_calls == []
+
+
+def test_no_clone_is_sent_beside_an_applier_that_does_not_stop(monkeypatch):
+    monkeypatch.setattr(clone, "end_replication", failing(MySQLError("a backup lock is held")))
+    monkeypatch.setattr(clone, "erase", erase := mock.Mock())
+    with pytest.raises(NotVerified):
+        cloned_from("db1", mock.Mock())
+    erase.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    ("error", "after"),
+    [(ConnectionLost("gone"), AfterClone.RESTARTS), (MySQLError("", code=3707), AfterClone.MUST_BE_STARTED)],
+)
+def test_the_end_of_mysqld_after_a_clone_is_no_failure(monkeypatch, error, after):
+    for name, played in (
+        ("end_replication", mock.Mock()),
+        ("end_client_sessions", mock.Mock()),
+        ("erase", failing(error)),
+    ):
+        monkeypatch.setattr(clone, name, played)
+    assert cloned_from("db1", mock.Mock()) is after
+
+
+@pytest.mark.parametrize("code", [clone._XA_REFUSED, 1105])
+def test_prepared_transactions_that_cannot_be_listed_name_the_missing_privilege(monkeypatch, code):
+    monkeypatch.setattr(clone, "clone_progress", lambda _: CloneProgress("In Progress", DROP_DATA, 0, 0))
+    with pytest.raises(MySQLError) as failed:
+        clone.discard_prepared_xa(mock.Mock(query=failing(MySQLError("refused", code=code))))
+    assert ("XA_RECOVER_ADMIN" in str(failed.value)) == (code == clone._XA_REFUSED)
+
+
+# --- what is kept ---
+
+
+@pytest.fixture
+def keeper(tmp_path):
+    made = KeptDataWatch(SimpleNamespace(directory=tmp_path, history=mock.Mock()), None)
+    made._loop = SimpleNamespace(call_soon_threadsafe=lambda call, *arguments: call(*arguments))
+    return made
+
+
+def request(keeper):
+    keeper.request(gtids("B:1"), "test", is_precaution=False, is_missed=True)
+
+
+def test_a_copy_that_the_last_start_did_not_make_is_an_error_and_no_second_restart(keeper, tmp_path):
+    REQUEST.save(tmp_path, Request(Copy("/copy", 1, "test"), (), (), "", error="the disk is full"))
+    with pytest.raises(OSError, match="the disk is full"):
+        request(keeper)
+    assert REQUEST.load(tmp_path) is None
+
+
+def test_no_copy_is_requested_without_known_files_or_without_room(keeper, tmp_path, monkeypatch):
+    with pytest.raises(FileNotFoundError):
+        request(keeper)
+    monkeypatch.setattr(kept_data.pre_start_protocol, "remembered", lambda _: SimpleNamespace(datadir=str(tmp_path)))
+    monkeypatch.setattr(keeper, "_paths", lambda *_, **__: ((), []))
+    monkeypatch.setattr(kept_files, "spare_bytes", lambda *_: -1)
+    with pytest.raises(OSError, match="room"):
+        request(keeper)
+    assert REQUEST.load(tmp_path) is None
+
+
+def test_a_clone_never_gets_the_room_of_an_only_copy(keeper, tmp_path):
+    for name, until in (("only", 0), ("precaution", 1 << 40)):
+        (path := tmp_path / kept_files.DIRECTORY / name).mkdir(parents=True)
+        kept_files.record(tmp_path, Copy(str(path), 1, "test", until))
+    keeper.clone_needs_room()
+    assert [Path(copy.path).name for copy in kept_files.recorded(tmp_path)] == ["only"]
+    assert [path.name for path in (tmp_path / kept_files.DIRECTORY).iterdir() if path.is_dir()] == ["only"]
+    assert keeper._context.history.add.call_args.args[0] is Event.KEPT_DATA_REMOVED
+
+
+@pytest.mark.parametrize("trouble", ["", "no room", "a file is gone"])
+def test_a_relay_log_is_kept_whole_or_not_at_all(keeper, tmp_path, monkeypatch, trouble):
+    logs = [tmp_path / "relay.1", tmp_path / "relay.2"]
+    for log in logs[: 1 if trouble == "a file is gone" else 2]:
+        log.write_text(log.name)
+    monkeypatch.setattr(
+        kept_data.relay_log, "locate", lambda _: SimpleNamespace(files=lambda: logs, owner=os.geteuid())
+    )
+    monkeypatch.setattr(kept_files, "spare_bytes", lambda *_: -1 if trouble == "no room" else 1 << 30)
+    with pytest.raises(OSError) if trouble else contextlib.nullcontext():  # noqa: PT011 (each trouble has its own text)
+        keeper.keep_relay_log(None, "test", is_missed=True)
+    kept = {file.name: (file.read_text(), file.stat().st_mode & 0o777) for file in tmp_path.glob("*/*/relay.?")}
+    assert kept == ({} if trouble else {log.name: (log.name, 0o600) for log in logs})
+    assert len(kept_files.recorded(tmp_path)) == (0 if trouble else 1)
+
+
+def test_a_persisted_value_is_replaced_and_a_file_of_endless_depth_is_refused(tmp_path):
+    files, path = ServerFiles(str(tmp_path), "", "", os.geteuid()), tmp_path / PERSISTED_FILE
+    path.write_text(json.dumps({"Version": 2, "mysql_static_variables": {"back_log": {"Value": "1"}}}))
+    assert change_persisted(files, {"back_log": "80"}) == ["back_log"]
+    assert json.loads(path.read_text())["mysql_static_variables"] == {"back_log": {"Value": "80"}}
+    path.write_text("[" * 200_000)
+    with pytest.raises(ValueError, match="nested"):
+        change_persisted(files, {"back_log": "1"})
