@@ -344,6 +344,8 @@ def _read(sock: socket.socket, response: http.client.HTTPResponse, deadline: Dea
         size += len(part)
         if size > ANSWER_BYTES_MAX:
             raise http.client.HTTPException("the answer is too long")
+        if response.isclosed():
+            break  # newer Pythons close the socket with the last byte, if the server has announced its end
         sock.settimeout(_left(deadline))
     return b"".join(parts)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import http.client
 import itertools
 import socket
 import ssl
@@ -14,9 +15,10 @@ import pytest
 
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_administrator, issue_node
-from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, in_parallel, split_address
+from raftctl.client.api import ANSWER_BYTES_MAX, ApiClient, CallError, _read, in_parallel, split_address
 from raftctl.cluster.state import Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
+from raftctl.waiting import Deadline
 from tests.support.builders.fake_controllers import FakeCluster
 from tests.support.builders.member_facts import member
 from tests.support.waiting import wait_until
@@ -275,3 +277,22 @@ def test_a_name_that_nobody_knows_is_bad_usage(orders, client):
 )
 def test_split_address(address, parts):
     assert split_address(address) == parts
+
+
+def test_an_answer_is_whole_although_its_last_byte_closes_the_socket() -> None:
+    """A controller closes the connection of a credential that it refuses. Not every Python does what this one does."""
+
+    class ClosesAtOnce(http.client.HTTPResponse):
+        def read1(self, n: int = -1) -> bytes:
+            part = super().read1(n)
+            if not self.length:
+                self.close()
+            return part
+
+    ours, theirs = socket.socketpair()
+    with theirs:
+        theirs.sendall(b"HTTP/1.1 403 Forbidden\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}")
+    with ours:
+        response = ClosesAtOnce(ours)
+    response.begin()
+    assert _read(ours, response, Deadline(30)) == b"{}"
