@@ -16,7 +16,10 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.controller import kept_files
+from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.history import History
 from raftctl.controller.kept_files import REQUEST, Copy, Request
+from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.mysqld import rebuilder as rebuilding
 from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
 from raftctl.controller.watchers import kept_data
@@ -32,10 +35,13 @@ from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.clone import DROP_DATA, AfterClone, CloneProgress
 from raftctl.mysql.replication.replica import Source
 from raftctl.planner.high_water import Held
+from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.secret import Secret
-from tests.support.builders.planner_builders import a_report, a_state, gtids
+from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
+from tests.unit.controller.test_executor import a_new_controller
+from tests.unit.controller.test_fencing_retries import reconciler_of
 from tests.unit.controller.test_rebuilder import Executor
 
 FULL = OSError(errno.ENOSPC, "No space left on device")
@@ -266,3 +272,38 @@ def test_a_persisted_value_is_replaced_and_a_file_of_endless_depth_is_refused(tm
     path.write_text("[" * 200_000)
     with pytest.raises(ValueError, match="nested"):
         change_persisted(files, {"back_log": "1"})
+
+
+# --- the member's own mysqld ---
+
+
+@pytest.mark.parametrize(
+    ("unapplied", "is_torn", "is_forced", "is_missed"),
+    [("B:1", False, False, False), ("B:1", False, True, True), ("", True, True, False), ("", True, False, None)],
+)
+def test_a_relay_log_that_may_have_more_than_the_primary_is_kept_first(
+    tmp_path, monkeypatch, unapplied, is_torn, is_forced, is_missed
+):
+    """`is_missed` is None if nothing is kept."""
+    executor, calls = a_new_controller(tmp_path, a_state(incarnation=1 + is_forced)), mock.Mock()
+    calls.replica.unapplied.return_value = gtids(unapplied)
+    monkeypatch.setattr(executor, "_open", mock.Mock())
+    monkeypatch.setattr(executing, "replica", calls.replica)
+    monkeypatch.setattr(executing, "observe", lambda _: SimpleNamespace(channel=SimpleNamespace(is_torn=is_torn)))
+    executor.discard_relay_log(gtids("A:1-200"), calls.keeper)
+    kept = [call.kwargs["is_missed"] for call in calls.keeper.keep_relay_log.mock_calls]
+    assert (kept, calls.mock_calls[-1][0]) == ([] if is_missed is None else [is_missed], "replica.discard_relay_log")
+
+
+def test_nothing_counts_as_saved_while_the_place_of_the_logs_is_unknown(tmp_path):
+    with pytest.raises(FileNotFoundError):
+        a_new_controller(tmp_path, a_state()).save(gtids("B:1"))
+
+
+async def test_a_member_with_an_unfinished_copy_is_no_donor(tmp_path, monkeypatch):
+    donor = reconciler_of(tmp_path, History("db1", ClusterLog()), ClusterLog(), Lease(0.0))
+    monkeypatch.setattr(donor, "_probe", mock.AsyncMock(return_value=(ProbeResult(1, a_replica()), None)))
+    assert await donor.holdings("db2", for_clone=True) == a_replica().holds
+    clone_mark.save(tmp_path, clone_mark.CloneMark("db3"))
+    with pytest.raises(MySQLError, match="incomplete"):
+        await donor.holdings("db2", for_clone=True)
