@@ -109,7 +109,7 @@ def test_source(journey: Journey) -> None:
             journey.run(f"{add} --copy moved")
             journey.run("source remove old --yes")
             assert journey.cluster.status().sources == ()
-            journey.run(add)
+            journey.run(f"{add} --database moved")
             assert journey.run_when_allowed("switchover --yes")["primary"] == wait_followed(journey.cluster, source)
         source.sql("SET GLOBAL super_read_only = ON")
         journey.run("source cutover old --yes")
