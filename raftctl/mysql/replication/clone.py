@@ -28,6 +28,10 @@ _XA_REFUSED = 1401  # ER_XAER_RMERR: the answer of XA RECOVER to an account with
 _STATEMENT_SECONDS = 5.0
 _DONOR_ERROR = 3862  # ER_CLONE_DONOR
 _TOO_MANY_CLONES = 3634  # ER_CLONE_TOO_MANY_CONCURRENT_CLONES
+# From ER_CLONE_DONOR_VERSION to ER_CLONE_ENCRYPTION, and ER_CLONE_NETWORK_PACKET
+_MISMATCHES: Final = frozenset({*range(3864, 3873), 3957})
+_CANNOT_CREATE: Final = 1006  # ER_CANT_CREATE_DB
+_NOWHERE: Final = "/dev/null/raftctl-only-checks"
 DROP_DATA = "DROP DATA"  # the first stage
 BANDWIDTH_MAX: Final = 4095  # MiB a second. MySQL accepts more, but converts it to bytes in 32 bits
 
@@ -61,6 +65,44 @@ class CloneProgress:
     dropped_tables: int = 0
 
 
+class Mismatch(MySQLError):
+    """MySQL cannot CLONE between these two servers, until somebody changes one of them."""
+
+
+def check_clone(conn: Connection, donor: Source, *, timeout: float) -> None:
+    """Let MySQL make its checks for a CLONE from `donor`, while this server goes on working.
+
+    MySQL logs in, and compares versions, plugins and settings, before it creates the target directory. So a CLONE into
+    a directory that cannot exist only checks. It hides the last CLONE from `clone_progress` until mysqld restarts.
+
+    Raises Mismatch, or another MySQLError for an obstacle that may pass."""
+    host = _allow(conn, donor)
+    try:
+        conn.execute(
+            "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s DATA DIRECTORY = %s REQUIRE SSL",
+            (donor.user, host, donor.port, donor.password, _NOWHERE),
+            timeout=timeout,
+        )
+    except MySQLError as error:
+        if error.code in _MISMATCHES:
+            raise Mismatch(str(error).removeprefix(f"{conn.endpoint}: "), code=error.code) from None
+        if error.code != _CANNOT_CREATE:
+            raise
+
+
+def _allow(conn: Connection, donor: Source) -> str:
+    """Allow a CLONE from `donor`, and return its host as the statement must name it."""
+    host = donor.host.lower()  # MySQL compares it with the list in lower case
+    if ":" in host:  # MySQL splits each entry of clone_valid_donor_list at its first colon
+        raise Mismatch(
+            f"MySQL cannot CLONE from an IPv6 address such as {host}, but only from a host name for it",
+            hint="give each member a host name as its address",
+        )
+    conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
+    conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)
+    return host
+
+
 def clone_from(conn: Connection, donor: Source, clearance: Clearance, *, timeout: float) -> AfterClone:
     """Replace this server's data, including accounts, with the donor's.
 
@@ -69,14 +111,7 @@ def clone_from(conn: Connection, donor: Source, clearance: Clearance, *, timeout
 
     Raises NotVerified if replication does not stop. The server then stays in offline_mode, and the caller must kill it.
     Raises MySQLError if MySQL refuses the CLONE. The server is then read-only and accepts clients again."""
-    host = donor.host.lower()  # MySQL compares it with the list in lower case
-    if ":" in host:  # MySQL splits each entry of clone_valid_donor_list at its first colon
-        raise MySQLError(
-            f"MySQL cannot CLONE from an IPv6 address such as {host}, but only from a host name for it",
-            hint="give each member a host name as its address",
-        )
-    conn.execute("SET GLOBAL clone_valid_donor_list = %s", (f"{host}:{donor.port}",), timeout=_STATEMENT_SECONDS)
-    conn.execute("SET GLOBAL clone_ssl_ca = %s", (donor.authority or None,), timeout=_STATEMENT_SECONDS)
+    host = _allow(conn, donor)
     # CLONE needs super_read_only off, so offline_mode must keep the clients out
     conn.execute("SET GLOBAL offline_mode = ON", timeout=_STATEMENT_SECONDS)
     try:

@@ -15,7 +15,15 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe.files import server_files
 from raftctl.mysql.observe.probe import observe
-from raftctl.mysql.replication.clone import AfterClone, clone_from, clone_progress, is_cloning, was_refused
+from raftctl.mysql.replication.clone import (
+    AfterClone,
+    Mismatch,
+    check_clone,
+    clone_from,
+    clone_progress,
+    is_cloning,
+    was_refused,
+)
 from raftctl.secret import Secret
 from tests.support.as_root import UNLOGGED
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, Writers, executed, follow, start_members, values
@@ -60,6 +68,26 @@ def test_a_rebuilt_server_has_everything_and_replicates(mysqld_factory: MySQLFac
     writers.write(db1, 5).result()
     follow(db2, db1)
     wait_until(lambda: values(db2) == [0, 1, 2, 3, 4, 5], what="db2 to catch up")
+
+
+def test_the_check_finds_what_mysql_would_refuse_and_stops_nothing(mysqld_factory, writers):
+    db1, db2 = start_members(mysqld_factory, "db1", "db2")
+    follow(db2, db1)
+    donor = db1.as_source_of(db2)
+    with db2.admin() as conn, db2.root() as root:
+        check_clone(conn, donor, timeout=DEADLINE_S)
+        with pytest.raises(MySQLError) as denied:
+            check_clone(conn, dataclasses.replace(donor, password=Secret("wrong")), timeout=DEADLINE_S)
+        assert not isinstance(denied.value, Mismatch)
+        for name, value, code in (("character_set_filesystem", "latin1", 3868), ("max_allowed_packet", 1 << 20, 3957)):
+            root.execute(f"SET GLOBAL {name} = %s", (value,))
+            with db2.admin() as fresh, pytest.raises(Mismatch) as refused:
+                check_clone(fresh, donor, timeout=DEADLINE_S)
+            assert refused.value.code == code
+            root.execute(f"SET GLOBAL {name} = DEFAULT")
+        assert clone_progress(conn) is None
+    writers.write(db1, 1).result()
+    wait_until(lambda: values(db2) == [1], what="db2 still replicates")
 
 
 def fill_a_table(member, *then):

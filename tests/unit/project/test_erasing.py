@@ -21,6 +21,7 @@ NO_DATA = {
     ("mysql/connection/version.py", "RESET"),  # only names the statement for `reset_binary_logs`
     ("mysql/group/plugin.py", "CHANGE"),  # the account of the recovery channel
     ("mysql/replication/existing_setup.py", "DELETE"),  # the row of a plugin that raftctl has just installed
+    ("mysql/replication/clone.py", "CLONE"),  # `check_clone`, into a directory that cannot exist
     ("mysql/copies.py", "TRUNCATE"),  # the member's replication channels, on a backup's copy
     ("mysql/copies.py", "CHANGE"),  # a new channel, on a restored copy
     ("mysql/sources/survey.py", "CHANGE"),  # only printed, as the way back
