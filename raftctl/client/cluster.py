@@ -28,7 +28,7 @@ from raftctl.client.lookup import (
 )
 from raftctl.client.selection import Selection, Via
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import AccessRole, Member, MemberRole, ServerCertificate
+from raftctl.cluster.state import AccessRole, HistoryEntry, Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 from raftctl.status.build import build_status
@@ -113,6 +113,19 @@ class Cluster:
                 self.api = way
                 break
         return answers
+
+    def history(self, timeout: float | None = None) -> list[HistoryEntry]:
+        """Return the cluster's history from the member that is most up to date.
+
+        The oldest entry comes first. Raises NoQuorumError if no member answers."""
+        answers = self.fetch_all("/v1/history", timeout, list[HistoryEntry])
+        found = [answer for answer in answers.values() if not isinstance(answer, str)]
+        if not found:
+            causes = [of_member(name, str(answer)) for name, answer in answers.items()]
+            raise NoQuorumError(
+                "cannot read the history from any controller", causes=causes, hint="see `raftctl status`"
+            )
+        return max(found, key=lambda entries: entries[-1].index if entries else 0)
 
     def _ways(self, timeout: float | None) -> list[ApiClient]:
         """Return the clients in the order in which to try them."""

@@ -339,7 +339,7 @@ class BeginRebuild(Decision, frozen=True, kw_only=True, tag="begin-rebuild"):
 
 
 class CompleteRebuild(Decision, frozen=True, kw_only=True, tag="complete-rebuild"):
-    """Finish a rebuild: the member's server has a new UUID, so its data was replaced."""
+    """End a rebuild. The member's server has a new UUID, or else the request is cancelled (`planner.rebuilds`)."""
 
     member: str
 

@@ -116,6 +116,7 @@ class Event(enum.StrEnum):
     CHANNEL_STOPPED = "channel-stopped", Severity.WARNING
     APPLIER_STOPPED = "applier-stopped", Severity.WARNING
     REBUILD_STARTED = "rebuild-started", Severity.WARNING
+    REBUILD_CANCELLED = "rebuild-cancelled", Severity.WARNING
     XA_DISCARDED = "xa-discarded", Severity.INFO
     REBUILT = "rebuilt", Severity.INFO
     WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL

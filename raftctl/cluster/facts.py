@@ -145,6 +145,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     stall: Stall | None = None
     backlog_seconds: float | None = None  # to apply what it has received; None if unknown, and before release 1.3.0
     starting: bool = False  # it is DOWN, but its service is at work: in the pre-start check, or in crash recovery
+    prepares_rebuild: bool = False  # a rebuild is planned or under way, and has erased nothing yet
 
     @property
     def errant_writes(self) -> GTIDSet:

@@ -55,10 +55,13 @@ class RemoveRequest(_Body, frozen=True):
 
 
 class RebuildRequest(_Body, frozen=True):
-    """POST /v1/members/rebuild. `from_primary`: do not copy a replica of the member's zone."""
+    """POST /v1/members/rebuild. `from_primary`: do not copy a replica of the member's zone.
+
+    `cancel`: withdraw the rebuild instead. A leader before 1.4.0 refuses this field."""
 
     name: str
     from_primary: bool = False
+    cancel: bool = False
 
 
 class RejoinRequest(_Body, frozen=True):

@@ -13,6 +13,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 
 FROM_PRIMARY: Final = ", as a copy of the primary"  # ends the reason of a BeginRebuild
+BY_CANCELLATION: Final = "cancellation"  # the author of a CompleteRebuild after which the member has its old data
 STOPS_ACKNOWLEDGING: Final = "stops acknowledging"  # follows the member's name, which begins the reason of a Lockout
 IN_ONE_ZONE: Final = "only in one zone"  # ends the reason of a GrowSyncSet
 NO_OTHER_ZONE: Final = "no replica in another zone is left to acknowledge"  # ends the reason of a Promote

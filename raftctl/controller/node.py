@@ -21,14 +21,14 @@ from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
-from raftctl.cluster.request_bodies import PlannedRequest
+from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
 from raftctl.cluster.sources import in_brief
 from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
-from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
+from raftctl.controller.coordination.calls import ANSWER_SECONDS, Dispatcher, LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.grace import Grace
 from raftctl.controller.coordination.history import History
@@ -59,6 +59,7 @@ from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing
+from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
@@ -226,6 +227,7 @@ class Node:
         self.questions.transactions = reconciler.drain.open_transactions
         self.questions.password = reconciler.watcher(SourceWatch).password_for
         self.questions.holdings = reconciler.holdings
+        self.questions.clone_mismatch = reconciler.clone_mismatch
         self._bandwidth = CloneBandwidth(context, lambda: reconciler.last_probe)
         self.log.listen(lambda _before, _after: self._bandwidth.poke())
         self._recovery = RecoveryNote(
@@ -411,7 +413,24 @@ class Node:
         self, request: PlannedRequest, *, dry_run: bool, is_wanted: Callable[[], bool] = lambda: True
     ) -> OperationResult:
         """Carry out an operator's request as the leader. Never raises, even if the leadership is lost."""
+        if isinstance(request, RebuildRequest) and not dry_run and (refusal := await self._refuse_clone(request)):
+            return messages.refused([refusal])
         return await result_of(self._switchover_hook.carry_out(request, dry_run=dry_run, is_wanted=is_wanted))
+
+    async def _refuse_clone(self, request: RebuildRequest) -> Refusal | None:
+        """Let the member's MySQL check its rebuild while it still replicates (rule R23). Silence is no refusal."""
+        name, primary, why = request.name, self.state.primary, ""
+        if request.cancel or name == primary or name not in self.state.members:
+            return None
+        if name != self.name:
+            why = await self.questions.clone_mismatch_of(name)
+        elif self.reconciler is not None:
+            with contextlib.suppress(TimeoutError):
+                why = await asyncio.wait_for(self.reconciler.clone_mismatch(), ANSWER_SECONDS)
+        hint = "remove that difference between the two servers; `raftctl doctor` lists others"
+        return (
+            Refusal(Reason.CANNOT_CLONE, f"MySQL cannot copy {primary} to {name}: {why}", name, hint) if why else None
+        )
 
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` as the leader. A failure is returned in the result, not raised."""

@@ -20,6 +20,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import AddRequest, SwitchoverRequest
 from raftctl.cluster.state import ZONES_VERSION, ClusterState, HistoryEntry, Member, Phase
+from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
@@ -190,6 +191,18 @@ class MemberRequest(Request):
 
         `seconds` is the default of `--timeout`. A timeout does not cancel the change."""
         self._wait(lambda facts: done(facts.state), under_way, seconds, progress)
+
+    def wait_for_rebuild(self, seconds: float, progress: Callable[[str], None]) -> str | None:
+        """Wait until the member's rebuild has ended. Return why it was cancelled, None if the member has new data."""
+        name = self.name
+
+        def has_ended(state: ClusterState) -> bool:
+            return name not in state.rebuilds and state.primary != name
+
+        self.wait(has_ended, lambda state: state.primary != name, seconds, progress)
+        last = {entry.kind: entry for entry in self.cluster.history() if entry.member == name}
+        end, cancellation = last.get(Event.COMPLETE_REBUILD), last.get(Event.REBUILD_CANCELLED)
+        return cancellation.why if cancellation and end and end.by == BY_CANCELLATION else None
 
     def wait_for_vote(self, seconds: float, progress: Callable[[str], None]) -> None:
         """Wait until Raft has committed the vote that the request asks for, and a voter leads."""

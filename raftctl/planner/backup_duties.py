@@ -17,6 +17,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.cluster.stored_results import BY_CANCELLATION
 
 Reports = Mapping[str, MemberReport]  # only of the members that answer
 
@@ -50,7 +51,7 @@ def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
     if not state.history:
         told = ((one.backup.rebuilt_member, one.backup.rebuilt_at) for one in reports.values() if one.backup)
         return max(told, key=lambda one: one[1], default=("", 0.0))
-    ends = (one for one in reversed(state.history) if one.kind == Event.COMPLETE_REBUILD)
+    ends = (one for one in reversed(state.history) if one.kind == Event.COMPLETE_REBUILD and one.by != BY_CANCELLATION)
     return next(((one.member, one.at_ms / 1000) for one in ends), ("", 0.0))
 
 

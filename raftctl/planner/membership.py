@@ -29,12 +29,13 @@ from raftctl.cluster.commands import (
     RemoveMember,
     SetMember,
 )
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.cluster.stored_results import FROM_PRIMARY, asks_for_primary
-from raftctl.planner import donors, layout
+from raftctl.planner import donors, layout, rebuilds
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
@@ -77,6 +78,8 @@ class Membership:
         for member, uuid in state.rebuilds.items():  # also during a promotion, which may wait for this replica
             if _is_rebuilt(state, view, member, uuid):
                 return CompleteRebuild(based_on=state.version, member=member)
+            if cancelled := rebuilds.end_cancelled(state, view, member):
+                return cancelled
         if state.phase is not Phase.STEADY:
             return None
         for member in state.retiring:
@@ -217,7 +220,9 @@ class Membership:
         if name == state.leaving or name in state.rebuilds:
             what = "rebuilt" if name in state.rebuilds else "removed"
             return [Refusal(Reason.ALREADY_UNDER_WAY, f"{name} is being {what} already", name)]
-        if refusal := _silent(state, view, name) or self.refuse_rebuild(state, view, name):
+        if refusal := _silent(state, view, name) or rebuilds.refuse_series(state, view, name):
+            return [refusal]
+        if refusal := self.refuse_rebuild(state, view, name):
             return [refusal]
         report = view.report(state, name)
         assert report is not None
@@ -261,6 +266,8 @@ class Membership:
                 return self._steps_of_joining(state, member)
             case BeginRemoval(member=name):
                 return self._steps_of_leaving(state, name)
+            case Record(kind=Event.REBUILD_CANCELLED, member=name):
+                return (f"{name} keeps its data, and goes back to what it did before the request",)
             case BeginRebuild(member=name) | Record(member=name):
                 leaves = (f"{name} leaves {self.circle}",) if name in state.sync_set else ()
                 nearer = "" if asks_for_primary(decided.why) else _or_nearer(state, state.members[name])

@@ -9,7 +9,7 @@ import msgspec
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import Stall
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.planner.local.actions import Action
+from raftctl.planner.local.actions import Action, Rebuild
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.refusal import Refusal
 
@@ -172,6 +172,10 @@ class LocalPlan(msgspec.Struct, frozen=True):
     note: str = ""
     errant: GTIDSet = GTIDSet()
     needs_rebuild: str = ""
+
+    @property
+    def rebuilds(self) -> bool:
+        return any(isinstance(action, Rebuild) for action in self.actions)
 
 
 class Start(msgspec.Struct, frozen=True, tag="start"):

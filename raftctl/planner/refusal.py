@@ -32,6 +32,7 @@ class Reason(enum.StrEnum):
     LAGGING = "lagging"
     ERRANT_TRANSACTIONS = "errant-transactions"
     DAMAGED_DATA = "damaged-data"
+    CANNOT_CLONE = "cannot-clone"
     LACKS_REQUIRED = "lacks-required"
     MISSING_TRANSACTIONS = "missing-transactions"
     WOULD_LOSE_WRITES = "would-lose-writes"

@@ -24,6 +24,7 @@ from raftctl.cluster.state import ZONES_VERSION, ClusterState, Member, MemberRol
 from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
 from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
+from raftctl.planner.rebuilds import request_cancellation
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.switch_back import steps_of_leaving
 from raftctl.planner.view import ClusterView
@@ -117,6 +118,9 @@ def _member_command(
             return too_old_for(state, view, member) or membership.request_add(state, member, by=by)
         case RemoveRequest(by=by, name=name):
             return membership.request_removal(state, view, name, by=by)
+        case RebuildRequest(by=by, name=name, cancel=True):
+            unknown = unknown_member(state, name)
+            return [unknown] if unknown else request_cancellation(state, view, name, by=by)
         case RebuildRequest(by=by, name=name, from_primary=from_primary):
             return membership.request_rebuild(state, view, name, by=by, from_primary=from_primary)
         case RejoinRequest(by=by, name=name):

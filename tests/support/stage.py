@@ -18,7 +18,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cli.commands.demo import read_option_file
-from raftctl.cli.commands.history import newest
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cli.options import Options
 from raftctl.client.api import split_address
@@ -122,7 +121,7 @@ class Stage:
         return run_raftctl(self.sandbox, *arguments, timeout=timeout)
 
     def history(self) -> list[HistoryEntry]:
-        return newest(self.cluster)
+        return self.cluster.history()
 
     def wait_for_entries(self, kind: str, member: str) -> list[HistoryEntry]:
         """Wait until the history has such entries. A member adds them a little after the event."""

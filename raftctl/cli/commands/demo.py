@@ -164,7 +164,7 @@ def print_evidence(cluster: Cluster, writer: Writer) -> None:
     screen = render.console(sys.stderr)
     screen.print(status_view.draw([cluster.status()], screen.width))
     try:
-        screen.print(history.draw(timed(history.newest(cluster)), screen.width))
+        screen.print(history.draw(timed(cluster.history()), screen.width))
     except RaftctlError as error:
         screen.print(str(error))
     screen.print(f"the writer: {len(writer.acknowledged)} rows acknowledged, {len(writer.errors)} errors")
@@ -226,7 +226,7 @@ def _print_status(status: ClusterStatus) -> None:
 
 def _print_history(cluster: Cluster) -> None:
     """Show the last failover as `raftctl history` does."""
-    entries = timed(history.newest(cluster))
+    entries = timed(cluster.history())
     epoch = max(entry.epoch for entry in entries)
     screen = render.console()
     screen.print(history.draw([entry for entry in entries if entry.epoch == epoch], screen.width))

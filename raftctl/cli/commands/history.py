@@ -13,13 +13,10 @@ from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, table
-from raftctl.errors import NoQuorumError, of_member
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftctl.client.cluster import Cluster
-    from raftctl.cluster.state import HistoryEntry
     from raftctl.status.history import TimedEntry
 
 LAST = 20
@@ -58,7 +55,7 @@ def history(
     from raftctl.client.cluster import open_cluster
     from raftctl.status.history import timed
 
-    entries = timed(newest(open_cluster(options), options.timeout))
+    entries = timed(open_cluster(options).history(options.timeout))
     if since is not None:
         entries = [entry for entry in entries if entry.at_ms / 1000 >= time.time() - since]
     entries = entries[-(last if last is not None else 0 if since else LAST) :]
@@ -67,20 +64,6 @@ def history(
         screen.print(draw(entries, screen.width))
     else:
         render.emit(entries, options.output)
-
-
-def newest(cluster: Cluster, timeout: float | None = None) -> list[HistoryEntry]:
-    """Return the cluster's history from the member that is most up to date.
-
-    The oldest entry comes first. Raises NoQuorumError if no member answers."""
-    from raftctl.cluster.state import HistoryEntry
-
-    answers = cluster.fetch_all("/v1/history", timeout, list[HistoryEntry])
-    found = [answer for answer in answers.values() if not isinstance(answer, str)]
-    if not found:
-        causes = [of_member(name, str(answer)) for name, answer in answers.items()]
-        raise NoQuorumError("cannot read the history from any controller", causes=causes, hint="see `raftctl status`")
-    return max(found, key=lambda entries: entries[-1].index if entries else 0)
 
 
 def draw(entries: Sequence[TimedEntry], width: int) -> RenderableType:

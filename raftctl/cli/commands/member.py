@@ -19,7 +19,7 @@ from raftctl.cli.options import Options, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
-from raftctl.errors import RaftctlError, UsageError
+from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.waiting import Patience
 
 if TYPE_CHECKING:
@@ -176,6 +176,7 @@ def rebuild(
     from_primary: Annotated[
         bool, typer.Option("--from-primary", help="Never copy a replica, whose rows may differ too.")
     ] = False,
+    cancel: Annotated[bool, typer.Option("--cancel", help="Withdraw a rebuild that has erased nothing yet.")] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
@@ -183,13 +184,18 @@ def rebuild(
 
     Use it for damaged data, or if the member has transactions that the primary lacks. raftctl first saves these
     transactions to a file, if the binary log still has them. If the primary is in another zone, a replica in the
-    member's own zone gives the copy.
+    member's own zone gives the copy. MySQL first checks that it can make this copy, while the member goes on working.
 
     Example: raftctl member rebuild db3
     """
     from raftctl.cluster.request_bodies import RebuildRequest
     from raftctl.operations.newcomer import copy_warnings
 
+    if cancel and from_primary:
+        raise UsageError("--from-primary has no meaning with --cancel", hint="leave one of them out")
+    if cancel:
+        _cancel_rebuild(options, _request(options, "rebuild", RebuildRequest(name=name, cancel=True)), dry_run, yes)
+        return
     request = _request(options, "rebuild", RebuildRequest(name=name, from_primary=from_primary))
     name = request.name
     show_findings(copy_warnings(request.cluster.inventory, request.before.primary or ""))
@@ -200,8 +206,25 @@ def rebuild(
         serves = name in state.sync_set or name not in state.data_members
         return name not in state.rebuilds and serves and state.primary != name
 
-    _carry_out(request, done, lambda s: s.primary != name, SEEDING_SECONDS)
+    request.send()
+    with shown() as progress:
+        if (why := request.wait_for_rebuild(SEEDING_SECONDS, progress)) is not None:
+            text = f"the rebuild was cancelled, and {name} keeps its data"
+            raise RefusedError(text, causes=[why], reason="not-achieved", hint="see `raftctl status`")
+        request.wait(done, lambda s: s.primary != name, SEEDING_SECONDS, progress)
     _report(options, request, f"{name} is rebuilt and replicates")
+
+
+def _cancel_rebuild(options: Options, request: MemberRequest, dry_run: bool, yes: bool) -> None:
+    name = request.name
+    if not _approved(options, request, f"Cancel the rebuild of {name} in", dry_run=dry_run, yes=yes):
+        return
+    request.send()
+    with shown() as progress:
+        if request.wait_for_rebuild(SEEDING_SECONDS, progress) is None:
+            text = f"the copy had just begun, so {name} was rebuilt all the same"
+            raise RefusedError(text, reason="not-achieved", hint="see `raftctl history`")
+    _report(options, request, f"the rebuild is cancelled, and {name} keeps its data")
 
 
 @app.command("set")

@@ -141,6 +141,7 @@ class MemberQuestions:
     password: Callable[[str, str], Secret | None] = lambda _member, _channel: None
     transactions: Callable[[], Awaitable[list[ClientSession] | None]] | None = None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
+    clone_mismatch: Callable[[], Awaitable[str]] | None = None
 
     def __post_init__(self) -> None:
         self._calls = Calls[MemberAnswer](self.send)
@@ -175,6 +176,11 @@ class MemberQuestions:
     async def transactions_of(self, primary: str) -> list[ClientSession] | None:
         return (await self._ask(primary, Facts(transactions=True), TRANSACTIONS_SECONDS)).transactions
 
+    async def clone_mismatch_of(self, member: str) -> str:
+        """Return why MySQL could not rebuild `member`, "" if it could or the member does not tell."""
+        answer = await self._ask(member, Facts(clone=True))
+        return answer.text if answer.done else ""
+
     async def before_switchover(
         self, member: str, planned: PlannedSwitchover, timeout: float
     ) -> tuple[bool, str] | None:
@@ -207,6 +213,8 @@ class MemberQuestions:
                 return MemberAnswer(ask.request_id, done=done, text=text)
             case Facts(transactions=True) if self.transactions:
                 return MemberAnswer(ask.request_id, done=True, transactions=await self.transactions())
+            case Facts(clone=True) if self.clone_mismatch:
+                return MemberAnswer(ask.request_id, done=True, text=await self.clone_mismatch())
             case Facts(events, planned):
                 if planned and self.switchover and (verdict := await self.switchover(member, planned)):
                     return MemberAnswer(ask.request_id, done=verdict[0], text=verdict[1])

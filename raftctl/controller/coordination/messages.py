@@ -153,11 +153,13 @@ class Facts(msgspec.Struct, frozen=True, tag="facts"):
     With `events`, a replica asks the primary for its scheduled events instead. Release 1.0.0 ignores that field.
     With `switchover`, the leader asks the member to run its hook `before_switchover`. A member without that hook
     answers with its state, as 1.0.0 does.
-    With `transactions`, the leader asks the primary for those that a switchover would break."""
+    With `transactions`, the leader asks the primary for those that a switchover would break.
+    With `clone`, it asks whether MySQL could rebuild the member. If not, the answer's `text` says why."""
 
     events: bool = False
     switchover: PlannedSwitchover | None = None
     transactions: bool = False
+    clone: bool = False
 
 
 class SourcePassword(msgspec.Struct, frozen=True, tag="source-password"):

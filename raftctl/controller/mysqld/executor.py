@@ -61,6 +61,7 @@ COMMIT_SLICE_SECONDS: Final = 0.1  # a primary commits empty transactions this l
 ACCOUNTS_SECONDS: Final = 1.0
 START_SECONDS: Final = 5.0
 CLONE_SECONDS: Final = 24 * 3600.0  # for the statement's answer; a longer CLONE goes on without its session
+CLONE_CHECK_SECONDS: Final = 30.0
 _SOURCE_LOGIN: Final = "source-login"
 _ACCOUNTS_MADE: Final = "accounts-made"
 _LIMITS_LIFTED: Final = "limits-lifted"
@@ -413,6 +414,11 @@ class ActionExecutor:
             raise FileNotFoundError(f"the location of mysqld's files is not recorded in {directory}")
         origin = self.group_record.second_group
         return save_transactions(files, lost, directory / pre_start_protocol.SAVED, second_group=origin)
+
+    def check_clone(self, donor: str) -> None:
+        """Raise MySQLError unless MySQL would CLONE `donor` now. It has its own connection, so any thread may ask."""
+        with connect(self._context.endpoint, connect_timeout=START_SECONDS, timeout=START_SECONDS) as conn:
+            clone.check_clone(conn, self._source(donor), timeout=CLONE_CHECK_SECONDS)
 
     def rebuild(self, donor: str, clearance: Clearance) -> None:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""

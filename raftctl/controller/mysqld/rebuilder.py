@@ -42,6 +42,7 @@ from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
 from raftctl.mysql.replication.clone import (
     DROP_DATA,
     CloneProgress,
+    Mismatch,
     clone_progress,
     discard_prepared_xa,
     forget_copied_channel,
@@ -51,6 +52,7 @@ from raftctl.planner.donors import near_donor, neighbours
 from raftctl.planner.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.rebuilds import is_cancelled
 from raftctl.waiting import POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
@@ -67,6 +69,7 @@ STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data 
 BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
 RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
 RETRY_SECONDS_MAX: Final = 300.0
+CHECKS_MAX: Final = 4  # a donor that has been out of reach for so many attempts ends a requested rebuild
 NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
 RESET_SECONDS: Final = 30.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
@@ -205,7 +208,11 @@ class CloneWatch:
     def completed(self) -> None:
         """Delete the file that marks the CLONE as incomplete. Raises OSError."""
         clone_mark.remove(self._directory)
-        self._mark, self._attempts, self.not_before = None, 0, 0.0
+        self._mark = None
+        self.forget_attempts()
+
+    def forget_attempts(self) -> None:
+        self._attempts, self.not_before = 0, 0.0
 
     def is_futile(self, primary: str, progress: CloneProgress | None, now: float) -> str:
         """Return why the running CLONE should be ended, "" if it should continue."""
@@ -255,6 +262,7 @@ class Rebuilder:
     _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
     _blocked: str | None = dataclasses.field(default=None, init=False)  # why blockers could not be ended
     _tried_neighbour: bool = dataclasses.field(default=False, init=False)  # since this member last replicated
+    _failed_checks: int = dataclasses.field(default=0, init=False)  # in a row
     _freed_at: float = dataclasses.field(default=float("-inf"), init=False)
 
     @property
@@ -281,12 +289,15 @@ class Rebuilder:
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure, goes_on = "", False
         try:
+            await self._check(action)
+            self._require_wanted(action)
             clearance = await self._clear(action.donor, epoch)
             if clearance is None:
                 await self._restart_to_keep()
                 return
             if near := await self._near_donor(action.donor, epoch):
                 self.clone_watch.donor, self.clone_watch.replica_epoch, self._tried_neighbour = near, epoch, True
+            self._require_wanted(action)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
             await self._act(self.executor.rebuild, self.clone_watch.donor, clearance)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
@@ -307,6 +318,38 @@ class Rebuilder:
         finally:
             self.clone_watch.running = goes_on
             self.ended(failure)
+
+    async def mismatch(self) -> str:
+        """Return why MySQL would never CLONE the primary into this server, "" if nothing shows that."""
+        if self.running or self.clone_watch.is_marked:
+            return ""
+        try:
+            await asyncio.to_thread(self.executor.check_clone, self.context.log.state.primary)
+        except Mismatch as error:
+            return str(error)
+        except (MySQLError, OSError) as error:  # for example, this member's account is locked until it is admitted
+            logger.info("cannot check a CLONE yet: %s", error)
+        return ""
+
+    async def _check(self, action: do.Rebuild) -> None:
+        """Let MySQL check the CLONE before mysqld is killed or taken offline for it (rule R23). Raises MySQLError.
+
+        If a person's request cannot succeed, cancel it, so that this member replicates again."""
+        if self.clone_watch.is_marked:
+            return  # its data are of no use anyway
+        try:
+            await self._act(self.executor.check_clone, action.donor)
+        except MySQLError as error:
+            self._failed_checks = 0 if is_donor_busy(error) else self._failed_checks + 1
+            is_hopeless = isinstance(error, Mismatch) or self._failed_checks >= CHECKS_MAX
+            if is_hopeless and action.why == do.REQUESTED and accepts_rebuild(self.context.log.state, self.context.me):
+                self.context.history.add(Event.REBUILD_CANCELLED, f"CLONE from {action.donor} would fail: {error}")
+            raise
+        self._failed_checks = 0
+
+    def _require_wanted(self, action: do.Rebuild) -> None:
+        if action.why == do.REQUESTED and is_cancelled(self.context.log.state, self.context.me):
+            raise MySQLError("the rebuild is cancelled")
 
     async def _near_donor(self, primary: str, epoch: int) -> str:
         """Return a replica to copy instead of `primary`, or "". Whatever fails with one, the primary comes next."""
@@ -413,8 +456,9 @@ class Rebuilder:
             took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
             self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
-        if self._tried_neighbour and copy is Copy.NONE and not self.running and self._replicates():
-            self._tried_neighbour = False
+        if clone_watch.donor and copy is Copy.NONE and not self.running and self._replicates():
+            self._tried_neighbour, self._failed_checks = False, 0
+            clone_watch.forget_attempts()
         why = clone_watch.is_futile(state.primary if confirmed and not clone_watch.replica_epoch else "", clone, now)
         if confirmed and clone_watch.running and 0 < clone_watch.replica_epoch != state.epoch:
             why = "the primary changes, and the donor may have writes that the next one lacks"

@@ -156,7 +156,7 @@ class MysqldReconciler:
             unsynced=self._unsynced,
             relaxed=self._relaxed,
             spare=self._own_sessions,
-            cloning=self._clone_watch.sending,
+            cloning=lambda shown: self._clone_watch.sending(shown or self.watcher(FitnessWatch).last_clone),
             kill=kill,
             source_password=self.watcher(SourceWatch).password,
         )
@@ -172,6 +172,7 @@ class MysqldReconciler:
             verdict=self.watcher(CorruptionWatch).verdict,
             ended=self._rebuild_ended,
         )
+        self.clone_mismatch = self._rebuilder.mismatch
         log.listen(self._state_changed)
 
     def watcher(self, kind: type[W]) -> W:

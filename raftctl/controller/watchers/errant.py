@@ -65,6 +65,14 @@ class ErrantWatch(Watcher):
         self.pause_seconds = FIRST_SECONDS
         self.known = ERRANT.load(self._context.directory) or GTIDSet()
         self._told_at = float("-inf")
+        self._replicates = False
+
+    def decided(self) -> None:
+        """Somebody may have written while it did not replicate."""
+        mysql, replicated = self._report.mysql, self._replicates
+        self._replicates = mysql is not None and mysql.state is MySQLState.REPLICA
+        if self._replicates and not replicated:
+            self.poke()
 
     def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
         return msgspec.structs.replace(known, errant=self.known)

@@ -76,6 +76,11 @@ class FitnessWatch(Watcher):
         self._other_engines = running_facts.OtherEngines()
 
     @property
+    def last_clone(self) -> str:
+        """When the CLONE began that the data come from. MySQL shows that only until any other CLONE, or a check."""
+        return self._record.clone or ""
+
+    @property
     def is_rebuildable(self) -> bool:
         """Whether a CLONE would make this member fit, and destroy nothing that only it has."""
         record, seen, reading = self._record, self._probe.observation, self._reading

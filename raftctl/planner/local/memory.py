@@ -439,7 +439,9 @@ class Memory:
         seen, before = probe.observation, self.report.mysql
         last = seen or (before.observation if before else None)
         if known.rebuilding:
-            return MySQLFacts(MySQLState.REBUILDING, last, errant=plan.errant, incomplete=True)
+            return MySQLFacts(
+                MySQLState.REBUILDING, last, errant=plan.errant, incomplete=True, prepares_rebuild=not known.incomplete
+            )
         if seen is None:
             word = probe.state or (before.state if before else MySQLState.UNKNOWN)
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
@@ -468,6 +470,7 @@ class Memory:
             keeps_failing=bool(self._backoff.trouble(plan.note)),
             unreplicated=self._unreplicated(state, seen, known),
             stall=known.stall,
+            prepares_rebuild=plan.rebuilds and not known.incomplete,
         )
 
     def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
@@ -477,8 +480,7 @@ class Memory:
 
     def _error(self, plan: LocalPlan) -> str:
         # A failed rebuild may wait for an operator.
-        waits = any(isinstance(action, do.Rebuild) for action in plan.actions)
-        return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if waits else "")
+        return self._backoff.trouble(plan.note) or self.failure or (self._not_rebuilt if plan.rebuilds else "")
 
     def rest_seconds(self, state: ClusterState, now: float) -> float:
         """Return the seconds until the next probe, if nothing triggers an earlier one."""

@@ -6,6 +6,7 @@ import msgspec
 
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.durability import acknowledges_ahead
+from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
@@ -141,7 +142,7 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if context.data is Data.UNVERIFIED:
         return LocalPlan(note="checks the cloned data")
     if state.rebuilds.get(me) == seen.server_uuid and me not in state.sync_set:
-        return _stop_and_rebuild(state, me, seen, "requested")
+        return _stop_and_rebuild(state, me, seen, do.REQUESTED)
     lost_writes = state.failover_cause == Cause.WRITES_LOST and state.previous_primary == me
     if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
         # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
@@ -305,6 +306,8 @@ def _mend(
     # must have.
     known = held | state.required_gtids | state.copied_gtids | context.errant
     only_here = seen.gtid_executed - known
+    if only_here and only_here == only_here.restrict(seen.server_uuid) and has_stayed_a_replica(state, me):
+        only_here = GTIDSet()  # somebody wrote them here. It goes on, as if they were found while it replicates (R23)
     is_held = bool(seen.by_hand.delay_seconds) or me in state.drains
     if not seen.backlog <= known:
         # Outside the sync set, nobody has acknowledged these writes, and to apply them would cost a rebuild. Writes
@@ -324,6 +327,24 @@ def _mend(
     # before mysqld's start is whole, and no acknowledged write may come to lie behind a tear.
     is_inherited = seen.channel is not None and seen.channel.heard_seconds is None and me not in state.sync_set
     return _apply_first(seen, context) if seen.backlog and is_inherited and not is_held else None
+
+
+def has_stayed_a_replica(state: ClusterState, me: str) -> bool:
+    """Whether the history shows that this member can have no unacknowledged writes from a time as the primary (R9).
+
+    That holds if it was a replica of the cluster's present data after it last was the primary."""
+    if me in state.joining:
+        return False
+    for entry in reversed(state.history):
+        if me in (entry.before, entry.after) or entry.kind == Event.FORCE_MEMBERS:
+            return False
+        if entry.kind == Event.INIT_CLUSTER:
+            return True
+        if entry.kind == Event.PROMOTE and me in entry.detail.get("sync_set", ()):
+            return True
+        if entry.member == me and entry.kind in (Event.GROW_SYNC_SET, Event.LOCKOUT, Event.COMPLETE_JOIN):
+            return True
+    return False
 
 
 def _apply_first(seen: MySQLObservation, context: LocalContext) -> LocalPlan:

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 import pymysql
 import pytest
 
-from raftctl.cli.commands.history import newest
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.mysql.connection.client import Endpoint, connect
@@ -72,7 +71,7 @@ def test_it_can_be_killed_at_every_step_and_run_again(sandbox: Sandbox) -> None:
     assert again.returncode == 0, again.stderr
     assert json.loads(again.stdout)["changed"] == []
     # Another one may have taken over since: on a busy machine a controller or mysqld can be silent for too long.
-    first = newest(open_cluster(Options(inventory=sandbox.inventory)))[0]
+    first = open_cluster(Options(inventory=sandbox.inventory)).history()[0]
     assert (first.kind, first.after) == ("init-cluster", "db2")
     for name in ("db1", "db2", "db3"):
         wait_until(lambda n=name: query(sandbox, n, "SELECT COUNT(*) FROM app.t") == "1", what=f"{name} has the row")

@@ -9,7 +9,6 @@ import pytest
 import yaml
 
 from raftctl import tls
-from raftctl.cli.commands.history import newest
 from raftctl.client.api import ApiClient, dial_directly
 from raftctl.client.cluster import MEMBER_SECONDS, Cluster
 from raftctl.client.dial import either
@@ -75,7 +74,7 @@ def test_ssh_is_not_used_where_the_controllers_answer_directly(cluster_by: MakeC
     direct, tunnelled = Way(True), Way(True)
     cluster = cluster_by(direct, tunnelled, Via.AUTO)
     assert ways(cluster) == {"api"}
-    assert newest(cluster) == [ENTRY]
+    assert cluster.history() == [ENTRY]
     assert tunnelled.dials == 0
 
 
@@ -107,7 +106,7 @@ def test_a_leader_that_is_not_reached_directly_is_asked_through_ssh(
 
 def test_a_command_that_asks_for_no_status_finds_its_way_as_well(cluster_by: MakeCluster) -> None:
     cluster = cluster_by(Way(False), Way(True), Via.AUTO)
-    assert newest(cluster) == [ENTRY]
+    assert cluster.history() == [ENTRY]
 
 
 def test_the_direct_way_is_taken_again_when_ssh_ends(cluster_by: MakeCluster, orders: FakeCluster) -> None:

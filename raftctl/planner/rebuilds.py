@@ -1,0 +1,64 @@
+"""Whether a requested rebuild can succeed, and how it is cancelled (rule R23). For both engines.
+
+A cancellation is an entry of the history, which a person or the member itself writes. The leader then ends the request
+with the command that ends every rebuild, so this works beside earlier releases. It clears no mark: a member that needs
+a copy for a reason of its own still gets one."""
+
+from __future__ import annotations
+
+from raftctl.cluster.commands import CompleteRebuild, Record
+from raftctl.cluster.events import Event
+from raftctl.cluster.state import ClusterState
+from raftctl.cluster.stored_results import BY_CANCELLATION
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.view import ClusterView
+
+
+def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """The leader knows this much without asking. The member lets MySQL check the rest (`clone.check_clone`)."""
+    own, donors = view.series(name), view.series(state.primary)
+    if not own or not donors or own == donors:
+        return None
+    text = (
+        f"{name} runs MySQL {own[0]}.{own[1]} and {state.primary} runs {donors[0]}.{donors[1]}, "
+        "but CLONE copies only within a series"
+    )
+    return Refusal(Reason.CANNOT_CLONE, text, name, "finish the upgrade of MySQL first")
+
+
+def request_cancellation(state: ClusterState, view: ClusterView, name: str, *, by: str) -> Record | list[Refusal]:
+    """Return [] if there is nothing to cancel."""
+    report = view.report(state, name)
+    mysql = report.mysql if report else None
+    if mysql and mysql.incomplete and not mysql.prepares_rebuild:
+        text = f"the data of {name} are incomplete already, so only a finished copy makes it usable"
+        return [Refusal(Reason.ALREADY_UNDER_WAY, text, name, "see `raftctl status` for its progress")]
+    if mysql and mysql.damage:
+        text = f"InnoDB reports damaged data on {name}, so its rebuild would begin again"
+        return [Refusal(Reason.DAMAGED_DATA, text, name, _to_keep_it(name))]
+    if name in state.rebuilds:
+        return Record(kind=Event.REBUILD_CANCELLED, member=name, epoch=state.epoch, why=f"requested by {by}", by=by)
+    if report and mysql and (mysql.prepares_rebuild or mysql.needs_rebuild):
+        text = f"nobody has requested this rebuild: {name} cannot replicate without it ({report.note})"
+        return [Refusal(Reason.NOT_REPLICATING, text, name, _to_keep_it(name))]
+    return []
+
+
+def _to_keep_it(name: str) -> str:
+    return f"to keep its data as they are, run `raftctl member remove {name}`"
+
+
+def is_cancelled(state: ClusterState, member: str) -> bool:
+    """Whether the last request for this member's rebuild was cancelled."""
+    for entry in reversed(state.history):
+        if entry.member == member and entry.kind in (Event.BEGIN_REBUILD, Event.REBUILD_CANCELLED):
+            return entry.kind == Event.REBUILD_CANCELLED
+    return False
+
+
+def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> CompleteRebuild | None:
+    """Wait for an attempt that is under way: the cancellation may have reached it too late."""
+    report = view.report(state, member)
+    if not is_cancelled(state, member) or (report and report.incomplete):
+        return None
+    return CompleteRebuild(based_on=state.version, member=member, by=BY_CANCELLATION)
