@@ -244,6 +244,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
+    leaving: bool | None = None  # its controller stops on purpose now. None if its release does not tell
 
     @property
     def frozen_seconds(self) -> float:

@@ -45,14 +45,18 @@ class Look(NamedTuple):
 
 
 class Permit:
-    """What the looks of one process have proven. `until`: the end of the permission."""
+    """What the looks of one process have proven. `until`: the end of the permission.
+
+    `is_refuted`: the last look has shown that commits may not need k members, so nobody's earlier proof holds."""
 
     def __init__(self) -> None:
         self.until = float("-inf")
+        self.is_refuted = False
         self._before: Look | None = None
 
     def saw(self, terms: Terms, look: Look) -> None:
-        if not needs_members(terms, look):
+        self.is_refuted = not needs_members(terms, look)
+        if self.is_refuted:
             self.revoke()
         elif self._before is not None and (until := permitted_until(terms, self._before, look)) is not None:
             self.until = max(self.until, until)

@@ -135,6 +135,7 @@ class SourceChannel(msgspec.Struct, frozen=True):
     receiver_error: str = ""
     applier_error: str = ""
     lag_seconds: float | None = None
+    receiver_error_code: int = 0
 
     @property
     def runs(self) -> bool:

@@ -1,4 +1,4 @@
-"""Gather the failsafe's proof (rule R14). The controller and the watchdog each do that alone. No heavy imports.
+"""Gather the failsafe's proof (rule R14). The controller and the watchdog each do that. No heavy imports.
 
 The controller keeps the terms in a file. So they also serve a process that starts while no majority answers."""
 

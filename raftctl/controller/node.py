@@ -241,6 +241,7 @@ class Node:
             services=context.services,
             renewal=partial(self._renewal, reconciler),
             history=self.history,
+            proven=partial(setattr, reconciler.step, "watchdog_until"),
             clock=clock.now,
         )
         return reconciler, watchdog
@@ -537,14 +538,16 @@ class Node:
         return Renewal(
             pid=os.getpid(),
             sent=now,
-            seconds=max(self.lease.left(now), reconciler.failsafe.left()) if writable else ttl,
+            seconds=max(self.lease.left(now), reconciler.step.own_failsafe_seconds(state, now)) if writable else ttl,
             ttl=ttl if is_leased else 0.0,
             writable=writable,
             leaving=self._leaving,
         )
 
     def leave(self) -> None:
-        """Tell the watchdog not to restart this controller. Fencing is not affected."""
+        """Tell the watchdog not to restart this controller, and the leader to expect it back. Fencing stays."""
         self._leaving = True
+        if self.started:
+            self._reporter.take_leave()
         if self.watchdog is not None:
             self.watchdog.renew()

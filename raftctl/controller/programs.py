@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
+
+_FINISH_SECONDS: Final = 10  # after SIGTERM, the pre-start check may go on for so long
 
 
 def _run(config: Path) -> None:
@@ -20,6 +23,8 @@ def _watchdog(config: Path) -> None:
 
 
 def _pre_start(config: Path) -> None:
+    # A package update stops the unit, and then starts a mysqld of its own, which would commit what is not cut yet.
+    signal.signal(signal.SIGTERM, lambda *_: signal.alarm(_FINISH_SECONDS))
     from raftctl.controller.mysqld_unit.pre_start import run
 
     run(config)

@@ -48,6 +48,7 @@ class Reason(enum.StrEnum):
     DRAINED = "drained"
     AUTOMATIC_OFF = "automatic-off"
     STILL_HEARD = "still-heard"
+    RESTARTING = "restarting"
     COOLDOWN = "cooldown"
     FLAPPING = "flapping"
     NO_TARGET = "no-target"

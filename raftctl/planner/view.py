@@ -57,6 +57,11 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     closed_seconds: float = 0.0
     steady_seconds: float = 0.0
 
+    @property
+    def has_left_on_purpose(self) -> bool:
+        """A release before 1.4.0 cannot announce that. But beside a later one, it ends to be upgraded."""
+        return self.hung_up_seconds is not None if self.report.leaving is None else self.report.leaving
+
 
 def proof(report: MemberReport) -> tuple[object, ...]:
     """Return the fields of a primary's report that say how its commits are acknowledged."""
@@ -72,7 +77,9 @@ class ClusterView(msgspec.Struct, frozen=True):
     `voters` and `learners`: Raft's configuration.
     `lease_timeout`: the longest election timeout under which a lease that may still run was granted.
     `resting`: locked-out replicas that have failed too often in a row to be admitted again now.
-    `stopping`: replicas that have just announced a planned stop of their mysqld."""
+    `stopping`: replicas that have just announced a planned stop of their mysqld.
+    `restarting`: members whose controllers have stopped on purpose.
+    `primary_restarts`: a short time ago, the primary's mysqld had a planned stop, while no replica worked."""
 
     members: dict[str, Seen]
     listening_seconds: float
@@ -83,6 +90,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     lease_timeout: float = 0.0
     resting: tuple[str, ...] = ()
     stopping: tuple[str, ...] = ()
+    restarting: tuple[str, ...] = ()
+    primary_restarts: bool = False
 
     @classmethod
     def of(cls, reports: Mapping[str, MemberReport]) -> ClusterView:

@@ -663,8 +663,8 @@ class IssueCode(enum.StrEnum):
         meaning="the primary gets nothing from an outside source, or cannot apply it. If a member is named, the "
         "channel still runs, but that member could not start it. Failovers work as usual",
         topics=(Topic.SOURCE, Topic.REPLICATION),
-        advice="remove the cause before the source purges its binary logs; raftctl goes on trying. "
-        "For a new password or address, add the source again",
+        advice="remove the cause before the source purges its binary logs; raftctl goes on trying, except "
+        "after error 1236. For a new password or address, add the source again",
         begun="a source cannot be followed",
         ended="the source can be followed again",
     )

@@ -70,12 +70,14 @@ class Measures(msgspec.Struct, frozen=True):
     clock: ClockOffset
     spaces: tuple[FreeSpace, ...]
     has_tcp_diag: bool = True
+    updates_mysql: bool = False
 
 
 class _Answer(msgspec.Struct):
     time: float
     spaces: tuple[FreeSpace, ...]
     has_tcp_diag: bool = True
+    updates_mysql: bool = False
 
 
 def measure(machine: Host, paths: Sequence[str]) -> Measures:
@@ -83,7 +85,9 @@ def measure(machine: Host, paths: Sequence[str]) -> Measures:
     began = time.time()
     answer = run_python(machine, _MEASURE, paths, _Answer)
     ended = time.time()
-    return Measures(ClockOffset(answer.time - ended, answer.time - began), answer.spaces, answer.has_tcp_diag)
+    return Measures(
+        ClockOffset(answer.time - ended, answer.time - began), answer.spaces, answer.has_tcp_diag, answer.updates_mysql
+    )
 
 
 def own_addresses(machine: Host, member: str, others: Sequence[str]) -> tuple[str, ...]:

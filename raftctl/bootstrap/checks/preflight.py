@@ -32,6 +32,7 @@ CLOCK_BEHIND_SECONDS_MAX: Final = 12 * 3600.0
 FREE_BYTES_MIN: Final = 64 << 20  # for raftctl, its log, and mysqld's own files at the start
 FREE_BYTES_ADVISED: Final = 1 << 30
 FREE_SHARE_ADVISED: Final = 0.05
+_CONTROLLERS_STAY: Final = 3  # voters enough for a majority: an update of MySQL stops no controller
 _CLOCK_FIX: Final = "synchronise the clock with chrony or systemd-timesyncd"
 _DISK_FIX: Final = "free some space there, or use a larger disk"
 
@@ -66,6 +67,8 @@ def check_cluster(
     findings += check_hosts({host.name: facts[host.name] for host in cluster.hosts})
     if rules_for(cluster.engine).needs_lease:
         findings += [one for host in cluster.hosts if host.has_mysql for one in check_failsafe(facts[host.name])]
+    if members is None:  # else `cluster` has only the hosts that join
+        findings += check_updates(cluster, facts)
     findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
     if even := even_number(len(cluster.voters)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
@@ -223,6 +226,19 @@ def check_failsafe(found: HostFacts) -> Iterator[Finding]:
     if found.measures is not None and not found.measures.has_tcp_diag:
         what = "its kernel does not list TCP connections, so a primary here stops writes when most controllers are down"
         yield warning(found.name, "kernel", what, "run `modprobe tcp_diag`, or use a kernel with CONFIG_INET_TCP_DIAG")
+
+
+def check_updates(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
+    """An unattended update restarts mysqld. That is unwise where writes cannot go on without that member."""
+    layout = ClusterState(cluster.name, cluster.engine, members=cluster.members(), settings=cluster.settings)
+    for name in layout.data_members:
+        measures = facts[name].measures if name in facts else None
+        is_needed = not rules_for(cluster.engine).should_survive(layout, name, voters=_CONTROLLERS_STAY)
+        if measures is not None and measures.updates_mysql and is_needed:
+            what = "unattended-upgrades restarts its MySQL for each security update, and writes stop meanwhile"
+            yield warning(
+                name, "updates", what, "run `apt-mark hold 'mysql-server*'`, and update at a time of your choice"
+            )
 
 
 def _clock(host: str, clock: ClockOffset, median: ClockOffset) -> Finding:

@@ -13,7 +13,7 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import FaultTolerance, MemberReport
+from raftctl.cluster.facts import FaultTolerance, MemberReport, MySQLState
 from raftctl.cluster.request_bodies import PlannedRequest
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.cluster.timers import asked_for, version_for, with_times
@@ -44,6 +44,8 @@ from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
+from raftctl.planner.semi_sync.failover import ANNOUNCED_SECONDS
+from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.switch_back import planned_stop, renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
 from raftctl.planner.variables import refuse_variables, take_back
@@ -69,6 +71,7 @@ _FOR_HISTORY: Final = frozenset(
         Reason.PAUSED,
         Reason.AUTOMATIC_OFF,
         Reason.STILL_HEARD,
+        Reason.RESTARTING,
         Reason.COOLDOWN,
         Reason.LAGGING,
         Reason.PRIMARY_ALONE,
@@ -99,9 +102,12 @@ class Leader:
         self._why_away = ""
         self._readmissions = ReadmissionBackoff()
         self._stopping_until: dict[str, float] = {}
+        self._primary_back_by = float("-inf")
         log.listen(self._state_changed)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
+        if after.epoch != before.epoch:
+            self._primary_back_by = float("-inf")
         for member in set(before.locked) - set(after.locked):  # also after `raftctl member rejoin`
             self._readmissions.admitted(member, after.epoch, self._clock())
 
@@ -160,6 +166,8 @@ class Leader:
         """Store a member's report. If allowed, return a lease: the primary's time-limited right to write (rule R7)."""
         state, now, before = self._log.state, self._clock(), self.book.latest(report.member)
         self.book.add(report, state, now)
+        if report.member == state.primary and _is_open(report) and not _is_open(before):
+            self._primary_back_by = float("-inf")
         # Nothing urgent depends on a member without a vote, and there may be many. The next round serves them.
         is_urgent = report.member not in state.members or state.members[report.member].vote
         if self._leads and is_urgent and (before is None or self._is_news(before, report)):
@@ -193,7 +201,13 @@ class Leader:
             learners=status.learners,
         )
         stopping = tuple(member for member, until in self._stopping_until.items() if now < until)
-        return msgspec.structs.replace(view, lease_timeout=self._log.timers.lease_timeout, stopping=stopping)
+        return msgspec.structs.replace(
+            view,
+            lease_timeout=self._log.timers.lease_timeout,
+            stopping=stopping,
+            restarting=tuple(name for name, seen in view.members.items() if seen.has_left_on_purpose),
+            primary_restarts=now < self._primary_back_by,
+        )
 
     def fault_tolerance(self) -> FaultTolerance | None:
         """Return what the planner expects of the next faults, None if this node does not lead or cannot tell."""
@@ -311,7 +325,14 @@ class Leader:
                 await self._catch_up()
                 if self._log.state.primary not in ("", member):
                     return refused([self._replica_stops(member)])
-                return await self._follow(plan_stop(self._log.state, self.view(), planned_stop(member)))
+                return await self._follow(self._primary_stops(member))
+
+    def _primary_stops(self, member: str) -> RequestPlan | list[Refusal]:
+        state, view = self._log.state, self.view()
+        plan = plan_stop(state, view, planned_stop(member))
+        if isinstance(plan, list) and state.primary == member and not able_without(state, view, member):
+            self._primary_back_by = self._clock() + ANNOUNCED_SECONDS
+        return plan
 
     def _replica_stops(self, member: str) -> Refusal:
         """Let the next rounds do without this replica. It asks again while the answer is CHANGE_UNDER_WAY."""
@@ -347,6 +368,10 @@ class Leader:
         """On a new leader, wait until the committed entries of earlier leaders are applied."""
         if not self._current:
             await self._raft.read_index(READ_SECONDS)
+
+
+def _is_open(report: MemberReport | None) -> bool:
+    return report is not None and report.mysql is not None and report.mysql.state is MySQLState.PRIMARY
 
 
 def _has_failed(state: ClusterState, member: str) -> bool:

@@ -46,11 +46,17 @@ class Reporter:
         self._seq = itertools.count(1)
         self._all_told_at = float("-inf")
         self._server_uuid = ""
+        self._leaving = False
         self._told: tuple[int, MySQLFacts | None] | None = None  # the last report's content; None: never skip the next
 
     def report_now(self) -> None:
         self._told = None
         self._due.set()
+
+    def take_leave(self) -> None:
+        """Send this process's last report. The primary's goes to all, so the next leader has it too."""
+        self._leaving, self._told = True, None
+        self._send(self.clock())
 
     async def run(self) -> None:
         while True:
@@ -72,7 +78,7 @@ class Reporter:
     def _send(self, now: float) -> None:
         report, hears = self.report(next(self._seq)), not self.leader.misses_primary()
         report = msgspec.structs.replace(report, hears_primary=hears, knows_version=CLUSTER_VERSION, long_names=True)
-        report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._other_voters))
+        report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._other_voters), leaving=self._leaving)
         if self._repeats(report):
             return
         self.lease.asked(report.seq, now)

@@ -142,7 +142,6 @@ class MysqldReconciler:
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
 
         self.watchers: dict[type[Watcher], Watcher] = {kind: kind(context, self) for kind in WATCHERS}
-        self.failsafe = self.watcher(FailsafeWatch)
         self.drain = self.watcher(SessionDrain)
         self.keeper = self.watcher(KeptDataWatch)
         self._unsynced = self.watcher(RelayLogWatch).unsynced

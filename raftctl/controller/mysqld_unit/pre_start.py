@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import signal
 import socket
 import sys
 import time
@@ -57,7 +56,6 @@ SLOW_POLL_SECONDS: Final = 0.25  # in a wait that may last for days
 _UUID_BYTES: Final = 4096  # maximum size of auto.cnf
 ANSWER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
 NOTICE_SECONDS: Final = 1.0  # a start that needs no answer does not wait longer for the controller
-FINISH_SECONDS: Final = 10  # after SIGTERM, the check may go on for so long
 _UNANSWERED: Final = (OSError, EOFError, msgspec.DecodeError)
 
 _Ask = Callable[[Question], PreStartAnswer]
@@ -311,8 +309,6 @@ def run(config_path: Path) -> None:
     """Wait until mysqld may start. Raises RaftctlError if it must not start."""
     if not config_path.exists():
         return  # the host is not a member of a cluster yet
-    # A package update stops the unit, and then starts a mysqld of its own, which would commit what is not cut yet.
-    signal.signal(signal.SIGTERM, lambda *_: signal.alarm(FINISH_SECONDS))
     settings = config.load(config_path)
     if settings.mysql is None:
         return

@@ -19,6 +19,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.process.tasks import rest
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
+    FailsafeProof,
     Renewal,
     WatchdogAnswer,
     WatchdogFiles,
@@ -41,12 +42,14 @@ CALL_SECONDS: Final = 2.0
 class WatchdogLink:
     """Regularly tells the watchdog how long mysqld may stay writable, and receives the answers.
 
-    `renewal()` creates the next message. `secrets` is the hash of the watchdog's `secrets.json`, "" if unknown."""
+    `renewal()` creates the next message. `secrets` is the hash of the watchdog's `secrets.json`, "" if unknown.
+    `proven(until)` gets the end of the watchdog's own permit (rule R14)."""
 
     files: WatchdogFiles
     services: ServiceManager
     renewal: Callable[[], Renewal]
     history: History
+    proven: Callable[[float], None] = lambda _: None
     clock: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
@@ -83,8 +86,16 @@ class WatchdogLink:
             self._socket.sendto(encode(self.renewal()), str(self.files.watchdog_socket))
 
     def _answered(self) -> None:
-        with contextlib.suppress(BlockingIOError, ValueError):
-            answer = decode(self._socket.recv(DATAGRAM_BYTES_MAX), WatchdogAnswer)
+        """Read all that waits: after a pause of this process, only the last proof may still hold."""
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                self._read(self._socket.recv(DATAGRAM_BYTES_MAX))
+
+    def _read(self, datagram: bytes) -> None:
+        with contextlib.suppress(ValueError):
+            self.proven(decode(datagram, FailsafeProof).until)
+        with contextlib.suppress(ValueError):
+            answer = decode(datagram, WatchdogAnswer)
             self.secrets = answer.secrets
             self._is_alive(answer.pid)
 

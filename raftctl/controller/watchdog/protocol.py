@@ -48,6 +48,15 @@ class WatchdogAnswer:
     secrets: str
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class FailsafeProof:
+    """The watchdog's own permit has changed (rule R14). `until` is on the clock that both share.
+
+    It is a message of its own, because a controller before 1.4.0 drops a message with a field that it does not know."""
+
+    until: float
+
+
 class WatchdogFiles:
     """The files that controller and watchdog share, in the controller's directory."""
 
@@ -61,7 +70,7 @@ class WatchdogFiles:
         self.fencings = directory / "fencings.jsonl"  # fencings not yet in the history; one JSON object per line
 
 
-def encode(message: Renewal | WatchdogAnswer) -> bytes:
+def encode(message: Renewal | WatchdogAnswer | FailsafeProof) -> bytes:
     return json.dumps(vars(message)).encode()
 
 

@@ -34,6 +34,7 @@ from raftctl.controller.vip.files import VipFiles
 from raftctl.controller.vip.in_watchdog import WatchdogVip
 from raftctl.controller.watchdog.protocol import (
     DATAGRAM_BYTES_MAX,
+    FailsafeProof,
     Renewal,
     WatchdogAnswer,
     WatchdogFiles,
@@ -229,6 +230,8 @@ class Watchdog:
         self._next_preparation = 0.0
         self._next_answer = 0.0
         self._was_failsafe = False
+        self._shared_until = float("-inf")
+        self._sharing = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._socket = _bind(self.files.watchdog_socket)
 
     def run(self, vip: WatchdogVip) -> None:
@@ -340,9 +343,16 @@ class Watchdog:
             watch.looked(now)
             self._busy["failsafe"] = self.failsafe.executor.submit(self.failsafe.look)
         watch.failsafe_until = self.failsafe.until
+        self._share_proof(watch.failsafe_until)
         if watch.is_failsafe(now) and not self._was_failsafe:
             self._writer.submit(self._note_failsafe)
         self._was_failsafe = watch.is_failsafe(now)
+
+    def _share_proof(self, until: float) -> None:
+        if until != self._shared_until:
+            with contextlib.suppress(OSError):  # the controller is down or hangs: the next tick tries again
+                self._sharing.sendto(encode(FailsafeProof(until=until)), str(self.files.controller_socket))
+                self._shared_until = until
 
     def _note_failsafe(self) -> None:
         logger.warning("failsafe: %s", WHY)

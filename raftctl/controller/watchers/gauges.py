@@ -25,7 +25,7 @@ from raftctl.hosts.tcp_sockets import Traffic
 from raftctl.mysql.connection.client import connect_aside
 from raftctl.mysql.group.plugin import schema_change
 from raftctl.mysql.observe import file_waits
-from raftctl.planner.local.vitals import WINDOW_SECONDS, Meter, Sample
+from raftctl.planner.local.vitals import FLOORS, WINDOW_SECONDS, Meter, Sample
 
 SAMPLE_SECONDS: Final = 3.0
 _NAMES_SECONDS: Final = 300.0  # then host names are resolved again
@@ -97,7 +97,10 @@ class GaugeWatch(Watcher):
             write_block(Path(files.datadir), sync=True)
             figure = self._context.clock() - began
         runnable = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0])
-        yield Part.DISK, "", Sample(figure, moved_bytes / seconds, _TURN_SECONDS * runnable / (os.cpu_count() or 1))
+        noise = _TURN_SECONDS * runnable / (os.cpu_count() or 1)
+        if figure >= FLOORS[Part.DISK] and file_waits.not_measured(self._session.open()):
+            noise = math.inf  # mysqld's own load is unknown, and could explain any figure (rule R23)
+        yield Part.DISK, "", Sample(figure, moved_bytes / seconds, noise)
 
     def _of_links(self, members: Mapping[str, Member], seconds: float) -> Samples:
         """All TCP connections to a member's host count. One that delivers nothing is broken or idle, not slow."""

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.variables import column
 
 RELAY_LOG: Final = "sql/relaylog"
 _COMMIT_LOGS: Final = ("innodb/innodb_log_file", "sql/binlog")
@@ -16,6 +17,10 @@ _WAITS: Final = """
 SELECT EVENT_NAME, COUNT_WRITE, SUM_TIMER_WRITE, COUNT_MISC, SUM_TIMER_MISC,
        SUM_NUMBER_OF_BYTES_READ + SUM_NUMBER_OF_BYTES_WRITE
 FROM performance_schema.file_summary_by_event_name WHERE EVENT_NAME IN ({})
+"""
+_OFF: Final = """
+SELECT NAME FROM performance_schema.setup_instruments WHERE LEFT(NAME, 13) = 'wait/io/file/' AND 'NO' IN
+  (ENABLED, (SELECT ENABLED FROM performance_schema.setup_consumers WHERE NAME = 'global_instrumentation'))
 """
 
 
@@ -34,6 +39,11 @@ def read(conn: Connection, kinds: tuple[str, ...] = (*_COMMIT_LOGS, *_BULK)) -> 
     rows = conn.query(_WAITS.format(", ".join(["%s"] * len(kinds))), [_PREFIX + kind for kind in kinds])
     found = {row.pop("EVENT_NAME").removeprefix(_PREFIX): FileWaits(*map(int, row.values())) for row in rows}
     return {kind: found.get(kind, FileWaits()) for kind in kinds}
+
+
+def not_measured(conn: Connection) -> tuple[str, ...]:
+    """Return the instruments that are off, and without which `between` misses mysqld's own load. Raises MySQLError."""
+    return tuple(sorted({_PREFIX + kind for kind in (*_COMMIT_LOGS, *_BULK)}.intersection(column(conn, _OFF))))
 
 
 def between(before: Mapping[str, FileWaits], after: Mapping[str, FileWaits]) -> tuple[float | None, int]:

@@ -22,6 +22,7 @@ from raftctl.mysql.connection.variables import column, global_privileges, gtid_e
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.connection.watching import scan
 from raftctl.mysql.group.plugin import read_view
+from raftctl.mysql.observe.file_waits import not_measured
 from raftctl.mysql.observe.readers import read_all
 from raftctl.mysql.replication.clone import is_cloning
 from raftctl.mysql.replication.replica import replica_status
@@ -119,6 +120,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     prepared_xa: int = 0
     exempting_roles: tuple[str, ...] = ()  # mandatory roles with CONNECTION_ADMIN or SUPER; only the DBA sees them
     not_recorded: tuple[str, ...] = ()  # what a switchover reads in performance_schema, if it is turned off
+    not_measured: tuple[str, ...] = ()  # the same for the gauge of the disk
 
 
 def mysql_facts(
@@ -226,6 +228,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool, advances: Call
         prepared_xa=_prepared_xa(conn) if is_admin else 0,
         exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
         not_recorded=not_recorded(conn),
+        not_measured=not_measured(conn),
     )
 
 

@@ -214,6 +214,18 @@ def _transactions_visible(server: Server, _: Others) -> str | None:
 
 
 @ROWS.row(
+    "file-io-visible",
+    WARN,
+    "settings",
+    violated_if="performance_schema does not count the I/O of the data files, the redo log or the binary log",
+    why="raftctl cannot tell a slow disk from a busy one, so it neither reports one nor hands over from it",
+    fix="enable `wait/io/file/%` in `setup_instruments`, and remove the options that turn it off",
+)
+def _file_io_visible(server: Server, _: Others) -> str | None:
+    return f"off in performance_schema: {', '.join(off)}" if (off := server.facts.not_measured) else None
+
+
+@ROWS.row(
     "init-file",
     WARN,
     "settings",

@@ -29,6 +29,7 @@ SELECT JSON_OBJECT(
   'receiver', SERVICE_STATE,
   'applier', (SELECT SERVICE_STATE FROM {_APPLIER} {_OWN}),
   'receiver_error', IF(LAST_ERROR_NUMBER, {_ERROR}, NULL),
+  'receiver_error_code', LAST_ERROR_NUMBER,
   'worker_error', (SELECT {_ERROR} FROM {_APPLIER}_by_worker {_OWN} AND LAST_ERROR_NUMBER
                    ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1),
   'coordinator_error', (SELECT {_ERROR} FROM {_APPLIER}_by_coordinator {_OWN} AND LAST_ERROR_NUMBER),
@@ -54,6 +55,7 @@ def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[So
             receiver_error=row["receiver_error"] or "",
             applier_error=without_passwords(row["worker_error"] or row["coordinator_error"] or ""),
             lag_seconds=_lag(row),
+            receiver_error_code=row["receiver_error_code"],
         )
         for row in (json.loads(one["found"]) for one in conn.query(_CHANNELS, timeout=timeout))
     )

@@ -19,6 +19,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.pacing import closes
 from raftctl.planner.plans import Commits, Data, LocalContext, LocalPlan
+from raftctl.planner.semi_sync.replica import READING_ERRORS
 
 RETRY_SECONDS: Final = 4.0
 RETRY_SECONDS_MAX: Final = 60.0
@@ -90,8 +91,12 @@ class Following:
 
 
 def _start(name: str, found: SourceChannel | None, *, answers: bool) -> Iterator[do.Action]:
-    """The relay log of a channel that has ended may be torn. But unless the source answers, it may be the only copy."""
-    if answers:
+    """The relay log of a channel that has ended may be torn. But unless the source answers, it may be the only copy.
+
+    MySQL stops a receiver for good if the source's history does not fit. A retry would succeed once the source has
+    used the same GTIDs for other rows, so there is none (rule R23)."""
+    is_refused = found is not None and found.receiver_error_code in READING_ERRORS
+    if answers and not is_refused:
         if found is not None and not found.runs:
             yield do.ForgetChannels((name,))
         yield do.FollowSource(name)

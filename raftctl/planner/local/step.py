@@ -55,6 +55,7 @@ class LocalStep:
         self.drain = Drain(self._me, now)
         self.terms = TermsKeeper(self._me, is_inherited=was_primary)
         self.permit = Permit()
+        self.watchdog_until = float("-inf")  # the end of the watchdog's permit, as it has last told
         self.confirmed = False  # a majority has confirmed that the applied state is current
         self.started_read_only = False  # the pre-start check has said so, and no probe has succeeded since
         self.last_probe = ProbeResult(0, state=MySQLState.UNKNOWN)
@@ -165,8 +166,19 @@ class LocalStep:
         return self.may_be_writable and self.lease.left(now) < _LOOKING_SHARE * state.settings.lease_ttl
 
     def failsafe_seconds(self, state: ClusterState, now: float) -> float:
-        """Return for how long the failsafe lets a writable mysqld stay so."""
-        return 0.0 if self.confirmed and state.serving != self._me else max(0.0, self.permit.until - now)
+        """Return for how long the failsafe lets a writable mysqld stay so.
+
+        On an overloaded host, often only one of the two processes gets its looks in time. So either's proof counts."""
+        takes_its_word = self.terms.has_terms and not self.permit.is_refuted
+        by_watchdog = self._seconds_until(self.watchdog_until, state, now) if takes_its_word else 0.0
+        return max(self.own_failsafe_seconds(state, now), by_watchdog)
+
+    def own_failsafe_seconds(self, state: ClusterState, now: float) -> float:
+        """Tell the watchdog only this part. Else its own proof would come back to it, even after it has revoked it."""
+        return self._seconds_until(self.permit.until, state, now)
+
+    def _seconds_until(self, until: float, state: ClusterState, now: float) -> float:
+        return 0.0 if self.confirmed and state.serving != self._me else max(0.0, until - now)
 
     def _serves_on(self, state: ClusterState, now: float) -> bool:
         """Whether the old primary of a switchover keeps its writes, because nobody could promote the target now."""

@@ -30,6 +30,7 @@ from raftctl.planner.view import CAUGHT_UP_SECONDS, ClusterView
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
 LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, a controller that can restart is back
+ANNOUNCED_SECONDS = 60.0  # the same for what was stopped on purpose, as for an upgrade on a loaded host
 
 
 def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover | Refusal | None:
@@ -72,11 +73,14 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refus
     """Return the reason to delay a failover, or None if the failover may start now.
 
     The possible reasons:
+    - All members were stopped on purpose, and the primary is the last to return.
     - The primary stalls, and no other member could commit in its place.
     - The primary's mysqld is dead, but a restart is probably quicker than a failover.
     - The primary's controller is silent, but mysqld still sends heartbeats, and the controller may be restarting,
       or no replica could be promoted.
     - mysqld still sends heartbeats, and a recent failover had the same cause (`failover.cooldown`)."""
+    if waiting := _await_planned_restart(state, view, diagnosis):
+        return waiting
     if diagnosis.cause is Cause.MYSQLD_DEAD:
         return _await_restart(state, view, diagnosis)
     if diagnosis.stalled_seconds < HANGING_SECONDS and not can_commit(state, _could_go_on(state, view)):
@@ -106,10 +110,31 @@ def await_controller(state: ClusterState, view: ClusterView, diagnosis: Lost) ->
     if diagnosis.cause is not Cause.HOST_SILENT or not (witnesses := hearing(state, view)):
         return None
     silence = min(view.silence_seconds(state.primary), _replicas_heard_seconds(state, view))
-    if silence >= LEASE_MARGIN * state.settings.lease_ttl or _crash_loop(state, view):
+    patience = LEASE_MARGIN * state.settings.lease_ttl
+    if state.primary in view.restarting and _failsafe_can_hold(state, witnesses):
+        patience = max(patience, ANNOUNCED_SECONDS)
+    if silence >= patience or _crash_loop(state, view):
         return None
-    why = f"{_heard(diagnosis, witnesses)}; failover waits some seconds for the controller to restart"
+    why = f"{_heard(diagnosis, witnesses)}; failover waits up to {patience:g} s for the controller to restart"
     return Refusal(Reason.STILL_HEARD, why, state.primary)
+
+
+def _failsafe_can_hold(state: ClusterState, witnesses: list[str]) -> bool:
+    """Whether writes can go on without a lease (rule R14). If the watchdog fences, the replicas stop hearing mysqld."""
+    return state.phase is Phase.STEADY and state.required_acks > 0 and len(witnesses) >= state.source_acks
+
+
+def _await_planned_restart(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:
+    """Wait for a primary that was stopped while its replicas were down too, as by a package update on all hosts.
+
+    It was killed with commits that no replica has. The package's own mysqld commits these without the pre-start check,
+    so a failover would cost a full copy (rule R23). While that mysqld runs, the primary seems not to answer."""
+    if not view.primary_restarts or diagnosis.cause not in (Cause.MYSQLD_DEAD, Cause.MYSQLD_UNRESPONSIVE):
+        return None
+    why = (
+        f"mysqld of {state.primary} was stopped together with its replicas, and gets {ANNOUNCED_SECONDS:g} s to return"
+    )
+    return Refusal(Reason.RESTARTING, f"{why}. `raftctl failover` does not wait", state.primary)
 
 
 def _heard(diagnosis: Lost, witnesses: list[str]) -> str:

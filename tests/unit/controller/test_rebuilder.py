@@ -66,6 +66,9 @@ class Executor:
             raise BinlogError(Path("binlog.000001"), Unreadable.ENCRYPTED, "is encrypted")
         return Saved("a file", lost & self._left)
 
+    def check_clone(self, donor: str) -> None:
+        pass
+
     def rebuild(self, *_: object) -> None:
         self.cloned = True
 
