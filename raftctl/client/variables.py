@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from raftctl.client.api import ApiClient, in_parallel
@@ -11,16 +12,21 @@ from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.state import Member
 from raftctl.cluster.variables import UNSET, VariablesReport
 from raftctl.errors import RaftctlError, RefusedError, of_member
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, wait_until
 
 PATH: Final = "/v1/variables"
 SET_SECONDS: Final = 30.0
+FIRST_TRIAL_SECONDS: Final = 10.0
+NEXT_TRIAL_SECONDS: Final = 2.0  # the trials before it go on meanwhile
+_WATCH_SECONDS: Final = 1.0
 _ANSWER_SECONDS: Final = 3.0
 _POLL_SECONDS: Final = 0.1
 _AWAY: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.REBUILDING)
 
 
-def ask(api: ApiClient, members: Mapping[str, Member], request: VariablesRequest) -> list[dict[str, Any]]:
+def ask(
+    api: ApiClient, members: Mapping[str, Member], request: VariablesRequest, *, what: str = "no setting was changed"
+) -> list[dict[str, Any]]:
     """Send `request` to each of `members`. Raises RefusedError unless all of them agree."""
 
     def post(member: Member) -> dict[str, Any] | str:
@@ -33,8 +39,43 @@ def ask(api: ApiClient, members: Mapping[str, Member], request: VariablesRequest
     if errors := {name: answer for name, answer in answers.items() if isinstance(answer, str)}:
         causes = {of_member(", ".join(name for name in errors if errors[name] == why), why) for why in errors.values()}
         hint = f"correct the name or the value. The value {UNSET} ends raftctl's care for a variable"
-        raise RefusedError("no setting was changed", reason="invalid-settings", causes=sorted(causes), hint=hint)
+        raise RefusedError(what, reason="invalid-settings", causes=sorted(causes), hint=hint)
     return [answer for answer in answers.values() if not isinstance(answer, str)]
+
+
+@contextlib.contextmanager
+def on_trial(
+    api: ApiClient, in_order: Mapping[str, Member], values: dict[str, str], progress: Callable[[str], None]
+) -> Iterator[None]:
+    """Give one member after the other these values, while all before it stay well (rule R23). Raises RefusedError.
+
+    The block puts them into the log. Until then, a crash of mysqld or the end of this command takes them away."""
+    holders: dict[str, Member] = {}
+    try:
+        for name, member in in_order.items():
+            seconds = NEXT_TRIAL_SECONDS if holders else FIRST_TRIAL_SECONDS
+            progress(f"trying the new values on {name} for {seconds:g} s")
+            holders[name] = member
+            ask(api, {name: member}, VariablesRequest(values=values, action="hold"))
+            _watch(api, holders, seconds)
+        yield
+    except BaseException:
+        with contextlib.suppress(RaftctlError):  # a member that does not hear this ends its trial within a minute
+            ask(api, holders, VariablesRequest(values={}, action="hold"))
+        raise
+
+
+def _watch(api: ApiClient, holders: Mapping[str, Member], seconds: float) -> None:
+    what = f"no setting was changed: the new values have failed their trial on {', '.join(holders)}"
+
+    def are_in_force() -> bool:
+        return all(one["in_force"] for one in ask(api, holders, VariablesRequest(values={}, action="watch"), what=what))
+
+    if not wait_until(are_in_force, timeout=SET_SECONDS, every=_POLL_SECONDS):
+        causes = [f"they were not in force after {SET_SECONDS:g} s"]
+        raise RefusedError(what, causes=causes, reason="invalid-settings", hint="see `raftctl status`")
+    for _ in Deadline(seconds).tries(_WATCH_SECONDS):
+        are_in_force()
 
 
 def wait_for_reports(

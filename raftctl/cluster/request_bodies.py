@@ -111,10 +111,11 @@ class SettingsRequest(_Body, frozen=True):
 class VariablesRequest(_Body, frozen=True):
     """POST /v1/variables, for the mysqld of the member that is asked.
 
-    `check` changes nothing. `try` sets the values for a moment. `renew` sets these variables as the log has them."""
+    `check` changes nothing. `try` sets the values for a moment. `renew` sets these variables as the log has them.
+    `hold` begins a trial of the values, or ends it if there are none. `watch` prolongs it, unless mysqld is unwell."""
 
     values: dict[str, str]
-    action: Literal["check", "try", "renew"] = "check"
+    action: Literal["check", "try", "renew", "hold", "watch"] = "check"
 
 
 class GrantRequest(_Body, frozen=True):

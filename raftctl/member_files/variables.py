@@ -20,6 +20,7 @@ class Managed(msgspec.Struct, frozen=True, kw_only=True):
     started_persisted: str | None = None  # what mysqld-auto.cnf had for it then
     made: str | None = None  # what MySQL has made of `value`; None until that is in force
     is_fatal: bool = False  # mysqld did not start with `value`
+    is_on_trial: bool = False  # `value` is in force, but neither in the log nor persisted
 
     @property
     def is_proven(self) -> bool:

@@ -8,7 +8,9 @@ import contextlib
 import difflib
 import os
 import re
+import shutil
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.variables import Variable, canonical, is_name, is_secret, whole_number, why_refused
@@ -30,7 +32,7 @@ COUPLED: Final = {
 # InnoDB resizes these in the background, and takes no other value meanwhile.
 RESIZED: Final = ("innodb_buffer_pool_size", "innodb_redo_log_capacity")
 _ALLOCATED: Final = ("innodb_buffer_pool_size", "innodb_log_buffer_size", "key_buffer_size")
-_MEMORY_SHARE: Final = 0.9
+_SHARE_MAX: Final = 0.9  # of the memory, or of the free disk space
 _FLAG_SETS: Final = ("optimizer_switch", "optimizer_trace", "optimizer_trace_features")
 _SWITCH: Final = {"1": "ON", "true": "ON", "on": "ON", "0": "OFF", "false": "OFF", "off": "OFF"}
 _READ_ONLY: Final = 1238  # ER_INCORRECT_GLOBAL_LOCAL_VAR
@@ -130,8 +132,25 @@ def _check_number(conn: Connection, name: str, value: int) -> None:
         if least < most and not least <= value <= most:
             raise Refused(f"{name} must be from {least} to {most}")
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    if name in _ALLOCATED and value > _MEMORY_SHARE * memory:
-        raise Refused(f"{name} would take more than {_MEMORY_SHARE:.0%} of the host's {memory >> 20} MiB of memory")
+    if name in _ALLOCATED and value > _SHARE_MAX * memory:
+        raise Refused(f"{name} would take more than {_SHARE_MAX:.0%} of the host's {memory >> 20} MiB of memory")
+
+
+def as_shown(conn: Connection, name: str, text: str, known: Mapping[str, str]) -> str:
+    """Return what `running` would show for this checked value, unless MySQL rounds it."""
+    value = str(typed(name, text, snapshot(conn, name)[name]))
+    return _SWITCH.get(value.lower(), value) if known[name] in ("ON", "OFF") else value
+
+
+def lacks_room(name: str, shown: str, known: Mapping[str, str]) -> str:
+    """InnoDB creates its whole redo log at once, and ends mysqld if that does not fit. Raises OSError."""
+    if name != "innodb_redo_log_capacity" or not shown.isdigit():
+        return ""
+    directory = Path(known["datadir"], known["innodb_log_group_home_dir"], "#innodb_redo")
+    more, free = int(shown) - int(known[name]), shutil.disk_usage(directory).free
+    return (
+        f"{name} needs {more >> 20} MiB more in {directory}, which has {free >> 20}" if more > _SHARE_MAX * free else ""
+    )
 
 
 def _check_statements(conn: Connection, text: str) -> None:

@@ -12,6 +12,7 @@ from raftctl.client.api import CallError
 from raftctl.client.dial import api_of
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import connect
+from raftctl.planner.semi_sync.failover import ANNOUNCED_SECONDS
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
 from tests.support.waiting import wait_until
@@ -84,6 +85,23 @@ def test_writes_go_on_without_controllers(stage: Stage) -> None:
     assert (after.primary, after.epoch) == (primary, before.epoch)
     stage.wait_for_entries("failsafe", primary)
     assert "fenced" not in [entry.kind for entry in stage.history()[count:]]
+
+
+def test_a_slow_restart_of_the_primarys_controller_causes_no_failover(stage: Stage) -> None:
+    before = stage.wait_healthy()
+    with clients_of(stage, before.primary) as client, connect(stage.endpoint(before.primary), timeout=30.0) as session:
+        stage.sandbox.stop(before.primary, Target.CONTROLLER)
+        outlasts_a_lease(client, times=3)
+        stage.sandbox.start(before.primary, Target.CONTROLLER)
+        assert stage.wait_healthy().epoch == before.epoch
+        assert session.scalar("SELECT @@GLOBAL.read_only") == 0, "fencing would have ended this session"
+
+
+def test_an_announced_restart_does_not_delay_the_failover_of_a_mysqld_that_dies(stage: Stage) -> None:
+    old = stage.healthy_primary()
+    stage.sandbox.stop(old, Target.CONTROLLER)
+    stage.sandbox.kill(old, Target.MYSQLD)
+    stage.wait(lambda now: now.primary not in (None, old), "another primary", timeout=ANNOUNCED_SECONDS / 2)
 
 
 @pytest.mark.parametrize("by", ["watchdog", "controller"])

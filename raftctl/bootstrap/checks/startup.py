@@ -85,6 +85,14 @@ def startup_error(machine: Host, socket: str, variables: Mapping[str, str]) -> s
     return f"unknown option {found['name']}" if found["name"] else found[0]
 
 
+def refused_value(machine: Host, socket: str, values: Mapping[str, str]) -> str | None:
+    """Return mysqld's objection if it would not start with one of these values. Raises HostError."""
+    options = [f"--loose-{name}={value}" for name, value in values.items()]
+    said = run_python(machine, _ASK, [socket, "--validate-config", *options], str)
+    errors = (found[0] for found in _FATAL.finditer(said))
+    return next((error for error in errors if values.keys() & set(re.findall(r"\w+", error.replace("-", "_")))), None)
+
+
 def replace_file(machine: Host, path: str, data: bytes | None) -> None:
     """Write an option file atomically, or delete it if `data` is None. Raises HostError.
 

@@ -16,6 +16,7 @@ import typer
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings, warn
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
@@ -92,8 +93,8 @@ def show(options: Options) -> None:
     if live:
         names = next(iter(live.values()))
         values = {name: _on_members(name, live) for name in names}
-        shown = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
-        screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], shown, screen.width))
+        cells = [[Cell("" if i else name), Cell(text)] for name in names for i, text in enumerate(values[name])]
+        screen.print(table([Column("GROUP_REPLICATION_..."), Column("IN MYSQLD", wraps=True)], cells, screen.width))
     if variables:
         config_mysqld.show_values(variables)
     for text in pending_restarts(now):
@@ -130,8 +131,9 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
     write the new values into it yourself.
 
-    mysqld.NAME=VALUE sets a MySQL variable on all members, written as in my.cnf. If it needs a restart, run
-    `raftctl restart --pending` afterwards. mysqld.NAME=unset gives each member its earlier value back.
+    mysqld.NAME=VALUE sets a MySQL variable on all members, written as in my.cnf. One replica tries it first, and the
+    primary last. If it needs a restart, run `raftctl restart --pending` afterwards.
+    mysqld.NAME=unset gives each member its earlier value back.
 
     A change to or from durability=zone returns when it is in force. durability_policy follows its default then, unless
     you have chosen one. failover.prefer_zone=none removes the preference. Setting the same zone again brings the
@@ -167,7 +169,7 @@ def undo(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
             )
         return _without_variables(state) | as_written(state.settings_before, state.engine)
 
-    _change(options, before, dry_run=dry_run, yes=yes)
+    _change(options, before, dry_run=dry_run, yes=yes, is_undo=True)
 
 
 @app.command("edit")
@@ -218,7 +220,9 @@ def _in_editor(text: bytes) -> bytes:
         return Path(file.name).read_bytes()  # an editor may have replaced the file
 
 
-def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = ()) -> None:
+def _change(
+    options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = (), is_undo: bool = False
+) -> None:
     """`named`: the settings to put in force, also if they have these values already."""
     from raftctl.cli.commands.config_mysqld import VariableChange
     from raftctl.client.cluster import open_cluster, requester
@@ -244,7 +248,7 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: C
 
         plan += config_vip.consequences(cluster.inventory, state, settings)
     is_for_log = bool(plan) or settings.mysqld != old.mysqld
-    variables = VariableChange(cluster, now, state, settings.mysqld, named)
+    variables = VariableChange(cluster, now, state, settings.mysqld, named, is_undo=is_undo)
     plan = variables.plan() + plan
     question = f"Change these settings of {cluster.name}?"
     if not approved(question, plan or [UNCHANGED], options.output, dry_run=dry_run, yes=yes or not plan):
@@ -254,7 +258,8 @@ def _change(options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: C
         config_vip.tell_interfaces(cluster.inventory, state)
     if is_for_log:
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
-        cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
+        with shown(lines=False) as progress, variables.on_trial(progress):
+            cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
         if "failover.prefer_zone" in named and settings != old:
             prefer_again(cluster, options)
     missing = _wait_for_zones(cluster, state, settings, options, is_named="durability" in named)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import contextlib
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from raftctl.cli.app import Output
@@ -15,14 +16,16 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.variables import PREFIX, Variable, canonical, changes, differences, whole_number
-from raftctl.errors import NoQuorumError, RefusedError, of_member
+from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
 
 READ_SECONDS = 6.0
 
 
 class VariableChange:
-    """What one command does to the shared variables. `named`: keys to set again where a DBA has changed them."""
+    """What one command does to the shared variables. `named`: keys to set again where a DBA has changed them.
+
+    `is_undo`: the values have been in force before, and a member may be waiting for them. So nothing refuses them."""
 
     def __init__(
         self,
@@ -31,14 +34,20 @@ class VariableChange:
         state: ClusterState,
         after: Mapping[str, str],
         named: Collection[str],
+        *,
+        is_undo: bool = False,
     ) -> None:
         self._api, self._state, before = cluster.api, state, state.settings.mysqld
         rows = {row.name: row.mysql for row in now.members if row.mysql and row.raft.state and row.leader_contact}
         working = [name for name, row in rows.items() if row.state in (MySQLState.PRIMARY, MySQLState.REPLICA)]
+        working.sort(key=lambda name: (name == state.primary, name in state.sync_set))  # the least needed first
         self._working = {name: state.members[name] for name in working if name in state.members}
         self._sessions = max((row.connections or 0 for row in rows.values()), default=0)
         self._changes = changes(before, after)
-        self._new = {name: value for name, value in after.items() if before.get(name) != value}
+        self._new = {name: value for name, value in after.items() if before.get(name) != value and not is_undo}
+        self._hosts = [host for host in cluster.inventory.hosts if host.name in self._working]
+        self._online: dict[str, str] = {}  # the new values that need no restart
+        self._can_hold = True
         same = {canonical(key.removeprefix(PREFIX)) for key in named if key.startswith(PREFIX)} - self._new.keys()
         reports = variables.wait_for_reports(self._api, self._working, 0) if same & after.keys() else {}
         differing = {name for told in reports.values() for name in told.differing}
@@ -57,12 +66,47 @@ class VariableChange:
             raise RefusedError(text, reason="invalid-settings", hint="choose more, or close sessions first")
         answers = variables.ask(self._api, self._working, VariablesRequest(values=values))
         later = sorted({name for answer in answers for name in answer["needs_restart"]})
+        self._online = {name: value for name, value in self._new.items() if name not in later}
+        self._can_hold = all("harms" in answer for answer in answers)  # since 1.4.0
+        if self._new:
+            self._refuse_harm(answers)
         return lines + [f"{name} needs a restart of mysqld" for name in later]
+
+    def _refuse_harm(self, answers: list[dict[str, Any]]) -> None:
+        harms = sorted({harm for answer in answers for harm in answer.get("harms", ())}) or self._refused_at_start()
+        if harms:
+            raise RefusedError(
+                "no setting was changed", causes=harms, reason="invalid-settings", hint="choose another value"
+            )
+        for doubt in sorted({doubt for answer in answers for doubt in answer.get("doubts", ())}):
+            warn(f"after this change, {doubt}")
+        if self._online and not self._can_hold:
+            warn("all members get the new values at once, because some run a raftctl before 1.4.0")
+
+    def _refused_at_start(self) -> list[str]:
+        """Of a value that needs a restart, SQL checks only the type. So ask mysqld's program, if SSH works."""
+        from raftctl.bootstrap.checks.startup import refused_value
+        from raftctl.hosts.reach import located, reach
+
+        values = {name: value for name, value in self._new.items() if name not in self._online}
+        for host in self._hosts if values else ():
+            try:
+                if why := refused_value(reach(host), located(host).mysql_socket, values):
+                    return [of_member(host.name, f"mysqld would not start: {why}")]
+            except RaftctlError as error:
+                warn(f"only the first restart will show whether mysqld takes the new values: {error}")
+                break
+        return []
+
+    def on_trial(self, progress: Callable[[str], None]) -> contextlib.AbstractContextManager[None]:
+        if not (self._online and self._can_hold):
+            return contextlib.nullcontext()
+        return variables.on_trial(self._api, self._working, self._online, progress)
 
     def try_out(self) -> list[str]:
         """Give one replica the new values for a moment, and say what MySQL makes of them. Raises RefusedError."""
         replicas = [name for name in self._working if name != self._state.primary and self._new]
-        chosen = {name: self._working[name] for name in replicas[-1:]}
+        chosen = {name: self._working[name] for name in replicas[:1]}
         answers = variables.ask(self._api, chosen, VariablesRequest(values=self._new, action="try")) if chosen else []
         return [f"MySQL sets {name} to {value}" for answer in answers for name, value in answer["made"].items()]
 

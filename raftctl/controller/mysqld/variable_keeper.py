@@ -36,8 +36,27 @@ class VariableKeeper:
         again = {name: replace(one, made=None, is_fatal=False) for name, one in self.managed.items() if name in names}
         self._save(self.managed | again)
 
-    def converge(self, conn: Connection, wanted: Mapping[str, str], number: int, may_try: bool) -> VariablesReport:
-        """`may_try`: mysqld's next start may have values that it has never run with."""
+    def outdated(self, wanted: Mapping[str, str]) -> list[str]:
+        """Return the variables whose values the log has replaced or removed."""
+        return [name for name, one in self.managed.items() if one.value != wanted.get(name)]
+
+    def distrust(self, wanted: Mapping[str, str]) -> None:
+        """If mysqld fails to start, let the pre-start check remove outdated values, even those that have worked once.
+
+        Otherwise an undo would wait for the mysqld that this value keeps down."""
+        if (starts := STARTS.load(self._directory)) and starts.count > 1:
+            old = {name: self.managed[name] for name in self.outdated(wanted)}
+            unproven = {
+                n: replace(one, started=None, started_persisted=one.original_persisted) for n, one in old.items()
+            }
+            self._save(self.managed | unproven)
+
+    def converge(
+        self, conn: Connection, wanted: Mapping[str, str], number: int, may_try: bool, on_trial: Collection[str] = ()
+    ) -> VariablesReport:
+        """`may_try`: mysqld's next start may have values that it has never run with.
+
+        `on_trial`: those of `wanted` that the log lacks. They are not persisted, so a crash of mysqld ends them."""
         running, stored = sql.running(conn), sql.persisted(conn)
         differing = self._record(conn, wanted, running, stored)
         for name in sql.in_order(self.managed.keys() - differing.keys()):
@@ -45,7 +64,9 @@ class VariableKeeper:
                 if (one := self.managed[name]).made is None and one.needs_restart:
                     self._prepare(conn, name, running[name], stored.get(name), may_try=may_try)
                 elif one.made is None:
-                    self._set(conn, name)
+                    self._set(conn, name, on_trial)
+                elif one.is_on_trial and name not in on_trial:
+                    self._persist(conn, name)
                 elif running[name] != one.made:
                     differing[name] = f"{name} is {running[name]!r} instead of {one.made!r}: somebody has changed it"
             except sql.Refused as error:
@@ -86,17 +107,26 @@ class VariableKeeper:
         self._save(managed)
         return refused
 
-    def _set(self, conn: Connection, name: str) -> None:
+    def _set(self, conn: Connection, name: str, on_trial: Collection[str]) -> None:
         one = self.managed[name]
         if (other := sql.COUPLED.get(name, "")) in self.managed:  # it is set before and after this one
-            self._set(conn, other)
+            self._set(conn, other, on_trial)
             self.renew([other])
         if one.value is None:
             sql.store(conn, name, _to_persist(name, one))
             sql.set_all(conn, one.original)
         else:
-            sql.assign(conn, "PERSIST", name, _to_persist(name, one))
-        self._save(self.managed | {name: replace(one, made=sql.running(conn)[name])})
+            sql.assign(conn, "GLOBAL" if name in on_trial else "PERSIST", name, _to_persist(name, one))
+        self._save(self.managed | {name: replace(one, made=sql.running(conn)[name], is_on_trial=name in on_trial)})
+
+    def _persist(self, conn: Connection, name: str) -> None:
+        """Keep a value that has passed its trial."""
+        if name not in sql.RESIZED:
+            self._set(conn, name, ())
+            return
+        one = self.managed[name]  # InnoDB may still be resizing, and would refuse even the same value
+        sql.store(conn, name, _typed(name, one, one.made))
+        self._save(self.managed | {name: replace(one, is_on_trial=False)})
 
     def _prepare(self, conn: Connection, name: str, running: str, stored: str | None, *, may_try: bool) -> None:
         """Persist a value that needs a restart, or keep it out of the next start."""
@@ -117,6 +147,8 @@ class VariableKeeper:
 
 
 def _after_start(name: str, one: Managed, starts: Starts, running: str | None, stored: str | None) -> Managed:
+    if one.is_on_trial:
+        return replace(one, made=None, is_on_trial=False)
     if name in starts.withheld:
         return replace(one, made=None, is_fatal=one.needs_restart and starts.blames(name))
     if sql.is_same(stored, _to_persist(name, one)) if one.needs_restart else sql.is_same(stored, one.made):

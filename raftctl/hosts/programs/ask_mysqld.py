@@ -1,4 +1,4 @@
-"""Run a running mysqld's command with one more option, and print its output. Arguments: its socket, the option.
+"""Run a running mysqld's command with more options, and print its output. Arguments: its socket, the options.
 
 A mysqld that root starts reads its files before it changes its user. Root runs only a program that is root's own."""
 
@@ -30,7 +30,7 @@ def printed(mysqld: MysqldProcess, environment: Dict[str, str], user: int, group
     first = [word for word in mysqld.arguments if re.match("--(no-)?defaults", word)]
     rest = [word for word in mysqld.arguments if word not in first and not re.match("-D|--daemonize", word)]
     return subprocess.run(
-        mysqld.program + first + [sys.argv[2]] + rest,
+        mysqld.program + first + sys.argv[2:] + rest,
         env=environment,
         cwd="/",
         timeout=8,

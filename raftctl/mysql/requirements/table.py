@@ -5,9 +5,12 @@ docs/reference/requirements.md is generated from this table."""
 
 from __future__ import annotations
 
+import dataclasses
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftctl.cluster.facts import Violated
 from raftctl.cluster.names import RELAXED
@@ -16,7 +19,18 @@ from raftctl.mysql.connection.version import MINIMUM
 from raftctl.mysql.kept_settings import FSYNCS
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements import access, data, equal, replication, server
-from raftctl.mysql.requirements.row import REPAIR, RUN_BOOTSTRAP, Others, Requirement, Section, Seen, Server, Violation
+from raftctl.mysql.requirements.row import (
+    NOT_PROMOTABLE,
+    REFUSE,
+    REPAIR,
+    RUN_BOOTSTRAP,
+    Others,
+    Requirement,
+    Section,
+    Seen,
+    Server,
+    Violation,
+)
 from raftctl.mysql.server_config import Setting, When, member_settings
 
 CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
@@ -105,6 +119,25 @@ def judge_running(server: Server, others: Others) -> tuple[Violated, ...]:
 
     Filters have a history, so `data_record.py` judges them."""
     return tuple(map(described, violations(server, others, only=is_watched)))
+
+
+def caused_by(server: Server, variables: Mapping[str, str]) -> list[Violation]:
+    """Return what `server` would newly violate with these values. All members get them, so nothing is compared."""
+    changed = dataclasses.replace(
+        server, facts=replace(server.facts, variables={**server.facts.variables, **variables})
+    )
+    before, after = (
+        violations(one, Others(are_all=False), only=lambda row: not row.compares) for one in (server, changed)
+    )
+    return [violation for violation in after if violation not in before]
+
+
+def is_proven_harm(violation: Violation) -> bool:
+    """Whether to refuse a new value for this, and not only to warn.
+
+    A running applier keeps its default engine. So after a change, members create the same table with different ones."""
+    row = violation.requirement
+    return row.consequence in (REFUSE, NOT_PROMOTABLE) or row.name == "default-engine"
 
 
 # --- settings that bootstrap repairs ------------------------------------------------------------------

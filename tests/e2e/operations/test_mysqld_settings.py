@@ -8,9 +8,13 @@ from typing import Any
 
 import pymysql
 import pytest
+from msgspec.structs import replace
 
+from raftctl.cluster.request_bodies import SettingsRequest
+from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
+from raftctl.waiting import in_background
 from tests.support.sandboxes import mysqld_pid, mysqld_socket, query
 from tests.support.stage import WAIT_SECONDS, Stage, reopened
 from tests.support.waiting import wait_until
@@ -38,6 +42,14 @@ def pending(stage: Stage) -> set[tuple[str, ...] | None]:
     return {row.mysql.restart_pending for row in stage.status().members}
 
 
+def store(stage: Stage, name: str, value: str) -> None:
+    now = stage.status()
+    state = stage.cluster.ask(stage.cluster.inventory.members()[now.primary], WAIT_SECONDS).state
+    settings = replace(state.settings, mysqld=state.settings.mysqld | {name: value})
+    stage.cluster.post(now, "/v1/settings", SettingsRequest(replaces=state.settings_number, settings=settings), 30)
+    wait_until(lambda: pending(stage) == {(name,)}, what="it waits for a restart", timeout=WAIT_SECONDS)
+
+
 def test_set_show_and_undo(either: Stage) -> None:
     primary, replica, _ = roles(either)
     assert (values(either, "tmp_table_size"), run(either, "config diff")["variables"]) == ({str(20 << 20)}, [])
@@ -58,9 +70,42 @@ def test_set_show_and_undo(either: Stage) -> None:
 @pytest.mark.only_engine("semi-sync")
 def test_one_refusal_changes_nothing(either: Stage) -> None:
     before = run(either, "config show")
-    for bad, code in {"no_such_thing=1": 1, "sql_mode=nonsense": 1, "tmpdir=/": 1, "sync_binlog=0": 2}.items():
+    refused = (
+        "no_such_thing=1",
+        "sql_mode=nonsense",
+        "tmpdir=/",
+        "innodb_flush_method=ODIRECT",
+        "default_storage_engine=MyISAM",
+    )
+    for bad, code in (dict.fromkeys(refused, 1) | {"sync_binlog=0": 2}).items():
         assert either.raftctl("config", "set", "mysqld.lock_wait_timeout=9", f"mysqld.{bad}", "-y").returncode == code
     assert (run(either, "config show"), values(either, "lock_wait_timeout")) == (before, {"31536000"})
+
+
+@pytest.mark.only_engine("semi-sync")
+@pytest.mark.parametrize("setting", ["binlog_expire_logs_seconds=1", "relay_log_purge=0"])
+def test_a_value_that_a_requirement_doubts_gets_a_warning(either: Stage, setting: str) -> None:
+    done = either.raftctl("config", "set", f"mysqld.{setting}", "--dry-run")
+    assert (done.returncode, setting.partition("=")[0] in done.stderr) == (0, True), done
+
+
+def test_a_value_with_which_mysqld_dies_costs_one_replica(either: Stage) -> None:
+    """No list knows this value: the test kills each mysqld that has it."""
+    members, before, killed = roles(either), run(either, "config show")["settings"], []
+
+    def has_ended() -> bool:
+        for name in members:
+            with contextlib.suppress(MySQLError), connect(either.own_endpoint(name)) as conn:
+                if conn.scalar("SELECT @@GLOBAL.net_retry_count") == 13:
+                    killed.append(name)
+                    either.sandbox.kill(name, Target.MYSQLD)
+        return command.done()
+
+    command = in_background(lambda: either.raftctl("config", "set", "mysqld.net_retry_count=13", "--yes"))
+    wait_until(has_ended, what="the command ends", timeout=WAIT_SECONDS)
+    assert (command.result().returncode, set(killed)) == (1, {members[1]}), command.result()
+    assert roles(either) == members
+    assert (values(either, "net_retry_count"), run(either, "config show")["settings"]) == ({"10"}, before)
 
 
 @pytest.mark.only_engine("semi-sync")
@@ -89,9 +134,10 @@ def test_a_pending_restart(either: Stage) -> None:
 
 @pytest.mark.parametrize(("key", "value"), [(FATAL, "1"), ("mysqld.innodb_flush_method", "bogus")])
 def test_a_fatal_value_costs_one_replica_one_restart(either: Stage, key: str, value: str) -> None:
+    """The values come through the API, which does not ask mysqld's program as the command does."""
     members = roles(either)
     pids = {name: mysqld_pid(either.sandbox, name) for name in members}
-    run(either, f"config set {key}={value} --yes")
+    store(either, key.removeprefix("mysqld."), value)
     assert key.removeprefix("mysqld.") not in (either.data_directory(members[0]) / "mysqld-auto.cnf").read_text()
     done = either.raftctl("restart", "--pending", "--yes")
     assert (done.returncode, key in run(either, "config show")["settings"]) == (1, False), done

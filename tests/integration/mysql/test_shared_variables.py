@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import signal
 from pathlib import Path
 
@@ -25,11 +26,11 @@ class Host:
         with member.admin() as conn:
             self.files = server_files(conn, timeout=30)
 
-    def converge(self, may_try: bool = True, **wanted: str) -> VariablesReport:
+    def converge(self, may_try: bool = True, on_trial: tuple[str, ...] = (), **wanted: str) -> VariablesReport:
         keeper = VariableKeeper(self.directory)  # as after a restart of the controller
         with self.member.admin() as conn:
             keeper.note_start(conn)
-            return keeper.converge(conn, wanted, 1, may_try)
+            return keeper.converge(conn, wanted, 1, may_try, on_trial)
 
     def restart(self, how: int = signal.SIGTERM) -> None:
         self.member.server.kill(how)
@@ -167,3 +168,36 @@ def test_the_accounts_in_use(standing: MySQLMember) -> None:
         sessions = clientele.sessions(conn)
         accounts = clientele.open_accounts(conn, ["app", "mysql.sys"])
     assert (sessions, clientele.used_by(sessions, accounts)) == ({("app", "localhost"): 2}, {("app", "%")})
+
+
+def test_a_value_on_trial_is_persisted_only_when_the_log_has_it(host: Host) -> None:
+    host.converge(wait_timeout="500")
+    new = {"wait_timeout": "600", "innodb_buffer_pool_size": str(256 << 20)}
+    assert host.converge(on_trial=tuple(new), **new) == SETTLED
+    assert (host.values()[0]["wait_timeout"], host.values()[1]) == ("600", {"wait_timeout": "500"})
+    host.restart(signal.SIGKILL)
+    assert host.values()[0]["wait_timeout"] == "500"
+    assert host.converge(wait_timeout="500") == SETTLED
+    host.converge(on_trial=tuple(new), **new)
+    assert host.converge(**new) == SETTLED
+    assert host.values()[1] == new
+
+
+def test_an_undo_reaches_a_mysqld_that_the_value_keeps_down(host: Host) -> None:
+    """mysqld has started with the value once, so the pre-start check trusts it."""
+    host.converge(wait_timeout="500", back_log="77")
+    host.restart()
+    host.converge(wait_timeout="500", back_log="77")
+    host.member.server.kill()
+    assert [withhold(host.directory, host.files) for _ in range(3)] == [[], [], []]
+    VariableKeeper(host.directory).distrust({"back_log": "77"})
+    host.restart()
+    assert (host.values()[0]["wait_timeout"], host.values()[1]) == ("28800", {"back_log": "77"})
+    assert host.converge(back_log="77") == SETTLED
+
+
+def test_a_redo_log_must_fit_on_its_disk(standing: MySQLMember) -> None:
+    with standing.admin() as conn:
+        known = sql.running(conn)
+    sizes = (int(known["innodb_redo_log_capacity"]) + (1 << 20), 2 * shutil.disk_usage(known["datadir"]).total)
+    assert [bool(sql.lacks_room("innodb_redo_log_capacity", str(size), known)) for size in sizes] == [False, True]
