@@ -154,5 +154,6 @@ def test_a_sandbox_backs_up_fails_over_notifies_and_runs_a_hook(tmp_path: Path, 
         inventory = str(sandbox.directory / "inventory.yaml")
         raftctl("sandbox", "up", sandbox.directory)
         raftctl("backup", "create")
-        sandbox.kill(json.loads(raftctl("status", "-o", "json"))["primary"], Target.MYSQLD, restart=False)
+        status = json.loads(raftctl("status", "-o", "json", "--timeout", "60s"))
+        sandbox.kill(status["primary"], Target.MYSQLD, restart=False)
         wait_until(lambda: "failover" in events.read_text() and chat.accepted, what="a failover is told", timeout=120)
