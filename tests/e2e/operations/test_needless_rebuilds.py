@@ -1,4 +1,4 @@
-"""A rebuild begins only if it is needed and can succeed, and one that has erased nothing can be cancelled (rule R23)."""
+"""A rebuild begins only if it is needed and can succeed, and one that has erased nothing can be cancelled (R23)."""
 
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ from raftctl.cluster.gtid import Interval
 from raftctl.mysql.binlog.row_changes import kind_without_row_changes
 from raftctl.mysql.binlog.search import LoggedEvent, LoggedTransaction
 
+BY_PACKAGE = "ALTER USER 'debian-sys-maint'@'localhost' IDENTIFIED WITH 'auth_socket' AS 'root'"
 ENGINES = {("a`b", "m"): "MEMORY", ("app", "t"): "InnoDB"}
 
 
@@ -35,6 +36,10 @@ def is_harmless(*statements: str, is_whole: bool = True) -> bool:
         ("-- FLUSH\nDROP TABLE t", False),
         ("CREATE TEMPORARY TABLE x SELECT writes()", False),
         ("", False),
+        (f"use `mysql`; {BY_PACKAGE} /* xid=1052 */", True),
+        (f"{BY_PACKAGE}, 'app'@'%' IDENTIFIED WITH 'auth_socket' AS 'root'", False),
+        (f"{BY_PACKAGE} ACCOUNT LOCK", False),
+        (BY_PACKAGE.replace("debian-sys-maint", "app"), False),
     ],
 )
 def test_a_statement(statement: str, harmless: bool) -> None:
