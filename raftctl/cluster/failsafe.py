@@ -47,16 +47,17 @@ class Look(NamedTuple):
 class Permit:
     """What the looks of one process have proven. `until`: the end of the permission.
 
-    `is_refuted`: the last look has shown that commits may not need k members, so nobody's earlier proof holds."""
+    `refutes_until`: a look has shown that commits did not need k members. Another process's permission that ends by
+    this time rests on an earlier look, and is void."""
 
     def __init__(self) -> None:
         self.until = float("-inf")
-        self.is_refuted = False
+        self.refutes_until = float("-inf")
         self._before: Look | None = None
 
     def saw(self, terms: Terms, look: Look) -> None:
-        self.is_refuted = not needs_members(terms, look)
-        if self.is_refuted:
+        if not needs_members(terms, look):
+            self.refutes_until = look.at + terms.seconds
             self.revoke()
         elif self._before is not None and (until := permitted_until(terms, self._before, look)) is not None:
             self.until = max(self.until, until)

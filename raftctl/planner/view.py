@@ -18,6 +18,7 @@ UP_STATES = frozenset({MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.JOININ
 
 CAUGHT_UP_SECONDS = 1.0  # a replica has nearly caught up if it holds what the primary had this long ago
 BEHIND_SECONDS = 30.0  # waiting for a member with more lag counts as a stop of writes
+ANNOUNCED_SECONDS = 60.0  # what was stopped on purpose is back within this time, even on a loaded host
 CRASH_LOOP_LIVES = 3  # a controller that ends this often right after its start is as good as dead
 LAG_SECONDS_MAX = 5.0  # a replica with more lag should not take over: writes would wait until it has caught up
 

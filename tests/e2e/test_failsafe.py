@@ -12,7 +12,7 @@ from raftctl.client.api import CallError
 from raftctl.client.dial import api_of
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import connect
-from raftctl.planner.semi_sync.failover import ANNOUNCED_SECONDS
+from raftctl.planner.view import ANNOUNCED_SECONDS
 from raftctl.sandbox.cluster import Target
 from tests.support.stage import Stage, clients_of
 from tests.support.waiting import wait_until

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from raftctl.cluster.events import Event
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
-from tests.support.stage import WAIT_SECONDS, start_stage
+from tests.support.stage import CALM, WAIT_SECONDS, start_stage
 from tests.support.waiting import wait_until
 
 HARM = {Event.BEGIN_FAILOVER, Event.MYSQLD_KILLED, Event.FENCED}
@@ -72,6 +73,24 @@ def test_a_primary_that_loses_packets_hands_over_and_a_slow_successor_stays():
         stage.sandbox.heal()
         stage.verify(writer)
         assert switchovers(stage) == ["failover.when_slow"]
+
+
+def test_without_the_counters_of_its_own_load_a_primary_stays_and_doctor_says_why():
+    instruments = "UPDATE performance_schema.setup_instruments SET ENABLED = '{}' WHERE NAME LIKE 'wait/io/%'"
+    with start_stage(settings=CALM) as stage:
+        primary = stage.healthy_primary()
+        sql(stage, primary, instruments.format("NO"))
+        findings = json.loads(stage.raftctl("doctor", "-o", "json").stdout)["findings"]
+        assert [one["host"] for one in findings if one["requirement"] == "file-io-visible"] == [primary]
+
+        def slow_gauge():
+            disk = stage.cluster.ask(stage.cluster.inventory.members()[primary], WAIT_SECONDS).report.disk
+            return disk if disk and disk.figure >= 0.5 else None
+
+        stage.slow_disk(primary, 0.5)
+        assert wait_until(slow_gauge, what="it has measured the disk", timeout=WAIT_SECONDS).raised_seconds is None
+        sql(stage, primary, instruments.format("YES"))
+        wait_named(stage, primary)
 
 
 def test_an_idle_replica_with_a_slow_disk_is_named_and_promoted_last():

@@ -1,4 +1,4 @@
-"""The mutants: each rule of Raft, and rules R15 to R22, broken on purpose by one replacement in the source."""
+"""The mutants: each rule of Raft, and rules R14 to R23, broken on purpose by one replacement in the source."""
 
 from __future__ import annotations
 
@@ -522,4 +522,27 @@ MUTANTS += [
     Mutant("R22: follow without the whole copy", FOLLOWING, " if one.is_loaded_in(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: count as fenced beside an applier", "cluster/observation.py", "any(one.applies ", "any(0 ", SOURCES),
+]
+NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
+AS_REPLICA = "planner/semi_sync/replica.py"
+MUTANTS += [
+    Mutant("R14: ignore the watchdog's proof", STEP, "if takes_its_word else", "if False else", STEP_MODEL),
+    Mutant("R14: trust the watchdog against a look", STEP, "> self.permit.refutes_until", "> 0", NO_HARM),
+    Mutant("R14: trust the watchdog without terms", STEP, "word = self.terms.has_terms and ", "word = ", NO_HARM),
+    Mutant(
+        "R14: await a restart without a failsafe", FAILOVER, " and _failsafe_can_hold(state, witnesses)", "", NO_HARM
+    ),
+    Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),
+    Mutant("R23: keep a former primary's tail", AS_REPLICA, "me in (entry.before, entry.after) or ", "", NO_HARM),
+    Mutant("R23: keep what force-members gave up", AS_REPLICA, " or entry.kind == Event.FORCE_MEMBERS", "", NO_HARM),
+    Mutant("R23: rebuild between two series", REBUILDS, "own == donors", "True", NO_HARM),
+    Mutant("R23: cancel after erasing", REBUILDS, "mysql.incomplete and not", "False and not", NO_HARM),
+    Mutant("R23: retry a history that does not fit", FOLLOWING, " and not is_refused", "", SOURCES),
+    Mutant(
+        "R23: clone unchecked",
+        "controller/mysqld/rebuilder.py",
+        "await self._check(action)",
+        "pass",
+        "tests/unit/controller/test_rebuilder.py",
+    ),
 ]

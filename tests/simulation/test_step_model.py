@@ -129,14 +129,15 @@ def test_aborted_switchover_stops_no_writes(world):
 
 
 @pytest.mark.parametrize("switches", [False, True])
-@pytest.mark.parametrize("own", ["runs", "restarts", "is dead"])
+@pytest.mark.parametrize("own", ["runs", "is overloaded", "restarts", "is dead"])
 def test_without_a_quorum_writes_go_on_until_the_replicas_are_gone(world, own, switches):
     primary, before = world.controllers["db1"], len(world.acknowledged)
     if switches:
         decide(world, c.BeginSwitchover, target="db2")
         primary.step()
     lose_quorum(world)
-    if own != "runs":
+    primary.looks_time_out = own == "is overloaded"
+    if own in ("restarts", "is dead"):
         primary.kill()
     if own == "restarts":
         primary.start()

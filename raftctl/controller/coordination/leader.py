@@ -44,12 +44,11 @@ from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
-from raftctl.planner.semi_sync.failover import ANNOUNCED_SECONDS
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.switch_back import planned_stop, renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
 from raftctl.planner.variables import refuse_variables, take_back
-from raftctl.planner.view import ClusterView
+from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView
 from raftctl.planner.zone_settings import refuse_zones
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 

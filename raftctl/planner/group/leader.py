@@ -52,7 +52,7 @@ from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.reports import awaits_drain
 from raftctl.planner.verdict import Lost, judge
-from raftctl.planner.view import ClusterView, disk_stall
+from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, disk_stall
 
 # The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.
 BLOCKED_SECONDS = 10.0
@@ -125,6 +125,8 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
         return _follow(state, primary)  # only `state.primary` is killed or replaced
     why, pause = disk_stall(view.report(state, state.primary)), 0.0
     patience = state.settings.silence_deadline + UNATTENDED_SECONDS
+    if state.primary in view.restarting:
+        patience = max(patience, ANNOUNCED_SECONDS)
     if not why and unattended_seconds(state, view, state.primary, group) >= patience:
         what = "cannot read the state of mysqld" if view.report(state, state.primary) else "does not report"
         why, pause = f"{state.primary}'s controller {what}, so load balancers find no primary", UNATTENDED_SECONDS

@@ -169,7 +169,7 @@ class LocalStep:
         """Return for how long the failsafe lets a writable mysqld stay so.
 
         On an overloaded host, often only one of the two processes gets its looks in time. So either's proof counts."""
-        takes_its_word = self.terms.has_terms and not self.permit.is_refuted
+        takes_its_word = self.terms.has_terms and self.watchdog_until > self.permit.refutes_until
         by_watchdog = self._seconds_until(self.watchdog_until, state, now) if takes_its_word else 0.0
         return max(self.own_failsafe_seconds(state, now), by_watchdog)
 

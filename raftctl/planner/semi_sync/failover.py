@@ -25,12 +25,11 @@ from raftctl.planner.rehearsal import failures, failures_in
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, diagnose, infeasible, is_far_behind
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
 from raftctl.planner.verdict import Lost, hearing, is_slow
-from raftctl.planner.view import CAUGHT_UP_SECONDS, ClusterView
+from raftctl.planner.view import ANNOUNCED_SECONDS, CAUGHT_UP_SECONDS, ClusterView
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
 LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, a controller that can restart is back
-ANNOUNCED_SECONDS = 60.0  # the same for what was stopped on purpose, as for an upgrade on a loaded host
 
 
 def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover | Refusal | None:

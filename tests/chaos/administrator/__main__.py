@@ -6,6 +6,8 @@ removes them. Exit codes: 1 if a promise is violated, 3 if only the test itself 
 from __future__ import annotations
 
 import argparse
+import dataclasses
+import json
 import os
 import random
 import signal
@@ -14,6 +16,7 @@ import tempfile
 from pathlib import Path
 
 import raftctl
+from tests.chaos.administrator.routine import run_routine
 from tests.chaos.administrator.run import PROGRAM, Plan, Run, kind_named, listed_kinds, summary
 from tests.chaos.administrator.trial import FAILURES, WHOM
 from tests.chaos.run import tell
@@ -30,6 +33,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--matching", default="", metavar="REGEX", help="draw only kinds with such a name")
     parser.add_argument("--whom", choices=WHOM, default="", help="whom the action hits [drawn]")
     parser.add_argument("--failure", choices=FAILURES, default="", help="how the primary fails [drawn]")
+    parser.add_argument("--no-failures", action="store_true", help="only ordinary tasks, which must do no harm")
     parser.add_argument("--list", action="store_true", help="print the kinds, except the variables")
     parser.add_argument("--directory", type=Path, help="an empty or new one for result.json and logs [a temporary one]")
     return parser
@@ -66,6 +70,11 @@ def main() -> int:
     os.environ.pop("COLUMNS", None)  # `status` would wrap the advice
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the cluster then, too
     tell(f"seed {plan.seed}, engine {plan.engine}, raftctl of {checkout}, results in {directory}")
+    if options.no_failures:
+        harm = run_routine(plan, tell)
+        print(*harm, f"{len(harm)} kills, fences, failovers, copies or lasting warnings", sep="\n")
+        (directory / "result.json").write_text(json.dumps({"plan": dataclasses.asdict(plan), "harm": harm}, indent=1))
+        return 1 if harm else 0
     run = Run(plan, directory, tell)
     try:
         run.run()

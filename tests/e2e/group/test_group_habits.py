@@ -109,7 +109,7 @@ def test_a_primary_without_a_controller_is_moved(stage: Stage) -> None:
         assert stage.raftctl("resume").returncode == 0
         assert stage.healthy_primary() == second
 
-        stage.sandbox.stop(second, Target.CONTROLLER)
+        stage.sandbox.kill(second, Target.CONTROLLER, restart=False)
         third = str(stage.wait_new_primary(second).primary)
         wait_until(lambda: serves_as_primary(stage, third), what="a primary for load balancers")
         assert writer.wait_for(20, 30), stage.story()

@@ -55,6 +55,7 @@ class Controller:
         self.knows_login = True  # on disk: that replication has the current password
         self.terms: Terms | None = None  # on disk
         self.watchdog = Permit()
+        self.looks_time_out = False  # as on an overloaded host: only the watchdog has a proof
         self.lease_until = 0.0  # as the leader has granted it; the checks use this
         self.seq = 0
         self.alive = False
@@ -178,7 +179,10 @@ class Controller:
             self.terms = agreement.terms
             local.terms.stored(agreement)
         if local.needs_look(self.state, now):
-            self.look(local.permit)
+            if not self.looks_time_out:
+                self.look(local.permit)
+            self.look(self.watchdog)
+            local.watchdog_until = self.watchdog.until
         if local.drain.since is not None and now >= local.drain.since + self._world.drain_seconds:
             local.drain.ended()
         self.urgent = self.urgent or local.overdue(self.state, now)

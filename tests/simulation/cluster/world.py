@@ -488,7 +488,6 @@ class World:
     def _watchdog(self, controller: Controller) -> None:
         """Let the watchdog fence at some time if the controller does not renew the lease."""
         controller.look(controller.watchdog)
-        controller.local.watchdog_until = controller.watchdog.until
         until = max(controller.lease_until, controller.watchdog.until)
         if controller.mysqld.writable and self.now > until and self.rng.random() < 0.1:
             controller.mysqld.fence()

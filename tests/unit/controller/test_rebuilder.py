@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -21,6 +22,7 @@ from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, CloneWatch, Rebui
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable
 from raftctl.mysql.binlog.saved import Saved
+from raftctl.mysql.replication.clone import Mismatch
 from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
@@ -97,6 +99,14 @@ async def test_what_is_saved_nowhere_is_not_deleted(
     assert executor.cloned == cloned
     assert ("rebuild-started" in executor.history) == cloned  # a member that waits would fill the history
     assert ("`raftctl member rebuild db2`" in failure) != cloned
+
+
+@pytest.mark.parametrize("error", [Mismatch("another series", code=3864), MySQLError("no donor", code=3862)])
+async def test_nothing_is_saved_killed_or_marked_for_a_clone_that_would_fail(error, tmp_path: Path) -> None:
+    executor = Executor(saved="", left="B:1-3")
+    executor.check_clone = mock.Mock(side_effect=error)
+    assert str(error) in await rebuild(a_state(), executor, tmp_path)
+    assert (executor.cloned, executor.history, CloneWatch(tmp_path).is_marked) == (False, [], False)
 
 
 async def test_with_async_durability_a_failover_may_leave_the_only_copy_here(tmp_path: Path) -> None:

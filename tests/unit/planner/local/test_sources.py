@@ -70,6 +70,12 @@ def test_no_channel_starts_too_early(state, seen, known) -> None:
     assert FOLLOW not in actions(state, seen, **known)
 
 
+@pytest.mark.parametrize(("code", "is_retried"), [(2003, True), (13114, False)])
+def test_a_receiver_whose_history_does_not_fit_stays_stopped(code, is_retried) -> None:
+    stopped = replace(ENDED, applies=True, receiver_error_code=code)
+    assert actions(STEADY, a_source(sources=(stopped,))) == ((FOLLOW,) if is_retried else ())
+
+
 def test_the_gate_wants_the_same_state_and_a_lease() -> None:
     step = LocalStep(a_memory(), Lease(0.0), 0.0, was_primary=False)
     assert step.turn(FOLLOW, STEADY, STEADY, {}, 0.0) is Turn.REST

@@ -1,0 +1,182 @@
+"""Rule R23: raftctl takes something from a working server only if that is needed now, and can succeed."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cli.failovers import failovers_after
+from raftctl.cluster import commands as c
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.failsafe import Look, Quorum, Terms
+from raftctl.cluster.request_bodies import RebuildRequest
+from raftctl.cluster.state import HistoryEntry, Settings
+from raftctl.planner.backup_duties import last_rebuild
+from raftctl.planner.lease import Lease
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.failsafe import Agreement
+from raftctl.planner.local.memory import Memory
+from raftctl.planner.local.step import LocalStep
+from raftctl.planner.refusal import Reason
+from raftctl.planner.requests import plan_request
+from raftctl.planner.semi_sync.failover import consider_failover
+from raftctl.planner.semi_sync.leader import membership_rules
+from raftctl.planner.semi_sync.local import decide_local
+from raftctl.planner.view import ANNOUNCED_SECONDS, Seen
+from tests.support.builders.planner_builders import (
+    UUIDS,
+    a_channel,
+    a_context,
+    a_replica,
+    a_report,
+    a_semi_sync,
+    a_state,
+    a_view,
+    applied,
+    gtids,
+)
+
+STEADY = a_state()
+REQUESTED = applied(STEADY, c.BeginRebuild(based_on=STEADY.version, member="db2", server_uuid=UUIDS["B"], by="ann"))
+CANCEL = RebuildRequest(name="db2", cancel=True, by="ann")
+
+
+def with_db2(state, seen=None, **facts):
+    report = a_report("db2", state=state, seen=seen)
+    return a_view(state, reports=[replace(report, mysql=replace(report.mysql, **facts))])
+
+
+def entry(kind, member="", *, before="db1", after="db1", index=0, **detail):
+    return HistoryEntry(index, 0, kind, 1, "raftctl", member, before=before, after=after, detail=detail)
+
+
+# --- rebuilds ---
+
+
+def test_no_rebuild_between_two_series():
+    view = with_db2(STEADY, a_replica(version="9.7.4"))
+    assert [one.reason for one in plan_request(STEADY, view, RebuildRequest(name="db2"))] == [Reason.CANNOT_CLONE]
+
+
+def test_a_cancelled_rebuild_ends_and_can_be_requested_again():
+    assert membership_rules.advance(REQUESTED, a_view(REQUESTED)) is None
+    preparing = with_db2(REQUESTED, incomplete=True, prepares_rebuild=True)
+    cancelled = applied(REQUESTED, plan_request(REQUESTED, preparing, CANCEL).command)
+    assert membership_rules.advance(cancelled, preparing) is None, "that attempt may still erase"
+    ended = applied(cancelled, membership_rules.advance(cancelled, a_view(cancelled)))
+    assert (ended.rebuilds, last_rebuild(ended, {})) == ({}, ("", 0.0))
+    assert plan_request(ended, a_view(ended), CANCEL).command is None
+    again = applied(ended, plan_request(ended, a_view(ended), RebuildRequest(name="db2")).command)
+    assert membership_rules.advance(again, a_view(again)) is None
+
+
+@pytest.mark.parametrize(
+    ("state", "facts", "reason"),
+    [
+        (REQUESTED, {"incomplete": True}, Reason.ALREADY_UNDER_WAY),
+        (REQUESTED, {"damage": "a corrupt page"}, Reason.DAMAGED_DATA),
+        (STEADY, {"prepares_rebuild": True}, Reason.NOT_REPLICATING),
+    ],
+)
+def test_a_rebuild_that_the_member_needs_stays(state, facts, reason):
+    assert [one.reason for one in plan_request(state, with_db2(state, **facts), CANCEL)] == [reason]
+
+
+DEPOSED = (entry("begin-failover", before="db2", after=""), entry("promote", "db1", before="", sync_set=["db1", "db3"]))
+BEGAN = entry("init-cluster", before="")
+
+
+@pytest.mark.parametrize(
+    ("history", "errant", "is_rebuilt"),
+    [
+        ((BEGAN,), "B:1", False),
+        ((entry("lockout", "db2"),), "B:1", False),
+        ((BEGAN, *DEPOSED, entry("grow-sync-set", "db2")), "B:1", False),
+        ((DEPOSED[0], entry("promote", "db1", before="", sync_set=["db1", "db2"])), "B:1", False),
+        ((BEGAN, *DEPOSED, entry("admit", "db2")), "B:1", True),
+        ((BEGAN, entry("force-members", "db1")), "B:1", True),
+        ((BEGAN,), "B:1,C:1", True),
+        ((), "B:1", True),
+    ],
+)
+def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(history, errant, is_rebuilt):
+    state = a_state(sync_set=("db1", "db3"), history=history)
+    off = a_semi_sync(replica_enabled=False, replica_status=False)
+    seen = a_replica(executed=f"A:1-100,{errant}", channel=None, semi_sync=off)
+    plan = decide_local(state, "db2", seen, a_context(primary_executed=gtids("A:1-100")))
+    assert (plan.rebuilds, do.StartReceiver() in plan.actions) == (is_rebuilt, not is_rebuilt)
+
+
+# --- the watchdog's proof (R14) ---
+
+TERMS = Terms(4.0, *[Quorum((UUIDS["B"],), 1)] * 3)
+
+
+@pytest.fixture
+def step():
+    made = LocalStep(Memory("db1", 0.0), Lease(0.0), 0.0, was_primary=True)
+    made.confirmed, made.watchdog_until = True, 103.0
+    return made
+
+
+def test_the_watchdogs_proof_counts_until_it_ends_and_does_not_go_back_to_it(step):
+    assert [step.failsafe_seconds(STEADY, now) for now in (100.0, 103.0)] == [3.0, 0.0]
+    assert step.own_failsafe_seconds(STEADY, 100.0) == 0.0
+    assert step.failsafe_seconds(a_state(primary="db2"), 100.0) == 0.0
+
+
+def test_it_does_not_count_if_commits_wait_for_nobody(step):
+    step.permit.saw(TERMS, Look(100.0, waits_for=0, receivers=()))
+    assert step.failsafe_seconds(STEADY, 100.0) == 0.0
+    step.watchdog_until = 105.0  # from a later look
+    assert step.failsafe_seconds(STEADY, 102.0) == 3.0
+
+
+def test_it_does_not_count_without_terms(step):
+    step.terms.stored(Agreement(None))
+    assert step.failsafe_seconds(STEADY, 100.0) == 0.0
+
+
+# --- planned restarts ---
+
+ASYNC = a_state(required_acks=0, settings=Settings(durability="async"))
+
+
+@pytest.mark.parametrize(
+    ("state", "restarting", "silence", "heard", "waits"),
+    [
+        (STEADY, ("db1",), ANNOUNCED_SECONDS - 1, 0.0, True),
+        (STEADY, ("db1",), ANNOUNCED_SECONDS, 0.0, False),
+        (STEADY, ("db2",), 10.0, 0.0, False),
+        (STEADY, ("db1",), 10.0, 5.0, False),
+        (ASYNC, ("db1",), 10.0, 0.0, False),
+    ],
+)
+def test_a_controller_that_has_taken_leave_is_awaited_while_writes_go_on(state, restarting, silence, heard, waits):
+    seen = a_replica(channel=a_channel(heard_seconds=heard))
+    view = a_view(state, reports=[a_report(m, state=state, seen=seen) for m in ("db2", "db3")], ages={"db1": silence})
+    assert isinstance(consider_failover(state, replace(view, restarting=restarting)), c.BeginFailover) != waits
+
+
+@pytest.mark.parametrize(
+    ("leaving", "hung_up", "on_purpose"),
+    [(True, None, True), (False, 1.0, False), (None, 1.0, True), (None, None, False)],
+)
+def test_an_earlier_release_takes_leave_by_closing_its_connection(leaving, hung_up, on_purpose):
+    seen = Seen(report=a_report("db1", state=STEADY, leaving=leaving), age=1.0, hung_up_seconds=hung_up)
+    assert seen.has_left_on_purpose == on_purpose
+
+
+def test_a_primary_that_was_stopped_with_its_replicas_is_awaited_while_its_host_lives():
+    down = a_view(STEADY, reports=[a_report("db1", state=STEADY, mysql=MySQLState.DOWN)])
+    assert isinstance(consider_failover(STEADY, down), c.BeginFailover)
+    assert consider_failover(STEADY, replace(down, primary_restarts=True)).reason is Reason.RESTARTING
+    gone = replace(a_view(STEADY, missing=["db1"]), primary_restarts=True)
+    assert isinstance(consider_failover(STEADY, gone), c.BeginFailover)
+
+
+def test_a_command_tells_only_of_the_failovers_in_its_time():
+    kinds = [("begin-failover", "db1"), ("begin-switchover", "db2"), ("group-elected", "")]
+    kinds += [("group-elected", "db1"), ("begin-failover", "db2")]
+    history = [entry(kind, before=before, index=index) for index, (kind, before) in enumerate(kinds)]
+    assert [one.index for one in failovers_after(0, history)] == [3, 4]
