@@ -78,7 +78,7 @@ def make_base(
     aside.create()
     try:
         with site.connect() as conn:
-            encrypts_logs = copies.encrypts_logs(conn)
+            encrypts_logs, server_uuid = copies.encrypts_logs(conn), variables.read(conn, "server_uuid")
         options = _copy(site, link, aside, progress)
         keep_list(site, aside)
         progress("starting a server on the copy", None)
@@ -102,6 +102,8 @@ def make_base(
                 settings=settings.name,
                 time_zone=settings.time_zone,
                 rebuilt=order.rebuilt if order.covers_rebuild else 0.0,
+                server_uuid=server_uuid,
+                primary_mysql=order.primary_mysql,
             )
             if digests is not None:
                 digests.update(verification.digests_of(aside, conn, progress))

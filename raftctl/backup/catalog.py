@@ -202,6 +202,7 @@ class Catalog:
             history=history,
             rebuilt=own[-1].rebuilt if (own := self.bases(history)) else None,
             verified=self.verified(history, verify_schedule),
+            origin=bases[-1].origin if bases else None,
         )
 
     # --- verifications ---------------------------------------------------------------------------------

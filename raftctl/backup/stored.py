@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.backups import Lineage, Outcome
+from raftctl.cluster.backups import BaseOrigin, Lineage, Outcome
 from raftctl.cluster.gtid import GTIDSet
 
 USUAL_KEEP_SECONDS: Final = 14 * 86400.0
@@ -56,7 +56,9 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
 
     `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows.
     `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
-    `verification`: the serial of the one that is to follow it, 0 for none."""
+    `verification`: the serial of the one that is to follow it, 0 for none.
+    `mysql`, `server_uuid`: the member's. `primary_mysql`: the version that wrote the binary log at that time. Earlier
+    releases stored only the first."""
 
     history: str
     copy: str
@@ -75,11 +77,19 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     time_zone: str = ""  # for a restore without raftctl
     rebuilt: float = 0.0
     verification: int = 0
+    server_uuid: str = ""
+    primary_mysql: str = ""
 
     @property
     def key_holder(self) -> str:
         """The member whose keyring opens it, "" if it needs none. Each member has master keys of its own."""
         return self.member if self.needs_keys else ""
+
+    @property
+    def origin(self) -> BaseOrigin:
+        return BaseOrigin(
+            mysql=self.mysql, primary_mysql=self.primary_mysql, key_holder=self.key_holder, server_uuid=self.server_uuid
+        )
 
 
 class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):

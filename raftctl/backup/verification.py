@@ -27,6 +27,7 @@ from raftctl.mysql.checksum import digest_at_rest
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, definition
+from raftctl.planner.backup_duties import series_of
 from raftctl.waiting import Deadline, Patience, wait_until
 
 Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
@@ -78,8 +79,15 @@ def route_to(catalog: Catalog, base: Base) -> Route:
     if (route := next(earlier_routes(catalog, itself), None)) is None or any(doubts(catalog, route, base.at)):
         return itself
     is_sound = catalog.last_outcome(route.base) in (None, Outcome.PASSED)
-    opens = ServerVersion.parse(base.mysql).can_open(ServerVersion.parse(route.base.mysql))
-    return route if is_sound and opens and route.base.key_holder in ("", base.member) else itself
+    return route if is_sound and _can_restore(base, route.base) else itself
+
+
+def _can_restore(new: Base, earlier: Base) -> bool:
+    """Whether the member that has just made `new` must be able to restore `earlier`, and the archive after it."""
+    opens = ServerVersion.parse(new.mysql).can_open(ServerVersion.parse(earlier.mysql))
+    series = {series_of(version) for version in (new.mysql, earlier.mysql, earlier.primary_mysql) if version}
+    is_same_server = earlier.member == new.member and earlier.server_uuid in ("", new.server_uuid)
+    return opens and len(series) == 1 and (is_same_server or not earlier.needs_keys)
 
 
 def outcome_of(error: Exception) -> Outcome:

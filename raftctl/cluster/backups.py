@@ -84,6 +84,15 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
         return self.outcome is not Outcome.PASSED or self.is_unfinished
 
 
+class BaseOrigin(msgspec.Struct, frozen=True, kw_only=True):
+    """Where a base backup was made, which decides who can restore it. See `backup/stored.py: Base`."""
+
+    mysql: str
+    primary_mysql: str = ""
+    key_holder: str = ""
+    server_uuid: str = ""
+
+
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """The repository, as the archiver has last seen it.
 
@@ -94,7 +103,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     `has_gap`: transactions are missing between the newest base backup and the end of the archive.
     `needs_base`: a base backup is due whatever the schedule says.
     `is_expiry_overdue`: it still has what should have been removed days ago.
-    `history`: the one that the cluster continues. `rebuilt`: that of the newest base backup, None if unknown."""
+    `history`: the one that the cluster continues. `rebuilt`: that of the newest base backup, None if unknown.
+    `origin`: likewise. An archiver of an earlier release does not tell it."""
 
     archived: GTIDSet
     complete_to: float
@@ -106,6 +116,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     history: str = ""
     rebuilt: float | None = None
     verified: Verified = Verified()
+    origin: BaseOrigin | None = None
 
     def is_base_due(self, schedule: Schedule, now: float) -> bool:
         is_scheduled = self.last_backup is None or now >= schedule.next_after(self.last_backup)
@@ -169,7 +180,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     `lost`: what no member can archive. `changes` differs when a base backup came or went, or a person waits.
     `survived`: what the new primary had after each accepted loss of writes, by epoch.
     `rebuilt`: when the last `member rebuild` ended, 0 if there was none. It may have spread rows that are in no binary
-    log. `covers_rebuild`: a base backup of this member counts as having them."""
+    log. `covers_rebuild`: a base backup of this member counts as having them.
+    `unrestorable`: the origin of the newest base backup, if today's members cannot restore it.
+    `primary_mysql`: the primary's version, "" if it is unknown."""
 
     lineage: Lineage
     epoch: int
@@ -184,8 +197,11 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     survived: dict[int, GTIDSet] = {}
     rebuilt: float = 0.0
     covers_rebuild: bool = True
+    unrestorable: BaseOrigin | None = None
+    primary_mysql: str = ""
     summary: Summary | None = None
 
     def owes_base(self, summary: Summary) -> bool:
-        """Whether a rebuild calls for a base backup of this member."""
-        return self.covers_rebuild and summary.misses(self.rebuilt)
+        """Whether a base backup of this member is due whatever the schedule says. `summary` may be newer than this."""
+        is_unrestorable = self.unrestorable is not None and self.unrestorable == summary.origin
+        return is_unrestorable or (self.covers_rebuild and summary.misses(self.rebuilt))

@@ -8,14 +8,16 @@ by GTID, so two archivers only store some transactions twice."""
 
 from __future__ import annotations
 
+import enum
 import functools
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.cluster.backups import BackupReport, Duty, Lineage, Order, Summary
+from raftctl.cluster.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.stored_results import BY_CANCELLATION
 
@@ -55,13 +57,73 @@ def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
     return next(((one.member, one.at_ms / 1000) for one in ends), ("", 0.0))
 
 
+class Unrestorable(enum.Enum):
+    """Why today's members cannot restore a base backup up to the present.
+
+    A new one of any of the `base_candidates` ends each case. So none repeats, also in a half-upgraded cluster."""
+
+    KEY_HOLDER_LOST = enum.auto()
+    KEY_HOLDER_REPLACED = enum.auto()  # another server has its name, perhaps with another keyring
+    KEY_HOLDER_ASYNC = enum.auto()  # a cluster's restore opens the backup on the next primary
+    OTHER_SERIES = enum.auto()  # a later series may not open the files, or may reject a logged statement
+    LOG_OF_OTHER_SERIES = enum.auto()  # made during an upgrade, so statements of the old series follow it
+
+
+def why_unrestorable(origin: BaseOrigin, state: ClusterState, reports: Reports) -> Unrestorable | None:
+    """Return None if they can, or if these reports do not tell."""
+    servers = {name: seen for name, report in reports.items() if (seen := report.observation)}
+    holder, unknown = origin.key_holder, _heard_only_by_others(state, reports)
+    if not servers or holder in unknown:
+        return None
+    if holder and (why := _why_holder_cannot(origin, state, servers.get(holder))):
+        return why
+    return None if unknown else _why_no_series(origin, servers)
+
+
+def _why_holder_cannot(origin: BaseOrigin, state: ClusterState, seen: MySQLObservation | None) -> Unrestorable | None:
+    if seen is None or origin.key_holder not in state.members:
+        return Unrestorable.KEY_HOLDER_LOST
+    if origin.server_uuid not in ("", seen.server_uuid):
+        return Unrestorable.KEY_HOLDER_REPLACED
+    if origin.key_holder not in state.data_members:
+        return Unrestorable.KEY_HOLDER_ASYNC
+    if series_of(seen.version) != series_of(origin.mysql):
+        return Unrestorable.OTHER_SERIES
+    return None
+
+
+def _why_no_series(origin: BaseOrigin, servers: Mapping[str, MySQLObservation]) -> Unrestorable | None:
+    running = {series_of(seen.version) for seen in servers.values()}
+    if series_of(origin.mysql) not in running:
+        return Unrestorable.OTHER_SERIES
+    if origin.primary_mysql and series_of(origin.primary_mysql) not in running:
+        return Unrestorable.LOG_OF_OTHER_SERIES
+    return None
+
+
+def series_of(version: str) -> str:
+    """Return "8.4" for "8.4.3-3"."""
+    return ".".join(version.split(".")[:2])
+
+
+def _heard_only_by_others(state: ClusterState, reports: Reports) -> set[str]:
+    """These are not lost. Else two replicas without a link between them would replace each other's backup for ever."""
+    silent = (set(state.data_members) & set(state.voting_members)) - reports.keys()  # `unheard` names only voters
+    unheard = [report.unheard for report in reports.values() if report.unheard is not None]
+    return {name for name in silent if any(name not in names for names in unheard)}
+
+
+def newest_origin(reports: Reports) -> BaseOrigin | None:
+    return summary.origin if (summary := newest_summary(reports)) else None
+
+
 def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
     executed, (rebuilt, rebuilt_at) = committed(state, reports), last_rebuild(state, reports)
     archivers = _with_backups([state.primary, *whole_replicas(state, reports)], reports)
     if state.primary not in reports:
         archivers = _with_backups(list(_following(state, reports)), reports)
     now = told.now if me in reports and (told := reports[me].backup) else 0.0
-    is_rebuilt_unfit = rebuilt not in whole_replicas(state, reports) and abs(now - rebuilt_at) > REBUILT_SECONDS
+    is_rebuilt_unfit = rebuilt not in _base_replicas(state, reports) and abs(now - rebuilt_at) > REBUILT_SECONDS
     duties = {Duty.BASE} if base_member(state, reports) == me else set()
     for name, told in archivers.items():
         if name == me:
@@ -71,6 +133,8 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
     lacking = [told.archive.lacks for told in archivers.values()]
     are_all_asked = lacking and archivers.keys() >= set(state.data_members)
     is_needed = me in (state.primary, state.target) and me not in base_candidates(state, reports)
+    origin = newest_origin(reports)
+    primary = reports[state.primary].observation if state.primary in reports else None
     return Order(
         lineage=lineage,
         epoch=state.epoch,
@@ -84,6 +148,8 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         survived=_survived(state),
         rebuilt=rebuilt_at,
         covers_rebuild=rebuilt in (me, state.primary) or is_rebuilt_unfit,
+        unrestorable=origin if origin and why_unrestorable(origin, state, reports) else None,
+        primary_mysql=primary.version if primary else "",
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),
     )
@@ -118,7 +184,7 @@ def base_member(state: ClusterState, reports: Reports) -> str:
 def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
     """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
     replicas, (rebuilt, at), summary = (
-        whole_replicas(state, reports),
+        _base_replicas(state, reports),
         last_rebuild(state, reports),
         newest_summary(reports),
     )
@@ -131,6 +197,14 @@ def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
         return replicas
     seen = reports[state.primary].observation  # a CLONE hangs while commits wait
     return [state.primary] if seen and seen.semi_sync.can_commit(state.source_acks) else []
+
+
+def _base_replicas(state: ClusterState, reports: Reports) -> list[str]:
+    """The keys of encrypted data must be on a member that can become the primary."""
+    replicas, origin = whole_replicas(state, reports), newest_origin(reports)
+    if origin and origin.key_holder:
+        return [name for name in replicas if name in state.data_members]
+    return replicas
 
 
 def _with_backups(names: list[str], reports: Reports) -> dict[str, BackupReport]:

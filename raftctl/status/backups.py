@@ -13,7 +13,14 @@ from raftctl.cluster.backups import Outcome, Summary, Verified
 from raftctl.cluster.events import Event
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.backup_duties import base_member, committed, last_rebuild, newest_summary
+from raftctl.planner.backup_duties import (
+    Unrestorable,
+    base_member,
+    committed,
+    last_rebuild,
+    newest_summary,
+    why_unrestorable,
+)
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import BackupRow, Issue, IssueCode
 
@@ -28,6 +35,13 @@ _CHANGES: Final = (
     Event.GROUP_ELECTED,
     Event.COMPLETE_PROMOTION,
 )
+_UNRESTORABLE: Final = {
+    Unrestorable.KEY_HOLDER_LOST: "needs the keyring of {0.key_holder}, which does not answer",
+    Unrestorable.KEY_HOLDER_REPLACED: "needs the keyring that {0.key_holder} had before it was rebuilt or replaced",
+    Unrestorable.KEY_HOLDER_ASYNC: "needs the keyring of {0.key_holder}, which cannot become the primary",
+    Unrestorable.OTHER_SERIES: "is from MySQL {0.mysql}, and another series would have to restore it",
+    Unrestorable.LOG_OF_OTHER_SERIES: "needs binary logs of MySQL {0.primary_mysql}, whose series no member runs",
+}
 
 
 def judge_backups(evidence: Evidence) -> tuple[BackupRow | None, tuple[Issue, ...]]:
@@ -109,12 +123,19 @@ class _Backups:
             text = "the repository still has backups that expired days ago: it is append-only, or was always locked"
             yield Issue(IssueCode.BACKUP_MAINTENANCE_FAILING, None, text)
 
-    def _doubts(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:
-        verified, (rebuilt, at) = summary.verified, last_rebuild(self._state, self._reports)
+    def _why_outdated(self, summary: Summary) -> str:
+        if summary.origin and (case := why_unrestorable(summary.origin, self._state, self._reports)):
+            return f"a restore may fail: the newest base backup {_UNRESTORABLE[case].format(summary.origin)}"
+        rebuilt, at = last_rebuild(self._state, self._reports)
         if summary.misses(at):
-            text = (
+            return (
                 f"{rebuilt} was rebuilt, and no base backup has yet the rows that it may have got without a binary log"
             )
+        return ""
+
+    def _doubts(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:
+        verified = summary.verified
+        if text := self._why_outdated(summary):
             yield Issue(IssueCode.BACKUP_OUTDATED, None, text)
         if verified.outcome is Outcome.IRREPARABLE:
             yield Issue(IssueCode.REPOSITORY_DAMAGED, None, f"a new base backup cannot be read back: {verified.why}")
@@ -140,9 +161,7 @@ class _Backups:
 
     def _why_overdue(self, summary: Summary, row: BackupRow) -> str:
         schedule, last = self._main.schedule, summary.last_backup
-        if not (
-            summary.is_base_due(schedule, self._now) or summary.misses(last_rebuild(self._state, self._reports)[1])
-        ):
+        if not (summary.is_base_due(schedule, self._now) or self._why_outdated(summary)):
             return ""
         if len(errors := self._errors(of_maintenance=False)) > 1:
             return f"it {errors[-1]}" + ("; a verification waits for it" if summary.verified.is_due(self._now) else "")

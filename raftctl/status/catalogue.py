@@ -705,8 +705,8 @@ class IssueCode(enum.StrEnum):
     )
     BACKUP_OUTDATED = Entry(
         "backup-outdated",
-        meaning="a member was rebuilt after the newest base backup. That may have spread rows which are in no binary "
-        "log, so no restore would have them",
+        meaning="the newest base backup no longer fits the cluster: MySQL was upgraded to another series, no working "
+        "data member has the keys of its encrypted data, or a rebuild may have spread rows which are in no binary log",
         topics=(Topic.BACKUP,),
         advice="a new base backup follows by itself",
         urgency=Urgency.NEVER,

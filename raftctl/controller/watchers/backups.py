@@ -38,6 +38,9 @@ logger = logging.getLogger(__name__)
 SILENCE_SECONDS: Final = 30.0  # until a job counts as dead, or as not started
 SETTLE_SECONDS: Final = 1.0  # after a change of primary, the processors are the cluster's
 MAINTENANCE_SECONDS: Final = 25 * 3600.0  # at the latest; it also follows each scheduled base backup
+# A member that only restarts is not worth a base backup. It gets some intervals of the archive to come back.
+RETURN_INTERVALS: Final = 5
+RETURN_SECONDS_MAX: Final = 300.0
 _PAUSES: Final = {Duty.ARCHIVE: (1.0, 30.0), Duty.BASE: (10.0, 3600.0)}
 
 
@@ -62,6 +65,7 @@ class BackupWatch(Watcher):
         self._jobs = {duty: _Job(Backoff(*_PAUSES[duty]), heard_at=self._context.clock()) for duty in Duty}
         self._told: Summary | None = None  # by this host's archiver
         self._caught_up_at = self._asked_at = 0.0
+        self._restorable_at = self._context.clock()
         self._tidying = Backoff(SILENCE_SECONDS, MAINTENANCE_SECONDS)
         self.summary: Summary | None = None
         self.settings: BackupSettings | None = None
@@ -107,6 +111,10 @@ class BackupWatch(Watcher):
     async def check(self) -> None:
         order, now = self._order(), self._context.clock()
         self._learn(order.summary)
+        if order.unrestorable is None:
+            self._restorable_at = now
+        elif now - self._restorable_at < self._return_seconds:
+            order = replace(order, unrestorable=None)
         if self.summary and order.executed is not None and order.executed <= self.summary.archived:
             self._caught_up_at = time.time()
         if self._jobs[Duty.BASE].status.runs:
@@ -127,6 +135,11 @@ class BackupWatch(Watcher):
             job.wanted_since = job.wanted_since or now
             if now - job.wanted_since >= SETTLE_SECONDS and job.pauses.is_due(now):
                 await self._start(duty, job)
+
+    @property
+    def _return_seconds(self) -> float:
+        assert self.settings is not None
+        return min(RETURN_INTERVALS * self.settings.archive_interval_seconds, RETURN_SECONDS_MAX)
 
     def _is_due(self, duty: Duty, order: Order, now: float) -> bool:
         if duty is Duty.ARCHIVE:

@@ -72,7 +72,10 @@ def test_base_is_verified_from_its_reading_back_until_a_restore_of_it_fails(life
     assert not life.catalog.is_verified(new)
 
 
-@pytest.mark.parametrize("earlier", [{"needs_keys": True, "member": "db3"}, {"mysql": "9.7.0"}, {}])
+@pytest.mark.parametrize(
+    "earlier",
+    [{"needs_keys": True, "member": "db3"}, {"mysql": "9.7.0"}, {"mysql": "8.0.40"}, {"primary_mysql": "8.0.40"}, {}],
+)
 def test_previous_base_is_restored_if_this_member_can_open_it(life, earlier):
     previous, new = life.back_up(**MYSQL | earlier), begin(life)
     assert route_to(life.catalog, new).base == (new if earlier else previous)
