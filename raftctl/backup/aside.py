@@ -127,7 +127,9 @@ class Aside:
     def sync(self) -> None:
         """tar does not, and InnoDB syncs only the files that it changes."""
         with Child(
-            ["find", str(self.data), "-exec", "sync", "{}", "+"], owner=self.mysqld.owner, environment=_environment()
+            ["find", str(self.data), "-exec", "sync", "{}", "+"],
+            owner=self.mysqld.owner,
+            environment=server_environment(),
         ) as find:
             if find.wait(stall_seconds=SERVER_STALL_SECONDS) != 0:
                 raise HostError(f"cannot write {self.data} to disk", causes=find.errors.splitlines()[:3])
@@ -141,7 +143,9 @@ class Aside:
         with self.as_owner():
             self.data.mkdir(mode=0o700, exist_ok=True)
         ends = (subprocess.DEVNULL, subprocess.PIPE) if packs else (subprocess.PIPE, subprocess.DEVNULL)
-        with Child(argv, owner=self.mysqld.owner, environment=_environment(), stdin=ends[0], stdout=ends[1]) as tar:
+        with Child(
+            argv, owner=self.mysqld.owner, environment=server_environment(), stdin=ends[0], stdout=ends[1]
+        ) as tar:
             pipe = tar.process.stdout or tar.process.stdin
             assert pipe is not None
             with pipe:
@@ -161,7 +165,7 @@ class Aside:
             file.write(copies.account_statements(password).encode())
         endpoint = Endpoint(user=copies.RESTORE_USER, password=password, unix_socket=str(self.socket), dial=self._dial)
         argv = self.command([*options, f"--init-file={init_file}"])
-        with Child(argv, owner=self.mysqld.owner, environment=_environment(self.time_zone)) as self.server:
+        with Child(argv, owner=self.mysqld.owner, environment=server_environment(self.time_zone)) as self.server:
             with self._connect(self.server, endpoint) as conn:
                 try:
                     yield conn
@@ -191,7 +195,7 @@ class Aside:
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                env=_environment(self.time_zone),
+                env=server_environment(self.time_zone),
                 cwd="/",
                 timeout=SERVER_STALL_SECONDS,
                 check=False,
@@ -284,7 +288,7 @@ def _with_path(configuration: str, keys: Path) -> str:
     return re.sub(r'("path"\s*:\s*)"(?:[^"\\]|\\.)*"', lambda found: found[1] + json.dumps(str(keys)), configuration)
 
 
-def _environment(time_zone: str | None = None) -> dict[str, str]:
+def server_environment(time_zone: str | None = None) -> dict[str, str]:
     """mysqld's user can read it, so it has nothing of root's or of the operator's."""
     wanted = re.compile(r"PATH|TZ|LD_LIBRARY_PATH|RAFTCTL_SANDBOX_.*")
     inherited = {name: value for name, value in os.environ.items() if wanted.fullmatch(name)}

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from raftctl.backup import restore
 from raftctl.backup.archiver import Archiver
@@ -26,6 +27,7 @@ from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restore_point import Plan
+from raftctl.backup.side_server import installed_version
 from raftctl.backup.site import Site
 from raftctl.backup.stored import BackupHistory
 from raftctl.cluster.backups import Lineage, Order
@@ -42,6 +44,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import clear
 from raftctl.mysql.observe.files import innodb_bytes
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.replica import Source
@@ -76,6 +79,26 @@ class CheckFit(Job[None], frozen=True, kw_only=True):
         if causes := [f"{name} is {here[name]}, and was {was}" for name, was in there.items() if here[name] != was]:
             hint = "initialize the members' data directories with the values of the backup"
             raise RefusedError("its mysqld could not start on the backup", reason="settings", causes=causes, hint=hint)
+
+
+class InspectRecipient(Job[ServerFacts], frozen=True, kw_only=True):
+    """Refuse if this member has no room for `bytes` of data. Return what else decides about a CLONE. Changes nothing.
+
+    The version is that of the installed program, because the restore restarts mysqld."""
+
+    bytes: int
+
+    def run(self, site: Site, progress: Progress) -> ServerFacts:
+        progress("checking that all members can take the data", None)
+        with site.connect() as conn:
+            _require_room_for(conn, self.bytes)
+            facts = restoring.clone_facts(conn)
+        return replace(
+            facts,
+            version=str(installed_version(site.mysqld.command, site.mysqld.owner)),
+            has_keyring=site.mysqld.keyring is not None,
+            plugin_files=frozenset(path.name for path in Path(facts.variables["plugin_dir"]).iterdir()),
+        )
 
 
 def _layout(options: tuple[str, ...]) -> dict[str, str]:
@@ -129,7 +152,9 @@ class TryWriting(Job[None], frozen=True, kw_only=True):
 
 
 class Build(Job[restore.Built], frozen=True, kw_only=True):
-    """Build the copy, and prove that this member's mysqld can take it. `is_rehearsed`: an earlier job has done that."""
+    """Build the copy, and prove that it opens its tables and that this member's mysqld can take it.
+
+    `is_rehearsed`: an earlier job has done that, or the old data are gone, so that a refusal would save nothing."""
 
     plan: Plan
     is_rehearsed: bool = False
@@ -144,19 +169,27 @@ class Build(Job[restore.Built], frozen=True, kw_only=True):
                 with aside.new_file(aside.directory / _EVENTS) as file:
                     file.write(to_json(events))
 
+            def inspect(conn: Connection) -> None:
+                note_events(conn)
+                if self.is_rehearsed:  # but not with this new copy
+                    unreadable.extend(restore.unreadable_tables(conn, progress))
+
+            unreadable: list[str] = []
             built = restore.Built(route)
             is_built = restore.is_built(aside, route) and aside.read(aside.directory / _EVENTS)
             if not (is_built or restore.advance(site.repository, route, aside, progress, then=note_events)):
-                built = restore.build(
-                    site.repository, route, aside, progress, falls_back=self.falls_back, then=note_events
-                )
+                built = restore.build(site.repository, route, aside, progress, falls_back=self.falls_back, then=inspect)
             with site.connect() as conn:
-                _require_room_for(conn, aside.size())
-            if not self.is_rehearsed:
-                progress("checking that mysqld can take the copy", None)
-                with _donor(site, aside, built.route) as (_, donor):
-                    _rehearse(site, donor)
-            return built
+                _require_room_for(conn, size := aside.size())
+            if self.is_rehearsed:
+                return replace(built, unreadable=tuple(unreadable))
+            progress("checking that mysqld can take the copy", None)
+            with _donor(site, aside, built.route) as (copy, donor):
+                if tables := restore.unreadable_tables(copy, progress):
+                    restore.mark(aside, None)  # it has a copy of the keyring, which may be mended by the next attempt
+                    raise restore.UnreadableTables(built.route, tables)
+                _rehearse(site, donor)
+                return replace(built, bytes=size, needs_keys=built.route.base.needs_keys or copies.needs_keys(copy))
 
 
 def _rehearse(site: Site, donor: Source) -> None:
@@ -179,7 +212,7 @@ def _donor(site: Site, aside: Aside, route: Route) -> Iterator[tuple[Connection,
     with site.connect() as conn, socket.create_server((_LOOPBACK, 0)) as free:
         port, options = free.getsockname()[1], restoring.donor_options(conn)
     password = load_secrets(site.member.secrets_file).password(ADMIN_USER)
-    with aside.running([*route.base.options, *options, *_AS_DONOR, f"--port={port}"]) as copy:
+    with aside.running([*restore.options_at(route), *options, *_AS_DONOR, f"--port={port}"]) as copy:
         _require_planned(copy, route)
         accounts.create_admin(copy, password, profile_for(site.member.engine).admin_privileges)
         yield copy, Source(host=_LOOPBACK, port=port, user=ADMIN_USER, password=password, authority="")

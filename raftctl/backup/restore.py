@@ -24,7 +24,7 @@ from raftctl.backup.restore_point import doubtful
 from raftctl.backup.server_settings import zone_values
 from raftctl.backup.stored import ServerSettings
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.errors import RefusedError
+from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.binlog.segments import copy_from_segment
 from raftctl.mysql.connection import variables
@@ -32,6 +32,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 
 _MARK: Final = "raftctl-restore.json"
+_NAMED_TABLES: Final = 10
 # After a crash the copy is built anew, so nothing has to be durable before the shutdown.
 _REPLAYING: Final = (
     *("--server-id=4294967295", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=OFF"),
@@ -52,6 +53,34 @@ def require_fit(route: Route, mysqld: Mysqld, directory: Path, options: Sequence
         raise RefusedError(text, reason="no-keyring", hint="restore on a member that has that keyring")
     logs = [piece.segment.bytes for piece in route.pieces]  # an estimate: how much the data grow is unknown
     require_room(directory, base.bytes + max(logs, default=0) + min(sum(logs), 1 << 30), hint="choose a larger disk")
+
+
+def unreadable_tables(conn: Connection, progress: Progress) -> tuple[str, ...]:
+    """Name the first InnoDB tables that the copy cannot open, each with its error. Raises MySQLError.
+
+    mysqld starts and has the right GTIDs even if a table's key, file or plugin is missing."""
+    tables, found = [table for table in copies.tables(conn) if table.engine == "InnoDB"], []
+    for number, table in enumerate(tables):
+        progress("opening the tables", number / len(tables))
+        if why := copies.why_unreadable(conn, table):
+            found.append(f"{table}: {why}")
+    if len(found) > _NAMED_TABLES:
+        return (*found[:_NAMED_TABLES], f"and {len(found) - _NAMED_TABLES} more tables")
+    return tuple(found)
+
+
+class UnreadableTables(RefusedError):
+    def __init__(self, route: Route, tables: Sequence[str]) -> None:
+        hint = "choose another base backup with --backup; `raftctl backup list` shows them"
+        if holder := route.base.key_holder:
+            hint = f"encrypted tables need the keyring of {holder}. Bring that member or its keys back, or {hint}"
+        text = "the restored copy cannot open all its tables"
+        super().__init__(text, reason="unreadable-tables", causes=tables, hint=hint)
+
+
+def require_readable(conn: Connection, route: Route, progress: Progress) -> None:
+    if tables := unreadable_tables(conn, progress):
+        raise UnreadableTables(route, tables)
 
 
 def is_unfinished(aside: Aside) -> bool:
@@ -75,10 +104,16 @@ def _proof(route: Route) -> bytes:
 
 
 class Built(msgspec.Struct, frozen=True):
-    """The route that a restore has taken in the end, and what the operator must know about the result."""
+    """The route that a restore has taken in the end, and what the operator must know about the result.
+
+    `unreadable`: see `unreadable_tables`. The caller must not call such a copy fine.
+    `bytes`, `needs_keys`: what other members need to take it; only the rehearsal of a cluster's restore tells."""
 
     route: Route
     notes: tuple[str, ...] = ()
+    unreadable: tuple[str, ...] = ()
+    bytes: int = 0
+    needs_keys: bool = False
 
 
 def build(
@@ -156,7 +191,11 @@ def _replay_all(
         settings, all_options = route.settings.get(name), [*options_at(route, name), *_replay_options(route), *options]
         with _in_its_zone(aside, settings, all_options) as (conn, is_in_zone):
             _require_state(conn, state, what)
-            _replay(repository, part, aside, conn, progress)
+            try:
+                _replay(repository, part, aside, conn, progress)
+            except MySQLError as error:
+                error.hint = error.hint or _hint_for_replay(route, aside.mysqld)
+                raise
             state, what = state | GTIDSet.union_of(piece.gtids for piece in part), "the restored copy"
             if not is_in_zone and any(piece.segment.statements for piece in part):
                 unsure.add(f"{settings.time_zone} cannot be set here" if settings else "is not recorded")
@@ -167,6 +206,15 @@ def _replay_all(
     mark(aside, route)
     risk = "If a replayed ALTER TABLE has converted a TIMESTAMP column, restore on a host with the cluster's zone"
     return [f"the cluster's time zone {why}. {risk}" for why in sorted(unsure)]
+
+
+def _hint_for_replay(route: Route, mysqld: Mysqld) -> str:
+    made_by = ServerVersion.parse(route.base.mysql)
+    if made_by[:2] != mysqld.version[:2]:
+        return f"MySQL {mysqld.version} may reject a statement of {made_by}: restore on a host that has MySQL {made_by}"
+    if holder := route.base.key_holder:
+        return f"if the table is encrypted, restore on a member that has the keyring of {holder}"
+    return ""
 
 
 def options_at(route: Route, name: str | None = None) -> list[str]:

@@ -9,17 +9,18 @@ import pwd
 import re
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from raftctl.backup import restore
-from raftctl.backup.aside import SOCKET_BYTES_MAX, Aside, Mysqld, Progress, hand_over
+from raftctl.backup.aside import SOCKET_BYTES_MAX, Aside, Mysqld, Progress, hand_over, server_environment
 from raftctl.backup.catalog import Route
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import Child, in_memory
 from raftctl.backup.site import Site
 from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.copies import obstacles
 from raftctl.waiting import wait_until
@@ -37,14 +38,20 @@ def installed_mysqld() -> Mysqld:
     if program is None:
         raise HostError("mysqld is not installed")
     require_no_manifest(program)
-    with in_memory() as output, Child([program, "--no-defaults", "--version"], stdout=output) as child:
-        child.wait()
-        output.seek(0)
-        version = ServerVersion.parse(output.read().decode(errors="replace").partition(" Ver ")[2].strip())
+    version = installed_version([program])
     owner = os.geteuid()
     with contextlib.suppress(KeyError):
         owner = owner or pwd.getpwnam("mysql").pw_uid
     return Mysqld(command=(program,), version=version, owner=owner)
+
+
+def installed_version(command: Sequence[str], owner: int | None = None) -> ServerVersion:
+    """Ask the program: a running server may still be an earlier one. Raises RaftctlError."""
+    argv = [*command, "--no-defaults", "--version"]
+    with in_memory() as output, Child(argv, owner=owner, environment=server_environment(), stdout=output) as child:
+        child.wait()
+        output.seek(0)
+        return ServerVersion.parse(output.read().decode(errors="replace").partition(" Ver ")[2].strip())
 
 
 def require_no_manifest(program: str) -> None:
@@ -83,15 +90,13 @@ class Verify(Job[None], frozen=True, kw_only=True):
                 return
             if site.find_mysqld is None:
                 os.nice(_NICE)
+
+            def check(conn: Connection) -> None:
+                restore.require_readable(conn, self.route, progress)
+                aside.check_tables(conn, progress)
+
             try:
-                restore.build(
-                    site.repository,
-                    self.route,
-                    aside,
-                    progress,
-                    options=self.options,
-                    then=lambda conn: aside.check_tables(conn, progress),
-                )
+                restore.build(site.repository, self.route, aside, progress, options=self.options, then=check)
             finally:
                 aside.remove()
 
@@ -122,6 +127,12 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
         if self.dry_run:
             return restore.Built(self.route)
         blocking: list[str] = []
+        unreadable: list[str] = []
+
+        def inspect(conn: Connection) -> None:
+            unreadable.extend(restore.unreadable_tables(conn, progress))
+            blocking.extend(obstacles(conn))
+
         with _borrowed(aside):
             built = restore.build(
                 site.repository,
@@ -130,13 +141,13 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
                 progress,
                 options=self.options,
                 falls_back=self.falls_back,
-                then=lambda conn: blocking.extend(obstacles(conn)),
+                then=inspect,
             )
             restore.mark(aside, None)  # until its server runs, the same command may begin again
         progress("starting the read-only server", None)
         aside.start_for_good([*restore.options_at(built.route), *self.options, *_READ_ONLY])
         restore.mark(aside, self.route)
-        return restore.Built(built.route, (*built.notes, *blocking))
+        return restore.Built(built.route, (*built.notes, *blocking), tuple(unreadable))
 
 
 def _objection(aside: Aside, work_dir: Path) -> str:

@@ -38,10 +38,9 @@ ARCHIVE_SECONDS: Final = Patience(600.0)
 SEEN_SECONDS: Final = 30.0
 _NAMED_TABLES: Final = 10
 _UNREAD: Final = -1  # instead of the number of rows
-_NO_TABLESPACE: Final = 1814  # ER_TABLESPACE_DISCARDED
 _OUTCOMES: Final = {
     "damaged": Outcome.DAMAGED,
-    **dict.fromkeys(("not-proven", "archive-gap", "job-failed"), Outcome.FAILED),
+    **dict.fromkeys(("not-proven", "archive-gap", "job-failed", "unreadable-tables"), Outcome.FAILED),
 }
 
 
@@ -58,7 +57,7 @@ def digests_of(aside: Aside, conn: Connection, progress: Progress) -> Digests:
         except MySQLError as error:
             if not conn.is_open:
                 raise
-            if error.code != _NO_TABLESPACE:
+            if error.code != copies.NO_TABLESPACE:
                 found[name] = _UNREAD, reason_of(error)  # this must not cost the base backup
     return found
 
@@ -119,6 +118,10 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
         for name, why in unread.items():
             restored[name] = expected[name]
             result = replace(result, outcome=Outcome.SKIPPED, why=f"cannot read {name}: {why}")
+        if lost := [
+            f"{name}: {why}" for name, (rows, why) in restored.items() if rows == _UNREAD and name not in unread
+        ]:
+            raise restore.UnreadableTables(route, lost[:_NAMED_TABLES])
         if found := list(differences(restored, expected)):
             more = f", and {len(found) - _NAMED_TABLES} more tables differ" if found[_NAMED_TABLES:] else ""
             why = f"compared with {base.member}, the restored {', '.join(found[:_NAMED_TABLES])}{more}"

@@ -24,6 +24,7 @@ from raftctl.waiting import WATCHED_SECONDS
 RESTORE_USER: Final = "raftctl_restore"  # exists only on a copy, and only while raftctl works on it
 CHANNEL: Final = "restore"
 LONG_SECONDS: Final = 48 * 3600.0  # for one statement that reads all the data
+NO_TABLESPACE: Final = 1814  # ER_TABLESPACE_DISCARDED
 
 _OF_THE_FILES: Final = ("lower_case_table_names", "innodb_page_size", "innodb_data_file_path")
 # These decide the result of a statement that is logged as text, and the binary log does not have them.
@@ -163,6 +164,20 @@ def tables(conn: Connection) -> list[Table]:
 def needs_keys(conn: Connection) -> bool:
     sql = "SELECT COUNT(*) FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION = 'Y'"
     return bool(conn.scalar(sql, timeout=LONG_SECONDS))
+
+
+def why_unreadable(conn: Connection, table: Table) -> str:
+    """Open the table with all its partitions, and read one row. Return MySQL's error, "" if there is none.
+
+    A discarded tablespace is no fault of the copy: the cluster had none either, and `obstacles` names it."""
+    try:
+        conn.query(f"SELECT 1 FROM {quoted(table.db)}.{quoted(table.name)} LIMIT 1")  # noqa: S608 (quoted)
+    except MySQLError as error:
+        if not conn.is_open:
+            raise
+        if error.code != NO_TABLESPACE:
+            return str(error).removeprefix(f"{conn.endpoint}: ")
+    return ""
 
 
 def check_table(conn: Connection, table: Table) -> None:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.observe.server_facts import Plugin, ServerFacts, bare_facts
 from raftctl.mysql.replication.replica import Source
 
 _NOWHERE: Final = "/proc/raftctl"  # nobody can create this directory
@@ -29,6 +32,14 @@ def close_to_clients(conn: Connection, *, timeout: float) -> None:
     if not fencing.set_super_read_only(conn, timeout=timeout):
         raise MySQLError(f"{conn.endpoint}: running commits did not finish in time")
     fencing.require_no_waiting_commit(conn, timeout=timeout)
+
+
+def clone_facts(conn: Connection) -> ServerFacts:
+    """Return the variables and the active plugins, which CLONE compares. This reads none of the server's data."""
+    values = variables.pairs(conn, "SHOW GLOBAL VARIABLES")
+    rows = conn.query("SELECT * FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'")
+    plugins = {row["PLUGIN_NAME"]: Plugin(row["PLUGIN_TYPE"], row["PLUGIN_LIBRARY"] or "") for row in rows}
+    return replace(bare_facts(values["version"], values), plugins=frozenset(plugins), plugin_details=plugins)
 
 
 def donor_options(conn: Connection) -> list[str]:

@@ -24,6 +24,7 @@ from raftctl.backup import cluster_jobs as jobs
 from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import timestamp
 from raftctl.backup.jobs import Job, PlanRestore
+from raftctl.backup.restore import Built, UnreadableTables
 from raftctl.backup.restore_point import Plan, Target
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
@@ -250,11 +251,17 @@ class ClusterRestore:
         primary, branch = self._choose_primary(), rules.branch_prefix(self._command) + random.token_hex(4)
         self._mark = RestoreMark(command=self._command, incarnation=state.incarnation, branch=branch, primary=primary)
         self._run(jobs.CheckFit(route=self.plan.route))
+        self._check_rebuilds(self.plan.route.base.bytes, needs_keys=self.plan.route.base.needs_keys)
         self._is_foreign = archive.is_foreign
         self.warnings += rules.losses(
             state, self.plan, self._written, archive, is_latest=self._is_latest, source=self._target.cluster
         )
         self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
+
+    def _check_rebuilds(self, size: int, *, needs_keys: bool) -> None:
+        names = sorted({self.primary, *self._observe()})
+        facts = {name: self._run(jobs.InspectRecipient(bytes=size), name) for name in names}
+        rules.require_rebuilds(self._state, self.primary, facts, needs_keys=needs_keys)
 
     def _resume(self, mark: RestoreMark) -> None:
         if mark.command != self._command:
@@ -269,7 +276,8 @@ class ClusterRestore:
     # --- while there is a way back ---------------------------------------------------------------------
 
     def _build(self) -> None:
-        self._build_copy(is_rehearsed=False)
+        built = self._build_copy(is_rehearsed=False)
+        self._check_rebuilds(built.bytes, needs_keys=built.needs_keys)  # the replay may have changed both
         if self._written.is_all and not self._is_foreign:
             # Neither a backlog nor a repository that refuses writes is to show only when the cluster has stopped.
             self._archive_on([self.primary, *sorted(self._seen.keys() - {self.primary})], jobs.Archive())
@@ -277,10 +285,17 @@ class ClusterRestore:
         else:
             self._run(jobs.TryWriting())
 
-    def _build_copy(self, *, is_rehearsed: bool) -> None:
+    def _build_copy(self, *, is_rehearsed: bool) -> Built:
         built = self._run(jobs.Build(plan=self.plan, is_rehearsed=is_rehearsed, falls_back=not self._target.base))
         self.plan = replace(self.plan, route=built.route)
-        self._mark = replace(self._mark, notes=(*self._mark.notes, *built.notes))
+        notes = built.notes
+        if built.unreadable:
+            error = UnreadableTables(built.route, built.unreadable)
+            if self._phase is RestorePhase.REVERSIBLE:
+                raise error
+            notes = (*notes, str(error))  # the old data are gone, and the other tables are better than none
+        self._mark = replace(self._mark, notes=(*self._mark.notes, *notes))
+        return built
 
     def _say_held(self, error: BaseException) -> None:
         if files := [f"{name}:{self._hosts[name].directory}/{HOLD.name}" for name in sorted(self._holds)]:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import shlex
 import zlib
 from collections.abc import Collection, Iterator, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from raftctl.backup.catalog import timestamp
 from raftctl.backup.cluster_jobs import ArchiveVerdict
@@ -16,8 +18,19 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import RestoreMark, RestorePhase
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.observe.server_facts import ServerFacts
+from raftctl.mysql.profile import profile_for
+from raftctl.mysql.requirements.row import Others, Server
+from raftctl.mysql.requirements.table import described, violations
 
 Seen = Mapping[str, MySQLObservation]  # only the mysqlds that answer
+
+# The rows of `mysql/requirements/` without which CLONE refuses, or mysqld does not start after it.
+_FOR_CLONE: Final = (
+    *("same-table-name-case", "same-page-size", "same-system-tablespace", "same-character-set", "same-platform"),
+    *("donor-plugins", "keyring"),
+)
 
 
 def command_for(target: Target) -> str:
@@ -86,6 +99,28 @@ def choose_primary(state: ClusterState, seen: Seen, preferred: str = "") -> str:
         return max(able, key=rank)
     hint = "start one. If its data are damaged, initialize its data directory again, and run `raftctl bootstrap`"
     raise RefusedError("the mysqld of no data member answers", reason="no-mysqld", hint=hint)
+
+
+def require_rebuilds(state: ClusterState, primary: str, facts: Mapping[str, ServerFacts], *, needs_keys: bool) -> None:
+    """Raise RefusedError if a member could not CLONE the restored data from `primary`."""
+
+    def server(name: str, known: ServerFacts) -> Server:
+        is_model = name == primary  # a row reports a difference on the server that is not set up
+        return Server(name=name, facts=known, profile=profile_for(state.engine), address="", port=0, is_set_up=is_model)
+
+    donor = server(primary, replace(facts[primary], has_encrypted_tablespaces=needs_keys))
+    wanted, causes = ServerVersion.parse(donor.facts.version), []
+    for name in sorted(facts.keys() - {primary}):
+        version = ServerVersion.parse(facts[name].version)
+        if version.can_clone(wanted):
+            violated = violations(server(name, facts[name]), Others([donor]), only=lambda row: row.name in _FOR_CLONE)
+            causes += [f"{name}: {described(violation).text}" for violation in violated]
+        else:
+            causes.append(f"{name}: MySQL {version} cannot CLONE from {wanted}. To fix it: finish the upgrade")
+    if causes:
+        text = f"not all members could be rebuilt from {primary} after the restore"
+        hint = "fix or remove these members, and run the same command again. `--into DIR` needs none of them"
+        raise RefusedError(text, reason="no-rebuild", causes=causes, hint=hint)
 
 
 class Written(NamedTuple):

@@ -130,6 +130,7 @@ def _beside(
 
     from raftctl.backup.exposure import IsExposed
     from raftctl.backup.jobs import PlanRestore
+    from raftctl.backup.restore import UnreadableTables
     from raftctl.backup.search import Open
     from raftctl.backup.side_server import RestoreInto
     from raftctl.cli.views import backups as views
@@ -170,8 +171,12 @@ def _beside(
         _report_damage(places, plan)
     for text in built.notes:
         warn(text)
-    plan = replace(plan, route=built.route, doubts=(*plan.doubts, *built.notes))
+    plan = replace(plan, route=built.route, doubts=(*plan.doubts, *built.notes, *built.unreadable))
     _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
+    if built.unreadable:
+        partly = UnreadableTables(built.route, built.unreadable)
+        partly.add_note(f"the server in {directory} runs, and has the other tables")
+        raise partly
 
 
 def _report_damage(places: Places, plan: Plan) -> None:

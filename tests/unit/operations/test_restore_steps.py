@@ -23,6 +23,7 @@ from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError, Us
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark
+from raftctl.mysql.observe.server_facts import Plugin, bare_facts
 from raftctl.operations import cluster_restore
 from raftctl.operations.cluster_restore import ClusterRestore
 from raftctl.runner.steps import Runner
@@ -95,6 +96,7 @@ class World:
         self.controllers = {name: SimpleNamespace(version=__version__, secrets="same") for name in NAMES}
         self.files, self.given_up = {name: {} for name in NAMES}, set()
         self.at_the_fence = lambda: None
+        self.facts = dict.fromkeys(NAMES, bare_facts("8.4.3", {}))
         self.settings, self.log_in, self.status = mock.Mock(), mock.Mock(), SimpleNamespace(members=[], issues=[])
         life = Life()
         life.write(RESTORED)
@@ -113,7 +115,7 @@ class World:
             "load_secrets": lambda _: SimpleNamespace(cluster_id="one"),
             "api_of": lambda _: SimpleNamespace(fetch_all=lambda *_: self.controllers),
             "settings_for": lambda *_: self.settings,
-            "run_on_member": lambda _host, _settings, job, *_, **__: self.jobs.get(type(job), lambda _: None)(job),
+            "run_on_member": lambda host, _settings, job, *_, **__: self.run(host.name, job),
             "run_on_host": lambda *_, **__: to_json(LogEnd(1, 3, 7)),
             "log_in": lambda _: self.log_in(),
             "read_status": lambda *_: self.status,
@@ -124,6 +126,11 @@ class World:
         checked_elsewhere = ("check_members", "check_passwords_in_use", "admin_secret")
         for name, value in (played | {name: mock.Mock() for name in (*unseen, *checked_elsewhere)}).items():
             monkeypatch.setattr(cluster_restore, name, value)
+
+    def run(self, name, job):
+        if isinstance(job, jobs.InspectRecipient):
+            return self.facts[name]
+        return self.jobs.get(type(job), lambda _: None)(job)
 
     def install(self, name="db1", *, uuid=NEW_UUID, undecided=()):
         self.seen[name] = replace(seen(name, RESTORED), server_uuid=uuid)
@@ -197,6 +204,37 @@ def test_the_plan_names_each_further_loss(world, cause):
     else:
         world.jobs[jobs.JudgeArchive] = lambda _: jobs.ArchiveVerdict(has_gap=True)
     assert len(set(world.begin().warnings) - set(usual)) == 1
+
+
+@pytest.mark.parametrize(
+    "difference",
+    [
+        {"version": "8.0.40"},
+        {"version": "9.7.0"},
+        {"variables": {"character_set_server": "latin1"}},
+        {"variables": {"version_compile_machine": "aarch64"}},
+        {"plugin_files": frozenset()},
+    ],
+)
+def test_a_member_that_could_not_be_rebuilt_is_refused_unless_it_is_away(world, difference):
+    world.facts["db1"] = replace(world.facts["db1"], plugin_details={"audit": Plugin("AUDIT", "audit.so")})
+    world.facts["db2"] = replace(world.facts["db2"], version="8.4.5")
+    world.facts["db3"] = replace(world.facts["db3"], **difference)
+    with pytest.raises(RefusedError) as refused:
+        world.begin()
+    assert (refused.value.reason, [cause[:3] for cause in refused.value.causes]) == ("no-rebuild", ["db3"])
+    del world.seen["db3"]
+    assert world.begin().primary == "db1"
+
+
+@pytest.mark.parametrize(
+    ("found", "reason"), [({"needs_keys": True}, "no-rebuild"), ({"unreadable": ("shop.cards",)}, "unreadable-tables")]
+)
+def test_what_only_the_copy_shows_is_refused_before_writes_stop(world, found, reason):
+    world.jobs[jobs.Build] = lambda _: Built(world.plan.route, **found)
+    with pytest.raises(RefusedError) as refused:
+        world.restore()
+    assert (refused.value.reason, set(world.controllers)) == (reason, set(NAMES))
 
 
 # --- while there is a way back ---
