@@ -55,6 +55,7 @@ _NAME: Final = "restore"
 _LOOPBACK: Final = "127.0.0.1"
 _EVENTS: Final = "events.json"
 _TURN_SECONDS: Final = 60.0  # for the job of an interrupted command to end
+_CHECK_SECONDS: Final = 60.0
 _REHEARSAL_SECONDS: Final = 15.0
 _AGAIN: Final = "see mysqld's error log, and run the same command again"
 _AS_DONOR: Final = (
@@ -196,7 +197,7 @@ def _rehearse(site: Site, donor: Source) -> None:
     try:
         with site.connect() as conn:
             retry(
-                lambda: restoring.rehearse_clone(conn, donor),
+                lambda: clone.check_clone(conn, donor, timeout=_CHECK_SECONDS),
                 MySQLError,
                 timeout=_REHEARSAL_SECONDS,
                 every=3.0,

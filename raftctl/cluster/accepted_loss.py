@@ -38,7 +38,7 @@ def accepts_rebuild(state: ClusterState, member: str) -> bool:
     if member not in (*state.rebuilds, *state.joining):
         return False
     requests = (Event.BEGIN_REBUILD, Event.LOSS_ACCEPTED, Event.ADD_MEMBER)
-    ends = (Event.COMPLETE_REBUILD, Event.COMPLETE_JOIN)
+    ends = (Event.COMPLETE_REBUILD, Event.REBUILD_CANCELLED, Event.COMPLETE_JOIN)
     about_it = (e for e in reversed(state.history) if e.member == member and "failover" not in e.detail)
     last = next((entry for entry in about_it if entry.kind in (*requests, *ends)), None)
     return last is not None and last.kind in requests and last.by != _AUTOMATIC

@@ -10,12 +10,9 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.erasing import clear, erase
 from raftctl.mysql.observe.server_facts import Plugin, ServerFacts, bare_facts
-from raftctl.mysql.replication.replica import Source
 
-_NOWHERE: Final = "/proc/raftctl"  # nobody can create this directory
-_CANNOT_CREATE: Final = 1006  # ER_CANT_CREATE_DB
 # CLONE compares the first three. With another value of the last, mysqld does not start on the data.
 _AS_THE_RECIPIENT: Final = (
     *("character_set_server", "collation_server", "character_set_filesystem"),
@@ -45,23 +42,6 @@ def clone_facts(conn: Connection) -> ServerFacts:
 def donor_options(conn: Connection) -> list[str]:
     """Return the options that another mysqld needs to be this server's donor."""
     return [f"--{name}={variables.read(conn, name)}" for name in _AS_THE_RECIPIENT]
-
-
-def rehearse_clone(conn: Connection, donor: Source) -> None:
-    """Prove that this server can CLONE from `donor`, and copy nothing.
-
-    MySQL logs in and compares the two servers before it tries to create the directory."""
-    conn.execute("SET GLOBAL clone_valid_donor_list = %s, GLOBAL clone_ssl_ca = NULL", (f"{donor.host}:{donor.port}",))
-    try:
-        erase(
-            conn,
-            clear(NOTHING),
-            "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s DATA DIRECTORY = %s REQUIRE SSL",
-            (donor.user, donor.host, donor.port, donor.password, _NOWHERE),
-        )
-    except MySQLError as error:
-        if error.code != _CANNOT_CREATE:
-            raise
 
 
 def forget_channels(conn: Connection, *, timeout: float) -> None:

@@ -166,12 +166,14 @@ class LocalPlan(msgspec.Struct, frozen=True):
 
     `note`: what the controller is doing or waiting for. `errant`: transactions that the primary lacks.
     `needs_rebuild`: why this member needs a CLONE. Before the CLONE, the leader must remove the member
-        from the replicas that may acknowledge writes (rule R6)."""
+        from the replicas that may acknowledge writes (rule R6).
+    `keeps_errant`: the plan waits until `errant` is stored, and comes back in `LocalContext.errant`."""
 
     actions: tuple[Action, ...] = ()
     note: str = ""
     errant: GTIDSet = GTIDSet()
     needs_rebuild: str = ""
+    keeps_errant: bool = False
 
     @property
     def rebuilds(self) -> bool:

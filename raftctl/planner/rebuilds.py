@@ -6,8 +6,12 @@ a copy for a reason of its own still gets one."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.commands import CompleteRebuild, Record
 from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.planner.refusal import Reason, Refusal
@@ -28,17 +32,20 @@ def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal 
 
 def request_cancellation(state: ClusterState, view: ClusterView, name: str, *, by: str) -> Record | list[Refusal]:
     """Return [] if there is nothing to cancel."""
-    report = view.report(state, name)
-    mysql = report.mysql if report else None
-    if mysql and mysql.incomplete and not mysql.prepares_rebuild:
+    if (report := view.report(state, name)) is None:
+        text = f"{name}'s controller does not report, and MySQL goes on with a CLONE without it"
+        return [Refusal(Reason.NOT_REPORTING, text, name, "start it, or read its log on the host")]
+    if (mysql := report.mysql) is None:
+        return []
+    if mysql.incomplete and not mysql.prepares_rebuild:
         text = f"the data of {name} are incomplete already, so only a finished copy makes it usable"
         return [Refusal(Reason.ALREADY_UNDER_WAY, text, name, "see `raftctl status` for its progress")]
-    if mysql and mysql.damage:
+    if mysql.damage:
         text = f"InnoDB reports damaged data on {name}, so its rebuild would begin again"
         return [Refusal(Reason.DAMAGED_DATA, text, name, _to_keep_it(name))]
     if name in state.rebuilds:
         return Record(kind=Event.REBUILD_CANCELLED, member=name, epoch=state.epoch, why=f"requested by {by}", by=by)
-    if report and mysql and (mysql.prepares_rebuild or mysql.needs_rebuild):
+    if mysql.prepares_rebuild or mysql.needs_rebuild:
         text = f"nobody has requested this rebuild: {name} cannot replicate without it ({report.note})"
         return [Refusal(Reason.NOT_REPLICATING, text, name, _to_keep_it(name))]
     return []
@@ -49,16 +56,23 @@ def _to_keep_it(name: str) -> str:
 
 
 def is_cancelled(state: ClusterState, member: str) -> bool:
-    """Whether the last request for this member's rebuild was cancelled."""
+    """Whether the last request for this member's rebuild was cancelled, and no person has asked again."""
+    kinds = (Event.BEGIN_REBUILD, Event.LOSS_ACCEPTED, Event.REBUILD_CANCELLED)
     for entry in reversed(state.history):
-        if entry.member == member and entry.kind in (Event.BEGIN_REBUILD, Event.REBUILD_CANCELLED):
+        if entry.member == member and entry.kind in kinds:
             return entry.kind == Event.REBUILD_CANCELLED
     return False
+
+
+def may_cancel_itself(state: ClusterState, me: str, reports: Mapping[str, MemberReport]) -> bool:
+    """raftctl would repeat a request of its own. And a leader before 1.4.0 would not end a cancelled one."""
+    knows_cancellations = all(report.leaving is not None for name, report in reports.items() if name in state.members)
+    return me in state.rebuilds and accepts_rebuild(state, me) and knows_cancellations
 
 
 def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> CompleteRebuild | None:
     """Wait for an attempt that is under way: the cancellation may have reached it too late."""
     report = view.report(state, member)
-    if not is_cancelled(state, member) or (report and report.incomplete):
+    if not is_cancelled(state, member) or report is None or report.incomplete:
         return None
     return CompleteRebuild(based_on=state.version, member=member, by=BY_CANCELLATION)

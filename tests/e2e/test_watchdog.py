@@ -22,6 +22,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import ConnectionLost, OfflineMode, ServerGone
 from raftctl.mysql.observe.probe import observe
+from raftctl.planner.view import ANNOUNCED_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.shards.tracer import LINES_VARIABLE
@@ -122,7 +123,7 @@ def test_controller_told_to_stop_is_not_restarted_by_the_watchdog(stage: Stage) 
     count = len(stage.history())
     with stage.writing() as writer, clients_of(stage, old):
         stage.sandbox.stop(old, Target.CONTROLLER)
-        stage.wait(lambda s: other_is_primary(s, old), "another primary")
+        stage.wait(lambda s: other_is_primary(s, old), "another primary", timeout=ANNOUNCED_SECONDS + 90)
         wait_until_closed(stage, old)
         assert not services(stage, old).is_active(Unit.CONTROLLER, timeout=CALL_SECONDS)
         stage.sandbox.start(old, Target.CONTROLLER)

@@ -82,6 +82,8 @@ class VariableChange:
             warn(f"after this change, {doubt}")
         if self._online and not self._can_hold:
             warn("all members get the new values at once, because some run a raftctl before 1.4.0")
+        elif self._online and list(self._working) == [self._state.primary]:
+            warn("no replica works, so the primary is the first to try the new values")
 
     def _refused_at_start(self) -> list[str]:
         """Of a value that needs a restart, SQL checks only the type. So ask mysqld's program, if SSH works."""

@@ -213,7 +213,7 @@ def rebuild(
     request.send()
     with shown() as progress:
         if (why := request.wait_for_rebuild(SEEDING_SECONDS, progress)) is not None:
-            text = f"the rebuild was cancelled, and {name} keeps its data"
+            text = f"the rebuild of {name} was cancelled before it erased anything"
             raise RefusedError(text, causes=[why], reason="not-achieved", hint="see `raftctl status`")
         request.wait(done, lambda s: s.primary != name, SEEDING_SECONDS, progress)
     _report(options, request, f"{name} is rebuilt and replicates")
@@ -228,7 +228,12 @@ def _cancel_rebuild(options: Options, request: MemberRequest, dry_run: bool, yes
         if request.wait_for_rebuild(SEEDING_SECONDS, progress) is None:
             text = f"the copy had just begun, so {name} was rebuilt all the same"
             raise RefusedError(text, reason="not-achieved", hint="see `raftctl history`")
-    _report(options, request, f"the rebuild is cancelled, and {name} keeps its data")
+    _report(
+        options,
+        request,
+        f"the request to rebuild {name} is cancelled",
+        f"if {name} cannot replicate without a copy, it still gets one: see `raftctl status`",
+    )
 
 
 @app.command("set")

@@ -329,7 +329,9 @@ class Leader:
     def _primary_stops(self, member: str) -> RequestPlan | list[Refusal]:
         state, view = self._log.state, self.view()
         plan = plan_stop(state, view, planned_stop(member))
-        if isinstance(plan, list) and state.primary == member and not able_without(state, view, member):
+        replicas_are_heard = all(view.report(state, replica) for replica in state.sync_set)
+        replicas_are_down = replicas_are_heard and state.primary == member and not able_without(state, view, member)
+        if isinstance(plan, list) and replicas_are_down:
             self._primary_back_by = self._clock() + ANNOUNCED_SECONDS
         return plan
 

@@ -435,7 +435,8 @@ class ActionExecutor:
             new_uuid.unlink(missing_ok=True)
             # Keep the rebuild mark after NotVerified: mysqld is killed, and the mark keeps its applier off. Also keep
             # it in a MySQL group: after an outage, the other members must not wait for data that will be replaced.
-            others_wait = self._profile.engine.traits.needs_all_reports
+            is_requested = self._context.me in self._context.log.state.rebuilds  # then it may yet be cancelled
+            others_wait = self._profile.engine.traits.needs_all_reports and not is_requested
             if was_complete and not others_wait and not isinstance(error, NotVerified):
                 with contextlib.suppress(MySQLError):  # if in doubt, the data count as incomplete
                     if clone.was_refused(conn):

@@ -52,7 +52,7 @@ from raftctl.planner.donors import near_donor, neighbours
 from raftctl.planner.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
-from raftctl.planner.rebuilds import is_cancelled
+from raftctl.planner.rebuilds import is_cancelled, may_cancel_itself
 from raftctl.waiting import POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
@@ -69,7 +69,7 @@ STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data 
 BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
 RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
 RETRY_SECONDS_MAX: Final = 300.0
-CHECKS_MAX: Final = 4  # a donor that has been out of reach for so many attempts ends a requested rebuild
+REFUSALS_MAX: Final = 4  # so many attempts that erase nothing end a requested rebuild
 NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
 RESET_SECONDS: Final = 30.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
@@ -110,6 +110,11 @@ class CloneWatch:
     def is_marked(self) -> bool:
         """Whether a CLONE began and is not known to be complete."""
         return self._load() is not None
+
+    @property
+    def is_sent(self) -> bool:
+        """Whether the running attempt has come as far as the CLONE statement."""
+        return self._sent
 
     @property
     def is_cleared(self) -> bool:
@@ -262,7 +267,7 @@ class Rebuilder:
     _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
     _blocked: str | None = dataclasses.field(default=None, init=False)  # why blockers could not be ended
     _tried_neighbour: bool = dataclasses.field(default=False, init=False)  # since this member last replicated
-    _failed_checks: int = dataclasses.field(default=0, init=False)  # in a row
+    _refusals: int = dataclasses.field(default=0, init=False)  # since this member last replicated
     _freed_at: float = dataclasses.field(default=float("-inf"), init=False)
 
     @property
@@ -288,18 +293,20 @@ class Rebuilder:
 
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure, goes_on = "", False
+        is_requested = action.why == do.REQUESTED or self.context.me in self.context.log.state.rebuilds
         try:
-            await self._check(action)
-            self._require_wanted(action)
+            if not self.clone_watch.is_marked:  # before a working mysqld is killed or taken offline (rule R23)
+                await self._ask_mysql(action, self.executor.check_clone, action.donor)
+            self._require_wanted(is_requested=is_requested)
             clearance = await self._clear(action.donor, epoch)
             if clearance is None:
                 await self._restart_to_keep()
                 return
             if near := await self._near_donor(action.donor, epoch):
                 self.clone_watch.donor, self.clone_watch.replica_epoch, self._tried_neighbour = near, epoch, True
-            self._require_wanted(action)
+            self._require_wanted(is_requested=is_requested)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
-            await self._act(self.executor.rebuild, self.clone_watch.donor, clearance)
+            await self._ask_mysql(action, self.executor.rebuild, self.clone_watch.donor, clearance)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
                 raise MySQLError(self._aborted)
         except (MySQLError, HostError, OSError) as error:
@@ -331,24 +338,26 @@ class Rebuilder:
             logger.info("cannot check a CLONE yet: %s", error)
         return ""
 
-    async def _check(self, action: do.Rebuild) -> None:
-        """Let MySQL check the CLONE before mysqld is killed or taken offline for it (rule R23). Raises MySQLError.
+    async def _ask_mysql(self, action: do.Rebuild, step: Callable[..., None], *arguments: object) -> None:
+        """Check or run the CLONE. Raises MySQLError.
 
-        If a person's request cannot succeed, cancel it, so that this member replicates again."""
-        if self.clone_watch.is_marked:
-            return  # its data are of no use anyway
+        If MySQL refuses a person's request for good, cancel it, so that this member replicates again."""
+        context = self.context
         try:
-            await self._act(self.executor.check_clone, action.donor)
+            await self._act(step, *arguments)
         except MySQLError as error:
-            self._failed_checks = 0 if is_donor_busy(error) else self._failed_checks + 1
-            is_hopeless = isinstance(error, Mismatch) or self._failed_checks >= CHECKS_MAX
-            if is_hopeless and action.why == do.REQUESTED and accepts_rebuild(self.context.log.state, self.context.me):
-                self.context.history.add(Event.REBUILD_CANCELLED, f"CLONE from {action.donor} would fail: {error}")
+            if action.why == do.REQUESTED and not self.clone_watch.is_marked and not is_donor_busy(error):
+                self._refusals += 1
+                is_hopeless = isinstance(error, Mismatch) or self._refusals >= REFUSALS_MAX
+                if is_hopeless and may_cancel_itself(context.log.state, context.me, context.reports()):
+                    context.history.add(Event.REBUILD_CANCELLED, f"CLONE from {self.clone_watch.donor}: {error}")
             raise
-        self._failed_checks = 0
 
-    def _require_wanted(self, action: do.Rebuild) -> None:
-        if action.why == do.REQUESTED and is_cancelled(self.context.log.state, self.context.me):
+    def _require_wanted(self, *, is_requested: bool) -> None:
+        """Raise MySQLError if the reason for this attempt has gone while it was being prepared."""
+        if self._aborted:
+            raise MySQLError(self._aborted)
+        if is_requested and not self.clone_watch.is_marked and is_cancelled(self.context.log.state, self.context.me):
             raise MySQLError("the rebuild is cancelled")
 
     async def _near_donor(self, primary: str, epoch: int) -> str:
@@ -457,11 +466,13 @@ class Rebuilder:
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
             self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
         if clone_watch.donor and copy is Copy.NONE and not self.running and self._replicates():
-            self._tried_neighbour, self._failed_checks = False, 0
+            self._tried_neighbour, self._refusals = False, 0
             clone_watch.forget_attempts()
         why = clone_watch.is_futile(state.primary if confirmed and not clone_watch.replica_epoch else "", clone, now)
         if confirmed and clone_watch.running and 0 < clone_watch.replica_epoch != state.epoch:
             why = "the primary changes, and the donor may have writes that the next one lacks"
+        if why and not clone_watch.is_sent:
+            self._aborted, why = f"aborted: {why}", ""  # the attempt ends by itself, and mysqld is whole
         if confirmed and clone_watch.running and self._group_needs_report(state):
             why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
         if why:

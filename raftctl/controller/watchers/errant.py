@@ -65,13 +65,9 @@ class ErrantWatch(Watcher):
         self.pause_seconds = FIRST_SECONDS
         self.known = ERRANT.load(self._context.directory) or GTIDSet()
         self._told_at = float("-inf")
-        self._replicates = False
 
     def decided(self) -> None:
-        """Somebody may have written while it did not replicate."""
-        mysql, replicated = self._report.mysql, self._replicates
-        self._replicates = mysql is not None and mysql.state is MySQLState.REPLICA
-        if self._replicates and not replicated:
+        if self._mysqld.memory.errant_to_keep:
             self.poke()
 
     def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
@@ -80,6 +76,9 @@ class ErrantWatch(Watcher):
     async def check(self) -> None:
         self.pause_seconds = COMPARE_SECONDS
         state, mysql = self._context.log.state, self._report.mysql
+        if found := self._mysqld.memory.errant_to_keep:
+            await self._found(self.known | found, state.last_primary)
+            return
         if state.phase is not Phase.STEADY or mysql is None:
             return
         if state.primary == self._context.me and mysql.state is MySQLState.PRIMARY:  # after a start, `state` may be old
@@ -97,6 +96,8 @@ class ErrantWatch(Watcher):
         errant -= await self._mysqld.watcher(ErrantRepairWatch).among(errant)
         if self._context.log.state.version == state.version:
             await self._found(errant, state.primary)
+        else:
+            self.poke()
 
     async def _found(self, errant: GTIDSet, primary: str) -> None:
         if errant == self.known:

@@ -171,6 +171,7 @@ class Memory:
         self._pace = Pace()
         self._backoff = ActionBackoff()
         self._planned: tuple[do.Action, ...] = ()
+        self.errant_to_keep = GTIDSet()  # see `LocalPlan.keeps_errant`
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self._applier = stalled_applier()
@@ -222,6 +223,7 @@ class Memory:
         if seen is not None and not plan.actions:
             self._lock_wait = False  # no action needs the lock now
         self._planned = plan.actions
+        self.errant_to_keep = plan.errant if plan.keeps_errant else GTIDSet()
         self.report = self._make_report(state, probe, plan, context, known, now)
         self._note_movement(seen, known, now)
         return plan

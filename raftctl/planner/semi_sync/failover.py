@@ -119,7 +119,9 @@ def await_controller(state: ClusterState, view: ClusterView, diagnosis: Lost) ->
 
 
 def _failsafe_can_hold(state: ClusterState, witnesses: list[str]) -> bool:
-    """Whether writes can go on without a lease (rule R14). If the watchdog fences, the replicas stop hearing mysqld."""
+    """Whether writes can go on without a lease (rule R14).
+
+    If the watchdog fences after all, the replicas stop hearing mysqld, except where `offline_mode` spares them (R8)."""
     return state.phase is Phase.STEADY and state.required_acks > 0 and len(witnesses) >= state.source_acks
 
 

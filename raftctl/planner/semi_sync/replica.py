@@ -156,6 +156,8 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _stop_and_rebuild(state, me, seen, "its GTIDs were reset")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
+    if _is_blocked_by_errant(seen, context) and me not in state.sync_set and state.is_short_of_replicas():
+        return _stop_and_rebuild(state, me, seen, "its errant transactions stop replication, and writes wait for it")
     if discarding := _discard_unreadable(state, me, seen, context):
         return discarding
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
@@ -166,6 +168,11 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if not context.password_in_use:
         return _change_login(state, me, seen, context)
     return _or_leave(state, me, seen, _receive(state, me, seen, context), context)
+
+
+def _is_blocked_by_errant(seen: MySQLObservation, context: LocalContext) -> bool:
+    has_diverged = seen.channel is not None and seen.channel.applier_error_code in DIVERGED
+    return has_diverged and bool(context.errant & seen.gtid_executed)
 
 
 def _discard_unreadable(
@@ -307,7 +314,8 @@ def _mend(
     known = held | state.required_gtids | state.copied_gtids | context.errant
     only_here = seen.gtid_executed - known
     if only_here and only_here == only_here.restrict(seen.server_uuid) and has_stayed_a_replica(state, me):
-        only_here = GTIDSet()  # somebody wrote them here. It goes on, as if they were found while it replicates (R23)
+        # Somebody wrote them here. Once that is on record, it goes on as if they were found while it replicates (R23).
+        return LocalPlan(note="records its errant transactions", errant=only_here, keeps_errant=True)
     is_held = bool(seen.by_hand.delay_seconds) or me in state.drains
     if not seen.backlog <= known:
         # Outside the sync set, nobody has acknowledged these writes, and to apply them would cost a rebuild. Writes

@@ -82,6 +82,6 @@ def test_a_replica_that_returns_with_errant_transactions_waits_for_a_person(eith
     query(either.sandbox, primary, "CREATE DATABASE afterwards")
     either.wait(lambda _: either.executed(primary) <= either.executed(member), "it replicates")
     assert either.raftctl("switchover", "--to", member, "--yes").returncode == 1
-    assert not {"rebuild-started", "data-kept"} & kinds(either, count)
+    assert not {"rebuild-started", "data-kept", "grow-sync-set"} & kinds(either, count)
     assert either.raftctl("member", "rebuild", member, "--yes").returncode == 0
     either.wait_healthy()

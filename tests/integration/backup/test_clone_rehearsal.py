@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.restoring import rehearse_clone
+from raftctl.mysql.replication.clone import check_clone
 from tests.support.mysql_members import executed, start_members
 
 pytestmark = pytest.mark.mysql
@@ -17,9 +17,9 @@ def test_a_rehearsal_compares_the_servers_and_changes_nothing(mysqld_factory):
         recipient.execute("STOP REPLICA")
         before = executed(db2)
         donor.execute("CREATE DATABASE only_there")
-        rehearse_clone(recipient, db1.as_source_of(db2))
+        check_clone(recipient, db1.as_source_of(db2), timeout=60)
         donor.execute("SET GLOBAL character_set_server = latin1")
         with pytest.raises(MySQLError) as refused:
-            rehearse_clone(recipient, db1.as_source_of(db2))
+            check_clone(recipient, db1.as_source_of(db2), timeout=60)
     assert refused.value.code == 3868  # ER_CLONE_CONFIG
     assert executed(db2) == before

@@ -138,7 +138,9 @@ def test_a_server_with_other_transactions_than_planned_proves_nothing(route, mon
 def test_a_clone_that_cannot_begin_is_refused_before_writes_stop(site, monkeypatch):
     site.connect = contextlib.nullcontext
     monkeypatch.setattr(jobs, "_REHEARSAL_SECONDS", 0.0)
-    monkeypatch.setattr(restoring, "rehearse_clone", mock.Mock(side_effect=MySQLError("another CLONE runs")))
+    monkeypatch.setattr(
+        "raftctl.mysql.replication.clone.check_clone", mock.Mock(side_effect=MySQLError("another CLONE runs"))
+    )
     assert reason_of(jobs._rehearse, site, None) == "no-clone"
 
 

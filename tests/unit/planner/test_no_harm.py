@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cli.failovers import failovers_after
 from raftctl.cluster import commands as c
+from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Quorum, Terms
 from raftctl.cluster.request_bodies import RebuildRequest
@@ -62,6 +63,10 @@ def test_a_cancelled_rebuild_ends_and_can_be_requested_again():
     assert membership_rules.advance(REQUESTED, a_view(REQUESTED)) is None
     preparing = with_db2(REQUESTED, incomplete=True, prepares_rebuild=True)
     cancelled = applied(REQUESTED, plan_request(REQUESTED, preparing, CANCEL).command)
+    assert (accepts_rebuild(REQUESTED, "db2"), accepts_rebuild(cancelled, "db2")) == (True, False)
+    silent = a_view(cancelled, missing=["db2"])
+    assert [one.reason for one in plan_request(REQUESTED, silent, CANCEL)] == [Reason.NOT_REPORTING]
+    assert membership_rules.advance(cancelled, silent) is None
     assert membership_rules.advance(cancelled, preparing) is None, "that attempt may still erase"
     ended = applied(cancelled, membership_rules.advance(cancelled, a_view(cancelled)))
     assert (ended.rebuilds, last_rebuild(ended, {})) == ({}, ("", 0.0))
@@ -104,7 +109,16 @@ def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(history, erran
     off = a_semi_sync(replica_enabled=False, replica_status=False)
     seen = a_replica(executed=f"A:1-100,{errant}", channel=None, semi_sync=off)
     plan = decide_local(state, "db2", seen, a_context(primary_executed=gtids("A:1-100")))
-    assert (plan.rebuilds, do.StartReceiver() in plan.actions) == (is_rebuilt, not is_rebuilt)
+    assert (plan.rebuilds, plan.keeps_errant, plan.errant) == (is_rebuilt, not is_rebuilt, gtids(errant))
+    assert do.StartReceiver() not in plan.actions, "it could join the sync set before anybody knows"
+
+
+@pytest.mark.parametrize(("sync_set", "is_rebuilt"), [(("db1", "db3"), False), (("db1",), True)])
+def test_an_errant_replica_that_cannot_apply_is_rebuilt_if_writes_wait_for_it(sync_set, is_rebuilt):
+    off = a_semi_sync(replica_enabled=False, replica_status=False)
+    channel = a_channel(receiver="OFF", applier_running=False, applier_error_code=1062)
+    seen = a_replica(executed="A:1-100,B:1", channel=channel, semi_sync=off)
+    assert decide_local(a_state(sync_set=sync_set), "db2", seen, a_context(errant=gtids("B:1"))).rebuilds == is_rebuilt
 
 
 # --- the watchdog's proof (R14) ---
