@@ -200,7 +200,7 @@ class MemberRequest(Request):
             return name not in state.rebuilds and state.primary != name
 
         self.wait(has_ended, lambda state: state.primary != name, seconds, progress)
-        last = {entry.kind: entry for entry in self.cluster.history() if entry.member == name}
+        last = {entry.kind: entry for entry in self.cluster.history(DECISION_SECONDS) if entry.member == name}
         end, cancellation = last.get(Event.COMPLETE_REBUILD), last.get(Event.REBUILD_CANCELLED)
         return cancellation.why if cancellation and end and end.by == BY_CANCELLATION else None
 

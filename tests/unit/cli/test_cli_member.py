@@ -159,6 +159,7 @@ def test_a_rebuild_is_watched_to_its_end(ready, raftctl):
         return 200, {"applied": True, "index": 60}
 
     ready.everyone("POST /v1/members/rebuild", accept)
+    ready.everyone("GET /v1/history", (200, []))
     done = raftctl("member", "rebuild", "db3", "--yes", "-o", "json")
     assert done.returncode == 0, done.stderr
     told = json.loads(done.stdout)
