@@ -80,6 +80,6 @@ def test_what_a_release_cannot_apply_needs_a_later_cluster_version(version: str)
 @pytest.mark.parametrize("version", PEERS)
 def test_a_setting_that_a_release_lacks_needs_a_later_cluster_version(version: str) -> None:
     known = lines(version, "schema")
-    stored = {line.split()[0] for line in starting("stored", known)}
+    stored = {line.split()[0].removesuffix("{}") for line in starting("stored", known)}
     new = {name for name in Settings.__struct_fields__ if f"snapshot.settings.{name}" not in stored}
     assert new == {name for name, needed in SETTING_VERSIONS.items() if needed > number("cluster-version", known)}

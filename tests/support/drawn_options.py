@@ -200,7 +200,9 @@ class Drawn:
 
     @property
     def has_own_certificates(self) -> bool:
-        return any(name in _AT_INITIALIZE for name, _ in self.options[""])
+        """The sandbox also initializes anew if passwords expire, because root's is as old as its cached data."""
+        common = dict(self.options[""])
+        return bool(common.keys() & _AT_INITIALIZE) or common.get("default_password_lifetime", "0") != "0"
 
     def __str__(self) -> str:
         head = f"seed {self.seed}: engine {self.engine}, {self.past}, primary {self.primary}"
