@@ -100,8 +100,8 @@ def test_a_slow_restart_of_the_primarys_controller_causes_no_failover(stage: Sta
 def test_an_announced_restart_does_not_delay_the_failover_of_a_mysqld_that_dies(stage: Stage) -> None:
     old = stage.healthy_primary()
     stage.sandbox.stop(old, Target.CONTROLLER)
-    stage.sandbox.kill(old, Target.MYSQLD)
-    stage.wait(lambda now: now.primary not in (None, old), "another primary", timeout=ANNOUNCED_SECONDS / 2)
+    stage.sandbox.kill(old, Target.MYSQLD, restart=False)
+    wait_until(lambda: stage.status().primary not in (None, old), what="a failover", timeout=ANNOUNCED_SECONDS / 2)
 
 
 @pytest.mark.parametrize("by", ["watchdog", "controller"])

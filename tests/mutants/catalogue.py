@@ -541,7 +541,7 @@ MUTANTS += [
     Mutant(
         "R23: clone unchecked",
         "controller/mysqld/rebuilder.py",
-        "await self._ask_mysql(action, self.executor.check_clone, action.donor)",
+        "await self._ask_mysql(self.executor.check_clone, action.donor)",
         "pass",
         "tests/unit/controller/test_rebuilder.py",
     ),

@@ -293,10 +293,10 @@ class Rebuilder:
 
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure, goes_on = "", False
-        is_requested = action.why == do.REQUESTED or self.context.me in self.context.log.state.rebuilds
+        is_requested = self.context.me in self.context.log.state.rebuilds
         try:
             if not self.clone_watch.is_marked:  # before a working mysqld is killed or taken offline (rule R23)
-                await self._ask_mysql(action, self.executor.check_clone, action.donor)
+                await self._ask_mysql(self.executor.check_clone, action.donor)
             self._require_wanted(is_requested=is_requested)
             clearance = await self._clear(action.donor, epoch)
             if clearance is None:
@@ -306,7 +306,7 @@ class Rebuilder:
                 self.clone_watch.donor, self.clone_watch.replica_epoch, self._tried_neighbour = near, epoch, True
             self._require_wanted(is_requested=is_requested)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
-            await self._ask_mysql(action, self.executor.rebuild, self.clone_watch.donor, clearance)
+            await self._ask_mysql(self.executor.rebuild, self.clone_watch.donor, clearance)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
                 raise MySQLError(self._aborted)
         except (MySQLError, HostError, OSError) as error:
@@ -338,7 +338,7 @@ class Rebuilder:
             logger.info("cannot check a CLONE yet: %s", error)
         return ""
 
-    async def _ask_mysql(self, action: do.Rebuild, step: Callable[..., None], *arguments: object) -> None:
+    async def _ask_mysql(self, step: Callable[..., None], *arguments: object) -> None:
         """Check or run the CLONE. Raises MySQLError.
 
         If MySQL refuses a person's request for good, cancel it, so that this member replicates again."""
@@ -346,7 +346,7 @@ class Rebuilder:
         try:
             await self._act(step, *arguments)
         except MySQLError as error:
-            if action.why == do.REQUESTED and not self.clone_watch.is_marked and not is_donor_busy(error):
+            if not self.clone_watch.is_marked and not is_donor_busy(error):
                 self._refusals += 1
                 is_hopeless = isinstance(error, Mismatch) or self._refusals >= REFUSALS_MAX
                 if is_hopeless and may_cancel_itself(context.log.state, context.me, context.reports()):
@@ -465,7 +465,8 @@ class Rebuilder:
             took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
             why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
             self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
-        if clone_watch.donor and copy is Copy.NONE and not self.running and self._replicates():
+        has_tried = self._tried_neighbour or bool(clone_watch.donor)
+        if has_tried and copy is Copy.NONE and not self.running and self._replicates():
             self._tried_neighbour, self._refusals = False, 0
             clone_watch.forget_attempts()
         why = clone_watch.is_futile(state.primary if confirmed and not clone_watch.replica_epoch else "", clone, now)

@@ -331,7 +331,7 @@ def _join(state: ClusterState, me: str, seen: MySQLObservation, context: LocalCo
     if group.is_foreign and context.data is Data.WHOLE:
         return rebuild_from(primary, SECOND_GROUP)
     if context.data is Data.INCOMPLETE or state.rebuilds.get(me) == seen.server_uuid:
-        return LocalPlan((do.Rebuild(primary, INCOMPLETE if context.data is Data.INCOMPLETE else do.REQUESTED),))
+        return LocalPlan((do.Rebuild(primary, INCOMPLETE if context.data is Data.INCOMPLETE else "requested"),))
     if context.data is Data.UNVERIFIED:
         return LocalPlan(note="checks the cloned data")
     if seen.channel and seen.receiver_runs:

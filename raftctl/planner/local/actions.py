@@ -221,9 +221,6 @@ class Fence(Action, frozen=True):
     why: str
 
 
-REQUESTED = "requested"  # why a member is rebuilt that needs no copy for a reason of its own
-
-
 class Rebuild(Action, frozen=True):
     """Replace this member's data with a CLONE of the donor's, under a new server UUID.
 

@@ -142,7 +142,7 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if context.data is Data.UNVERIFIED:
         return LocalPlan(note="checks the cloned data")
     if state.rebuilds.get(me) == seen.server_uuid and me not in state.sync_set:
-        return _stop_and_rebuild(state, me, seen, do.REQUESTED)
+        return _stop_and_rebuild(state, me, seen, "requested")
     lost_writes = state.failover_cause == Cause.WRITES_LOST and state.previous_primary == me
     if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
         # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.

@@ -225,7 +225,7 @@ def test_each_correction_is_an_option_that_cures_its_row(mysqld_factory: MySQLFa
     run(server, "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'")
     before = facts_of(server)
     variables = {name.removeprefix("loose_").replace("slave_", "replica_") for name in harmful}
-    left_to_the_dba = {"transactions-visible"}  # `%=OFF` also turns off what no safety rule needs
+    left_to_the_dba = {"transactions-visible", "file-io-visible"}  # `%=OFF` also turns off what no safety rule needs
     assert names(server) == variables & before.variables.keys() | left_to_the_dba
     version = ServerVersion.parse(before.version)
     settings = member_settings(version=version, server_id=1, report_host="", report_port=1, admin_port=1)

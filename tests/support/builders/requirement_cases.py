@@ -119,6 +119,7 @@ CASES = [
     Case("thread-handling", {"thread_handling": "no-threads"}),
     Case("offline-mode", {"offline_mode": "ON"}),
     Case("sessions-visible", {"performance_schema_max_thread_instances": "1000", "max_connections": "2000"}),
+    Case("file-io-visible", {"not_measured": ("wait/io/file/sql/binlog",)}),
     Case("transactions-visible", {"not_recorded": ("events_transactions_current",)}),
     Case("init-file", {"init_file": "/etc/mysql/init.sql"}),
     Case("crash-like-shutdown", {"innodb_fast_shutdown": "2"}),

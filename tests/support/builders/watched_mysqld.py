@@ -5,6 +5,6 @@ from types import SimpleNamespace
 
 
 def a_mysqld(context, report=None, *, poke=lambda: None):
-    mysqld = SimpleNamespace(confirmed=True, memory=SimpleNamespace(report=report), poke=poke)
+    mysqld = SimpleNamespace(confirmed=True, memory=SimpleNamespace(report=report, errant_to_keep=None), poke=poke)
     mysqld.watcher = functools.cache(lambda kind: kind(context, mysqld))
     return mysqld

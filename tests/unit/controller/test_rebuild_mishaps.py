@@ -7,6 +7,7 @@ import contextlib
 import errno
 import json
 import os
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -120,6 +121,17 @@ async def test_the_wait_for_a_near_donor_ends_with_the_epoch(rebuilder, monkeypa
     monkeypatch.setattr(rebuilding, "near_donor", none_is_ready)
     assert await attempt(rebuilder)
     assert not rebuilder.executor.cloned
+
+
+async def test_a_change_of_primary_kills_no_mysqld_whose_clone_is_only_being_checked(rebuilder):
+    may_end, rebuilder.kill = threading.Event(), mock.Mock()
+    rebuilder.executor.check_clone = lambda _: may_end.wait(30)
+    attempting = asyncio.create_task(attempt(rebuilder))
+    await asyncio.sleep(0)
+    await rebuilder.watch(ProbeResult(1), None, a_state(primary="db3"), confirmed=True)
+    may_end.set()
+    assert "db3" in await attempting
+    assert (rebuilder.kill.called, rebuilder.executor.cloned) == (False, False)
 
 
 async def test_a_near_donor_gets_another_chance_once_the_member_has_replicated(rebuilder):

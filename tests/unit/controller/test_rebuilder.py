@@ -20,6 +20,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.messages import AskMember, decode
 from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, CloneWatch, Rebuilder
 from raftctl.errors import MySQLError
+from raftctl.member_files import clone_mark
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable
 from raftctl.mysql.binlog.saved import Saved
 from raftctl.mysql.replication.clone import Mismatch
@@ -240,8 +241,10 @@ async def test_a_copy_of_a_replica_ends_with_the_epoch_and_the_primary_comes_nex
     happened: asyncio.Queue[str] = asyncio.Queue()
 
     def clone(donor: str, _: object) -> None:
+        rebuilder.clone_watch.sending("")
         loop.call_soon_threadsafe(happened.put_nowait, donor)
         may_end.wait(10)
+        clone_mark.remove(tmp_path)  # as after each refusal
         raise MySQLError("refused")
 
     executor: Any = Executor(saved="B:1-3", left="")
@@ -287,6 +290,7 @@ async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: 
         clock=lambda: 0.0,
         log=SimpleNamespace(state=state),
         held_by=held_by or a_primary,
+        reports=dict,
         history=SimpleNamespace(add=lambda kind, *_, **__: executor.history.append(kind)),
     )
     ended: asyncio.Queue[str] = asyncio.Queue()

@@ -48,6 +48,9 @@ class Executor(ActionExecutor):
     def executed(self) -> tuple[GTIDSet, GTIDSet]:
         return gtids("A:1-201"), GTIDSet()
 
+    def check_clone(self, donor: str) -> None:
+        pass
+
     def rebuild(self, *_: object) -> None:
         """The CLONE changes nothing here, as after a failed attempt."""
 
