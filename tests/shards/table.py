@@ -47,6 +47,7 @@ SHARDS = (
         (
             *("e2e/group/*", "journeys/*", "containers/test_faults_on_hosts.py", "containers/test_hooks_on_hosts.py"),
             *("containers/test_membership_over_ssh.py", "containers/test_open_ports.py", "containers/test_adoption.py"),
+            "containers/test_package_updates.py",
         ),
     ),
     Shard(5, "option files that are drawn at random", ("e2e/operations/test_drawn_options.py",)),
