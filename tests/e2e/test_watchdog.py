@@ -17,6 +17,7 @@ import pytest
 from raftctl.cluster.state import HistoryEntry
 from raftctl.controller.mysqld_unit.pre_stop import pre_stop
 from raftctl.errors import MySQLError
+from raftctl.hosts.held_process import is_dying
 from raftctl.hosts.services import Unit
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.client import connect
@@ -83,10 +84,14 @@ def clients_of(stage: Stage, member: str) -> Iterator[SideClient]:
         yield client
 
 
-def wait_until_closed(stage: Stage, member: str) -> None:
-    """Wait until the member's mysqld itself refuses writes."""
+def wait_until_closed(stage: Stage, member: str, pid: int | None = None) -> None:
+    """Wait until the member's mysqld itself refuses writes, or its process `pid` has got SIGKILL.
+
+    A killed process runs no more, but keeps its sockets while one of its threads waits for a stalled disk."""
 
     def closed() -> bool:
+        if pid is not None and is_dying(pid):
+            return True
         try:
             with connect(stage.endpoint(member), connect_timeout=10.0, timeout=CALL_SECONDS) as conn:
                 return bool(conn.scalar("SELECT @@GLOBAL.super_read_only"))
@@ -139,10 +144,11 @@ def test_fencing_waits_for_no_log_and_no_service_manager(stage: Stage) -> None:
     with own_disk(stage, old, stage.sandbox.directory / old / "log") as disk:
         for mysqld_answers in (True, False):
             stage.make_primary(old)
+            mysqld = pid_of(stage, old, Unit.MYSQLD)
             with stage.writing() as writer, disk.stalled():
                 cut_off_without_controller(stage, old, mysqld_answers=mysqld_answers)
                 stage.wait(lambda s: other_is_primary(s, old), "another primary")
-                wait_until_closed(stage, old)
+                wait_until_closed(stage, old, mysqld)
                 assert writer.wait_for(20, 60), stage.story()
             stage.sandbox.heal()
             stage.wait_healthy()
