@@ -7,6 +7,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -35,7 +36,8 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ("failover.cooldown=1s",)  # the default timeouts: detection is the subject here
 
-WATCHDOG_MB_MAX = 25
+# The packages have Python 3.11. With the same modules loaded, 3.13 takes 2.5 MB more.
+WATCHDOG_MB_MAX = 25 if sys.version_info < (3, 13) else 27.5
 CONTROLLER_MB_MAX = 70
 CALL_SECONDS = 10.0
 
