@@ -102,14 +102,16 @@ def test_switchover(journey: Journey) -> None:
 def test_source(journey: Journey) -> None:
     with outside_source(journey.cluster.sandbox) as source:
         create_ledger(source, "moved")
-        source.sql("INSERT INTO moved.t (v) VALUES (-1)", "FLUSH BINARY LOGS")
-        source.sql("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")  # so only the copy can bring that row
+        can_copy = journey.cluster.wait_healthy().engine != "group"  # a running group cannot record a copy's GTIDs
+        if can_copy:
+            source.sql("INSERT INTO moved.t (v) VALUES (-1)", "FLUSH BINARY LOGS")
+            source.sql("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")  # so only the copy can bring that row
         add = f"source add old --defaults-file {source.defaults_file} --yes"
         with writing_to(source, "moved"):
-            journey.run(f"{add} --copy moved")
+            journey.run(f"{add} --copy moved" if can_copy else add)
             journey.run("source remove old --yes")
             assert journey.cluster.status().sources == ()
-            journey.run(f"{add} --database moved")
+            journey.run(f"{add} --database moved" if can_copy else add)
             assert journey.run_when_allowed("switchover --yes")["primary"] == wait_followed(journey.cluster, source)
         source.sql("SET GLOBAL super_read_only = ON")
         journey.run("source cutover old --yes")
