@@ -108,6 +108,7 @@ def test_a_conflict_is_reported_and_heals_with_the_row(stage: Stage, source: Out
 def test_a_blocked_applier_shows_lag_and_holds_up_no_switchover(stage: Stage, source: OutsideSource) -> None:
     old = stage.healthy_primary()
     pid = mysqld_pid(stage.sandbox, old)
+    stage.wait(lambda now: now.sources[0].lag_seconds == 0, "no earlier lag is reported any more")
     sql(stage, old, "XA START 'x'", "INSERT INTO shop.t VALUES (-2, 0)", "XA END 'x'", "XA PREPARE 'x'")
     source.sql("INSERT INTO shop.t VALUES (-2, 7)")
     stage.wait(lambda now: (now.sources[0].lag_seconds or 0) > 2, "the lag grows")
