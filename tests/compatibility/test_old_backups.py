@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtur
 IDS = "SELECT id FROM app.t"
 
 
-@pytest.mark.parametrize("version", ["1.2.0", "1.3.0"])
-def test_backups_of_an_earlier_release_restore_whole_and_go_on(tmp_path, version):
+@pytest.mark.parametrize(("version", "is_verified_when_made"), [("1.2.0", False), ("1.3.0", True)])
+def test_backups_of_an_earlier_release_restore_whole_and_go_on(tmp_path, version, is_verified_when_made):
     release = Release(version, tmp_path)
     settings = (f"--set={one}" for one in (*CALM, *sandbox_settings(tmp_path, is_quick=False)))
     with made_by(release, "--nodes", "2", "--witnesses", "1", *settings) as stage:
@@ -26,7 +26,7 @@ def test_backups_of_an_earlier_release_restore_whole_and_go_on(tmp_path, version
         mistake = write(stage, "DELETE FROM app.t")
         assert restored_into(stage, IDS, "--before-gtid", str(mistake)) == {1}
         (old,) = answer(stage, "backup", "list")["backups"]
-        assert not old["verified"]
+        assert old["verified"] is is_verified_when_made
 
         up(stage)
         write(stage, "INSERT INTO app.t VALUES (2)")
