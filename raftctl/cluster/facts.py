@@ -8,7 +8,7 @@ import msgspec
 
 from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
+from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.cluster.variables import Clientele, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
@@ -89,11 +89,13 @@ class Stall(msgspec.Struct, frozen=True):
     """Writes have begun on a mysqld, and none has finished for `seconds` (rule R18).
 
     `where`: `innodb` or `commit` if raftctl's own test hangs there too; `refused` if it gets an error; `lock` if the
-    writes wait for a global read lock or a locked table. `text`: what the sessions show."""
+    writes wait for a global read lock or a locked table. `text`: what the sessions show.
+    `of_logins`: instead, no new login has finished. `where` is then `login`, or `refused` if no member does better."""
 
     where: str
     seconds: float
     text: str
+    of_logins: bool = False
 
     @property
     def is_on_purpose(self) -> bool:
@@ -112,6 +114,10 @@ class PathFailure(msgspec.Struct, frozen=True):
     @property
     def is_about_account(self) -> bool:
         return self.code not in _NOT_THE_ACCOUNT
+
+    @property
+    def is_unanswered(self) -> bool:
+        return self.code in NO_ANSWER
 
 
 class MySQLFacts(msgspec.Struct, frozen=True):
@@ -372,3 +378,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     kept: tuple[Kept, ...] = ()
     still_seconds: float | None = None
     source_errors: dict[str, str] = {}  # by channel: why this member could not follow that source, "" if it could
+    copies: dict[str, tuple[str, ...]] = {}  # by member: the addresses of other machines that call in its name
+    own_disk: str = ""  # the controller's directory, and why it cannot write there
+    name_troubles: dict[str, str] = {}  # by host name: what is wrong with its lookup
+    mysqld_days_left: float | None = None  # until mysqld's certificate or an issuer expires

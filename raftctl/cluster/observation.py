@@ -90,6 +90,7 @@ class Channel(msgspec.Struct, frozen=True):
     heard_seconds: float | None = None
     source_user: str = ""
     is_in_transaction: bool = False
+    source_ip: str = ""  # MySQL's SOURCE_HOST, if the controller has put the member's host name into `source_host`
 
     @property
     def source(self) -> str:

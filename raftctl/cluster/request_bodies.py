@@ -33,10 +33,12 @@ class SwitchoverRequest(_Body, frozen=True):
 class FailoverRequest(_Body, frozen=True):
     """POST /v1/failover. Without a `target`, the best replica takes over.
 
-    `accept_data_loss`: go on even if the members that are left may lack acknowledged writes."""
+    `accept_data_loss`: go on even if the members that are left may lack acknowledged writes.
+    `even_if_healthy`: also replace a primary that raftctl judges to be well. Every other refusal stays."""
 
     target: _Name | None = None
     accept_data_loss: bool = False
+    even_if_healthy: bool = False
 
 
 class AddRequest(_Body, frozen=True):

@@ -39,6 +39,7 @@ from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.coordination.outside_fencing import OutsideFence
 from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.credentials import Certificates, SecretsFile
+from raftctl.controller.dependencies import NameWatch, OwnDiskWatch
 from raftctl.controller.fencing import own_endpoint
 from raftctl.controller.mysqld.clone_bandwidth import CloneBandwidth
 from raftctl.controller.mysqld.context import MysqldContext
@@ -51,10 +52,12 @@ from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.durable_file import sync_directory
 from raftctl.hosts.services import local_services
 from raftctl.member_files import incarnation, restore_mark
+from raftctl.member_files.addresses import load_addresses
 from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
@@ -93,6 +96,9 @@ class Node:
 
         self.log = ClusterLog(config.engine, clock=clock.now)
         self.known = KnownMembers(self._directory, config.peers, self._current.incarnation, self.log)
+        self._addresses = load_addresses(self._directory)
+        self._names = NameWatch(self._directory, self._addresses, lambda: self.members)
+        self._own_disk = OwnDiskWatch(self._directory)
         self.raft = self._make_raft()
         self.log.attach(self.raft)
         self.known.attach(self.raft)
@@ -134,6 +140,7 @@ class Node:
             state=lambda: self.log.state,
             current=self._current_state,
             ask=self.questions.fence_lost,
+            locate=self._addresses.locate,
             history=self.history,
         )
         self.log.listen(self._outside_fence.state_changed)
@@ -161,6 +168,7 @@ class Node:
             directory=incarnation.log_directory(self._directory, self._current.incarnation),
             listen=Address(*split_address(config.raft.listen)),
             peers=self.known.addresses,
+            addresses=self._addresses,
             uids=self.known.uids | {config.node: config.member.uid},
             apply=self.log.apply,
             take_snapshot=self.log.take_snapshot,
@@ -220,6 +228,8 @@ class Node:
             hears=lambda member: not self.leader.unheard((member,)),
             leader=lambda: self.raft.status().leader,
             cluster_id=self.config.cluster_id,
+            locate=self._addresses.locate,
+            is_copy=lambda: self.raft.is_copy,
             clock=clock.now,
         )
         reconciler = MysqldReconciler(context, lease=self.lease, returns=self._current.incarnation > incarnation.FIRST)
@@ -308,6 +318,7 @@ class Node:
             "confirming the state": self._confirm,
             "checking introduced hosts": partial(check_guests, self.known, self.raft),
         }
+        tasks |= {part.what: part.run for part in (self._names, self._own_disk)}
         if self.config.joins:
             tasks["introducing this host"] = partial(
                 introduce, self.name, self.known, self.raft, lambda: self.certificates.contexts.peers.client
@@ -506,6 +517,10 @@ class Node:
             source_errors=self.reconciler.watcher(SourceWatch).errors if self.reconciler else {},
             kept=self.reconciler.keeper.kept if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
+            copies=self.raft.copies,
+            own_disk=self._own_disk.trouble,
+            name_troubles=self._names.troubles,
+            mysqld_days_left=self.reconciler.watcher(CertificateWatch).days_left if self.reconciler else None,
         )
 
     def _password(self, user: str, uid: str = "") -> Secret:

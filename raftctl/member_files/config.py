@@ -92,6 +92,13 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     def member(self) -> Member:
         return self.peers[self.node]
 
+    @property
+    def member_here(self) -> Member:
+        """This member, as programs on its host call it. Its name needs DNS, and leads a copy to the real member."""
+        host, _, port = self.api.listen.rpartition(":")
+        is_everywhere = host == "0.0.0.0"  # noqa: S104 (nothing binds here)
+        return msgspec.structs.replace(self.member, api=f"127.0.0.1:{port}") if is_everywhere else self.member
+
 
 class Secrets(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The content of `secrets.json`. All MySQL passwords are derived from `mysql_key`."""

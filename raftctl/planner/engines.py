@@ -58,7 +58,14 @@ class EngineRules(MysqldRules, ForceRules, Protocol):
     ) -> BeginSwitchover | list[Refusal]: ...
 
     def request_failover(
-        self, state: ClusterState, view: ClusterView, *, target: str = "", by: str, accepts_loss: bool = False
+        self,
+        state: ClusterState,
+        view: ClusterView,
+        *,
+        target: str = "",
+        by: str,
+        accepts_loss: bool = False,
+        even_if_healthy: bool = False,
     ) -> BeginFailover | BeginSwitchover | list[Refusal]: ...
 
     def steps_of_change(self, state: ClusterState, change: BeginSwitchover | BeginFailover) -> tuple[str, ...]: ...

@@ -321,7 +321,7 @@ def _excluded_that_answer(
 def _hears(rules: ForceRules, survivor: SurvivorProbe, member: Member) -> str:
     if survivor.facts is not None and member.name in survivor.facts.connected:
         return "hears its controller"
-    return rules.hears_mysqld(survivor.mysql, member.mysql) if survivor.mysql and member.mysql else ""
+    return rules.hears_mysqld(survivor.named(survivor.mysql), member.mysql) if survivor.mysql and member.mysql else ""
 
 
 def _data_are_usable(survey: _Survey) -> Iterable[ForceRefusal]:

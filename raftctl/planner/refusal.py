@@ -11,6 +11,7 @@ import msgspec
 
 from raftctl.cluster.state import ClusterState, Pause, Phase
 
+OVERRULE = "if applications cannot use the primary, add --even-if-healthy"
 START_AFRESH: Final = (
     ". If its data are damaged, move its data directory aside, start mysqld on a new one, and run `raftctl bootstrap`"
 )

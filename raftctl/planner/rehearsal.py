@@ -27,6 +27,12 @@ def lasting_failures(state: ClusterState, reports: Mapping[str, MemberReport], s
     return {m: failure for m, failure in failures(state, reports, source).items() if failure.lasts}
 
 
+def unanswered_by(reports: Mapping[str, MemberReport], server: str) -> list[str]:
+    """Return the other members whose logins the mysqld of `server` does not answer."""
+    paths = {name: report.failed_paths.get(server) for name, report in reports.items() if name != server}
+    return sorted(name for name, failure in paths.items() if failure and failure.is_unanswered)
+
+
 def failures_in(state: ClusterState, view: ClusterView, source: str) -> dict[str, str]:
     """Like `lasting_failures`, for the members that report. Each has a whole sentence."""
     reports = {m: report for m in state.data_members if (report := view.report(state, m))}

@@ -87,7 +87,14 @@ def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequ
                 (loss, "the failover goes on"),
             )
         return [Refusal(Reason.CHANGE_UNDER_WAY, "a failover is in progress"), *verdict.refusals]
-    change = rules.request_failover(state, trusted, target=request.target or "", by=by, accepts_loss=accepts)
+    change = rules.request_failover(
+        state,
+        trusted,
+        target=request.target or "",
+        by=by,
+        accepts_loss=accepts,
+        even_if_healthy=request.even_if_healthy,
+    )
     if isinstance(change, list):
         return change
     steps = rules.steps_of_change(state, change)

@@ -18,6 +18,14 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
     mysql_error: str = ""
     host_error: str = ""  # why the SSH connection failed
 
+    def named(self, seen: MySQLObservation) -> MySQLObservation:
+        """Return `seen` with its source's host name. mysqld itself may know only the IP address."""
+        told = self.facts.report.observation if self.facts else None
+        if seen.channel and told and told.channel and told.channel.source_ip == seen.channel.source_host:
+            channel = msgspec.structs.replace(seen.channel, source_host=told.channel.source_host)
+            return msgspec.structs.replace(seen, channel=channel)
+        return seen
+
     @property
     def is_half_copied(self) -> bool:
         """Whether an unfinished CLONE left this member without usable data."""

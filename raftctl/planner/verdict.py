@@ -116,6 +116,8 @@ def _lost(state: ClusterState, view: ClusterView, report: MemberReport) -> Lost 
         return Lost(Cause.MYSQLD_UNRESPONSIVE, why, mysql.disk_waits_seconds)
     if (stall := mysql.stall) and has_stalled(stall, in_group=state.engine.traits.elects_primary):
         why = f"no write has finished on {name} for {STALL_SECONDS:g} s"
+        if stall.of_logins:
+            why = f"no login has finished on {name} for {stall.seconds:.0f} s"
         return Lost(Cause.MYSQLD_UNRESPONSIVE, why, stall.seconds)
     return None
 

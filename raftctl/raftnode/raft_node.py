@@ -35,6 +35,7 @@ from raftctl.consensus.types import (
     Snapshot,
 )
 from raftctl.errors import RaftctlError
+from raftctl.raftnode.addresses import AddressBook
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.transport import RENEWED, REPLACED, Address, PeerTransport, TLSContexts
 from raftctl.raftnode.waiting import ProposalLost, Proposals, Reads
@@ -109,6 +110,7 @@ class RaftNode:
     rng: random.Random = dataclasses.field(default_factory=random.Random)  # for timeouts and back-off, not secrets
     uids: dataclasses.InitVar[Mapping[str, str] | None] = None
     branch: str = ""
+    addresses: AddressBook | None = None
     on_fatal: Callable[[BaseException], NoReturn] = end_process
 
     def __post_init__(self, tls: TLSContexts, peers: Mapping[str, Address], uids: Mapping[str, str] | None) -> None:
@@ -130,6 +132,7 @@ class RaftNode:
             on_event=self.on_event,
             on_superseded=self._superseded,
             settled=self._settled,
+            addresses=self.addresses,
             rng=self.rng,
         )
         self._proposals = Proposals()
@@ -289,6 +292,14 @@ class RaftNode:
         The primary may accept writes only for a limited time after this contact (rule R7). Raises NotLeader."""
         self._let_a_stale_leader_step_down()
         return self._raft.quorum_contact(self.clock())
+
+    @property
+    def copies(self) -> dict[str, tuple[str, ...]]:
+        return self._transport.copies
+
+    @property
+    def is_copy(self) -> bool:
+        return self._transport.is_copy
 
     def status(self) -> RaftStatus:
         """Return what this node knows now.

@@ -2,7 +2,7 @@
 
 In each pair, the node with the smaller id *dials*: it opens the connection, and retries after a pause if that fails.
 The node with the larger id only *knocks*, for example when it starts: it connects, identifies itself and disconnects.
-The knock tells the first node to dial at once.
+The knock tells the first node to dial at once, and shows which process is at that node's address (`instances.py`).
 
 Both directions share the connection, so a peer is either connected or not. Sharing also halves the number of packets,
 because replies carry TCP's acknowledgements.
@@ -19,14 +19,17 @@ import socket
 import ssl
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
 from raftctl.listener import CLOSE_SECONDS, Listener
-from raftctl.raftnode.connection import EOF, RESET, PeerAddress, PeerConnection
+from raftctl.raftnode.addresses import AddressBook, HostAddress
+from raftctl.raftnode.connection import EOF, RESET, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
+from raftctl.raftnode.instances import Instances, Refusals, one_more
 from raftctl.raftnode.wire import (
     AcceptorHandshake,
     DiallerHandshake,
@@ -72,10 +75,11 @@ class TLSContexts(NamedTuple):
 
 
 class _Peer:
-    def __init__(self, node_id: str, address: Address, uid: str) -> None:
+    def __init__(self, node_id: str, address: Address, uid: str, ip: HostAddress) -> None:
         self.node_id = node_id
         self.address = address
-        self.ip = PeerAddress(address.host)
+        self.ip = ip
+        self.instances = Instances()
         self.subject = Subject(node_id, uid)  # the subject that the peer's certificate must have
         self.connection: PeerConnection | None = None
         self.hung_up_at: float | None = None
@@ -123,7 +127,11 @@ class PeerTransport:
         uids: Mapping[str, str] | None = None,
         branch: str = "",
         settled: Callable[[str], Awaitable[None]] = lambda _peer: asyncio.sleep(0),
+        addresses: AddressBook | None = None,
     ) -> None:
+        self._addresses = addresses or AddressBook()
+        self._own_ip = self._addresses.of(peers.get(node_id, listen).host)
+        self._called_a_copy: Refusals | None = None
         uids = uids or {}
         self._settled = settled
         self._me = Identity(cluster_id, incarnation, node_id, secrets.token_bytes(8), uids.get(node_id, ""), branch)
@@ -138,7 +146,9 @@ class PeerTransport:
         self._tls = tls
         self._dead_after = dead_after
         self._peers = {
-            peer: _Peer(peer, address, uids.get(peer, "")) for peer, address in peers.items() if peer != node_id
+            peer: _Peer(peer, address, uids.get(peer, ""), self._addresses.of(address.host))
+            for peer, address in peers.items()
+            if peer != node_id
         }
         self._connections: weakref.WeakSet[PeerConnection] = weakref.WeakSet()  # including failed attempts
         self._listener: Listener | None = None
@@ -190,6 +200,18 @@ class PeerTransport:
         now = asyncio.get_running_loop().time()
         return {p.node_id: now - p.hung_up_at for p in self._peers.values() if p.hung_up_at is not None}
 
+    @property
+    def copies(self) -> dict[str, tuple[str, ...]]:
+        """By peer, the addresses of the other machines that call in its name."""
+        now = asyncio.get_running_loop().time()
+        return {name: hosts for name, peer in self._peers.items() if (hosts := peer.instances.copies(now))}
+
+    @property
+    def is_copy(self) -> bool:
+        """Whether the peers keep refusing this process, because another one answers at its address."""
+        refusals = self._called_a_copy
+        return refusals is not None and not self.connected and refusals.lasts(asyncio.get_running_loop().time())
+
     def send(self, peer_id: str, message: PeerMessage) -> bool:
         """Send at the end of this iteration of the event loop.
 
@@ -226,7 +248,9 @@ class PeerTransport:
                 self._forget(peer)
         for node_id, address in wanted.items():
             if node_id not in self._peers:
-                self._peers[node_id] = peer = _Peer(node_id, address, uids.get(node_id, ""))
+                self._peers[node_id] = peer = _Peer(
+                    node_id, address, uids.get(node_id, ""), self._addresses.of(address.host)
+                )
                 if self._listener is not None:
                     self._begin_dialling(peer)
 
@@ -275,40 +299,48 @@ class PeerTransport:
         while self._later is None:
             if peer.connection is None:
                 peer.knocked.clear()
-                try:
-                    await self._dial(peer)
-                except ssl.SSLCertVerificationError as error:
-                    detail = f"{peer.node_id}: {why_not_accepted(error)}"
-                    self._report(
-                        NodeEventKind.CONNECTION_REFUSED,
-                        peer.address.host,
-                        detail,
-                        reason=PeerRefusal.CERTIFICATE,
-                    )
-                except (OSError, TimeoutError, UnicodeError):  # UnicodeError: the configured host name is invalid
-                    pass
+                await self._call(peer)
                 peer.asked.set()
             if peer.connection is not None:
                 backoff.reset()
+                if peer.instances.at_address is None:  # it has called first
+                    await self._call(peer)
                 await peer.disconnected.wait()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(backoff.failed() * self._rng.uniform(0.5, 1.0)):
                     await peer.knocked.wait()
 
-    async def _dial(self, peer: _Peer) -> None:
-        """Try to connect once. Returns when the handshake has succeeded or failed."""
-        ended = asyncio.Event()
+    async def _call(self, peer: _Peer) -> None:
+        """Dial or knock once, at each address that the peer may have."""
+        with contextlib.suppress(TimeoutError):
+            for host in await peer.ip.candidates():
+                try:
+                    if await self._dial(peer, host):
+                        return
+                except ssl.SSLCertVerificationError as error:
+                    detail = f"{peer.node_id}: {why_not_accepted(error)}"
+                    kind = NodeEventKind.CONNECTION_REFUSED
+                    self._report(kind, peer.address.host, detail, reason=PeerRefusal.CERTIFICATE)
+                except OSError:
+                    pass
+        peer.instances.at_address = None
+
+    async def _dial(self, peer: _Peer, host: str) -> bool:
+        """Return whether the peer answers at `host`. Raises OSError."""
+        ended, handshake = asyncio.Event(), DiallerHandshake(me=self._me, peer=peer.subject)
 
         def opened(connection: PeerConnection) -> None:
+            self._found(peer, host, handshake.answered)
             self._opened(connection)
             ended.set()
 
         def closed(connection: PeerConnection, reason: str) -> None:
+            if handshake.answered and connection.peer is None:
+                self._found(peer, host, handshake.answered)
             self._closed(connection, reason, peer.address.host)
             ended.set()
 
-        host = await peer.ip.get()
-        connection = self._connection(DiallerHandshake(me=self._me, peer=peer.subject), opened, closed)
+        connection = self._connection(handshake, opened, closed)
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT):
                 await asyncio.get_running_loop().create_connection(
@@ -323,6 +355,14 @@ class PeerTransport:
             connection.abort("not-connected")
             raise
         await ended.wait()
+        return bool(handshake.answered)
+
+    def _found(self, peer: _Peer, host: str, instance: bytes) -> None:
+        """Record which process answers at the peer's address. A connection to another one ends."""
+        if peer.connection is not None and not peer.is_connected_to(instance):
+            self._lost(peer, RESTARTED)
+        peer.instances.at_address = instance
+        peer.ip.reached(host)
 
     # --- accepting ------------------------------------------------------------------------------------
 
@@ -330,8 +370,16 @@ class PeerTransport:
         def closed(connection: PeerConnection, reason: str) -> None:
             self._closed(connection, reason, host)
 
-        handshake = AcceptorHandshake(me=self._me, is_peer=self._is_peer, later=self._later)
+        objection = partial(self._objection, host)
+        handshake = AcceptorHandshake(me=self._me, is_peer=self._is_peer, later=self._later, objection=objection)
         return self._connection(handshake, self._opened, closed)
+
+    def _objection(self, host: str, caller: Identity) -> PeerRefusal | None:
+        peer, now = self._peers[caller.node_id], asyncio.get_running_loop().time()
+        reason = peer.instances.objection(caller.instance, host, now, is_from_address=peer.ip.is_usual(host))
+        if reason is not None and peer.instances.is_new(caller.instance):
+            peer.knocked.set()  # look at once who is at the address now
+        return reason
 
     def _not_accepted(self, host: str, error: OSError) -> None:
         if not host:
@@ -371,7 +419,10 @@ class PeerTransport:
         peer = self._peers.get(identity.node_id)
         if peer is None or not self._is_peer(identity.subject):  # that has changed during the handshake
             connection.abort("no-longer-a-peer")
-        elif connection.dialled != self._dials(peer.node_id):
+            return
+        if not connection.dialled:
+            self._own_ip.reached(connection.own_host)
+        if connection.dialled != self._dials(peer.node_id):
             connection.close("knock")
             if not connection.dialled:
                 self._knocked(peer, identity.instance)
@@ -395,6 +446,8 @@ class PeerTransport:
         assert connection is not None
         connection.abort(reason)
         peer.hung_up_at = asyncio.get_running_loop().time() if reason in (EOF, RESET) else None
+        peer.instances.at_address = None
+        peer.ip.left()
         peer.connected.clear()
         peer.disconnected.set()
         self._on_disconnected(peer.node_id, reason)
@@ -412,6 +465,8 @@ class PeerTransport:
             self._report(kind, host, str(connection.failure), reason=connection.failure.reason)
             if isinstance(connection.failure, Refused):
                 self._heed(connection.failure)
+            if by_peer and connection.failure.reason is PeerRefusal.DUPLICATE:
+                self._called_a_copy = one_more(self._called_a_copy, host, asyncio.get_running_loop().time())
         peer = self._peers.get(connection.peer.node_id) if connection.peer is not None else None
         if peer is not None and peer.connection is connection:
             self._lost(peer, reason)
@@ -436,6 +491,8 @@ class PeerTransport:
         if peer.connection is not None:
             self._lost(peer, "no-longer-a-peer")
         del self._peers[peer.node_id]
+        if peer.ip not in (self._own_ip, *(other.ip for other in self._peers.values())):
+            self._addresses.forget(peer.address.host)
 
     def _report(self, kind: NodeEventKind, host: str, detail: str, *, reason: str = "") -> None:
         """Report each (host, reason) at most once a minute, to prevent log flooding."""

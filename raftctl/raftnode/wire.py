@@ -4,7 +4,7 @@ Each side sends one hello, then frames of messages.
 
     dialler                            acceptor
       Hello(identity)   ------>
-                        <------   Hello(identity)   or   Refused(reason, incarnation, branch)
+                        <------   Hello(identity)   or   Refused(reason, incarnation, branch, instance)
       frames            <----->   frames
 
 Mutual TLS keeps all traffic secret and unchanged. The *dialler*, which opens the connection, checks that the other
@@ -40,6 +40,8 @@ class PeerRefusal(enum.StrEnum):
     NEWER_INCARNATION = "newer-incarnation"  # the node that refuses missed a `force-members`
     OTHER_BRANCH = "other-branch"  # the nodes follow different `force-members` runs with the same incarnation
     UNKNOWN_PEER = "unknown-peer"
+    DUPLICATE = "duplicate-member"  # another process answers at the member's address (rule R24)
+    NOT_AT_ADDRESS = "not-at-its-address"  # the caller is somewhere else, and nobody answers at the member's address
     MALFORMED = "malformed"
     OVERSIZED = "oversized-frame"
     SLOW = "handshake-timeout"
@@ -116,6 +118,8 @@ class _Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     reason: str
     incarnation: int  # the incarnation of the node that refuses
     branch: str  # the branch of the node that refuses
+    # Without it, two members that both call from another address than their own would refuse each other for ever.
+    instance: bytes = b""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -130,6 +134,7 @@ class DiallerHandshake:
 
     dialled: Final = True
     protocol: int | None = None  # agreed on in `answer`
+    answered = b""  # the instance that has accepted or refused the hello, if it tells
 
     def __init__(self, *, me: Identity, peer: Subject) -> None:
         self._me = me
@@ -147,6 +152,7 @@ class DiallerHandshake:
         Return the bytes to send next (always empty) and the peer's identity."""
         reply = _decode(body, _Hello | _Refused)
         if isinstance(reply, _Refused):
+            self.answered = reply.instance
             raise Refused(
                 _reason(reply.reason),
                 f"node {self._peer.name!r}",
@@ -156,7 +162,7 @@ class DiallerHandshake:
             )
         if (reason := _objection(self._me, reply, self._peer)) is not None:
             raise Refused(reason, _whose(self._peer, reply.identity.subject))
-        self.protocol = reply.protocol
+        self.protocol, self.answered = reply.protocol, reply.identity.instance
         return b"", reply.identity
 
 
@@ -164,14 +170,22 @@ class AcceptorHandshake:
     """The handshake on the side that accepted the connection.
 
     The constructor takes a callback `is_peer`. It says whether a certificate belongs to a member of the cluster.
-    `later`: this node's identity in a later incarnation that it has heard of. It tells those who have not."""
+    `later`: this node's identity in a later incarnation that it has heard of. It tells those who have not.
+    `objection` says why a caller with a member's certificate is not that member."""
 
     dialled: Final = False
     protocol: int | None = None  # agreed on in `answer`
 
-    def __init__(self, *, me: Identity, is_peer: Callable[[Subject], bool], later: Identity | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        me: Identity,
+        is_peer: Callable[[Subject], bool],
+        later: Identity | None = None,
+        objection: Callable[[Identity], PeerRefusal | None] = lambda _caller: None,
+    ) -> None:
         self._me, self._later = me, later
-        self._is_peer = is_peer
+        self._is_peer, self._objection = is_peer, objection
         self._certified: Subject | None = None
 
     def begin(self, certified: Subject | None) -> bytes:
@@ -188,8 +202,9 @@ class AcceptorHandshake:
         reason = _objection(me, hello, self._certified)
         if reason is None and not self._is_peer(hello.identity.subject):
             reason = PeerRefusal.UNKNOWN_PEER
+        reason = reason or self._objection(hello.identity)
         if reason is not None:
-            reply = frame(_encode(_Refused(reason, me.incarnation, me.branch)))
+            reply = frame(_encode(_Refused(reason, me.incarnation, me.branch, me.instance)))
             refused = Refused(reason, _whose(self._certified, hello.identity.subject), reply=reply)
             if reason is PeerRefusal.NEWER_INCARNATION and self._is_peer(hello.identity.subject):
                 refused.incarnation, refused.branch = hello.identity.incarnation, hello.identity.branch

@@ -196,14 +196,26 @@ class IssueCode(enum.StrEnum):
     WRITES_STALLED = Entry(
         "writes-stalled",
         meaning="writes have begun on the primary, and none has finished for 5 s. raftctl's own test write hangs or "
-        "fails too, or they wait for a global read lock or a locked table",
+        "fails too, or they wait for a global read lock or a locked table. Also if new logins hang",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         stops_writes=True,
         advice="look at SHOW PROCESSLIST on {member}, and end what holds the writes up. Unless that is a lock or a "
-        "setting, raftctl replaces the primary after 20 s, if automatic failover is on",
+        "setting, raftctl replaces the primary within a minute, if automatic failover is on",
         begun="no write finishes on the primary {member}",
         ended="writes finish again",
+    )
+    PRIMARY_BUSY = Entry(
+        "primary-busy",
+        meaning="the primary works, but has not answered raftctl for a minute, or new logins hang meanwhile. raftctl "
+        "waits for a large commit, but for no more than 10 minutes",
+        severity=Severity.CRITICAL,
+        topics=(Topic.PRIMARY,),
+        hinders_writes=True,
+        advice="look for a large commit on {member}, and an account change behind it. If you cannot wait, run "
+        "`raftctl failover --even-if-healthy`",
+        begun="the primary {member} is too busy to answer",
+        ended="the primary answers again",
     )
     PRIMARY_SLOW = Entry(
         "primary-slow",
@@ -593,10 +605,11 @@ class IssueCode(enum.StrEnum):
     )
     DISK_FULL = Entry(
         "disk-full",
-        meaning="mysqld waits for space. A primary is replaced after 5 s",
+        meaning="mysqld waits for space, and a primary is replaced after 5 s. Or the controller cannot write in its "
+        "own directory: it ends when its Raft log must grow, and cannot prepare a former primary's return",
         topics=(Topic.REPLICATION,),
         hinders_writes=True,
-        advice="free some space there: mysqld then continues by itself",
+        advice="free some space there: the member then continues by itself",
         manual="Its message waits a few seconds longer than others, until it is known whether commits wait too",
         blocks_return=True,
         urgency=Urgency.URGENT,
@@ -640,6 +653,27 @@ class IssueCode(enum.StrEnum):
         hinders_writes=True,
         advice="end idle sessions, or raise max_connections",
     )
+    DUPLICATE_MEMBER = Entry(
+        "duplicate-member",
+        meaning="another machine has this member's certificate, for example a copy of its virtual machine. It does not "
+        "vote, replicate or take the VIP",
+        topics=(Topic.CONTROLLERS,),
+        is_advisory=True,
+        advice="shut that machine down, or uninstall raftctl there. Leave the real {member} as it is",
+        manual="If it is the real member, which calls from a second address, open its Raft port to the others. If it "
+        "is to replace the member, run `raftctl member remove NAME`, then `raftctl member add NAME`",
+        urgency=Urgency.URGENT,
+        begun="another machine claims to be {member}",
+    )
+    NAME_SERVICE = Entry(
+        "name-service",
+        meaning="a member's host name does not resolve, or not to the address at which the member was found",
+        topics=(Topic.CONTROLLERS,),
+        is_advisory=True,
+        advice="repair DNS or /etc/hosts. Until then, the members use the last known addresses",
+        begun="the name service fails",
+        ended="the name service works again",
+    )
     CERTIFICATE_EXPIRES = Entry(
         "certificate-expires",
         meaning="a certificate has less than 90 days left, or has expired",
@@ -649,7 +683,7 @@ class IssueCode(enum.StrEnum):
     )
     MYSQLD_CERTIFICATE = Entry(
         "mysqld-certificate",
-        meaning="replicas cannot verify mysqld's certificate",
+        meaning="replicas cannot verify mysqld's certificate, or it expires within 30 days",
         topics=(Topic.REPLICATION,),
         manual="renew it, and run `ALTER INSTANCE RELOAD TLS`. If MySQL made it itself, delete `ca.pem`, "
         "`server-cert.pem` and `server-key.pem` in the data directory, and restart mysqld. The replicas accept the "

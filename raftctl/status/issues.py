@@ -22,6 +22,7 @@ from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Pha
 from raftctl.cluster.zones import commits_leave_zone, is_zoned
 from raftctl.planner.estimates import about
 from raftctl.planner.rehearsal import describe_path
+from raftctl.status.dependencies import dependency_issues
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
 from raftctl.status.verdicts import Verdicts, verdict_issues
@@ -53,8 +54,9 @@ def find_issues(
         *_writable_issues(rows),
         *_authority_issue(rows),
         *(_cluster_issues(state, rows, evidence.heard) if state and is_known else ()),
-        *verdict_issues(state, verdicts),
+        *verdict_issues(evidence, verdicts),
         *(issue for row in rows for issue in _member_issues(evidence, row)),
+        *dependency_issues(facts),
         *_vip_issues(state, facts),
         *_data_issues(state, facts),
         *_path_issues(state, facts),
@@ -306,7 +308,7 @@ def _data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -
         return
     report = facts[state.primary].report
     if (stall := report.stall) and stall.seconds >= STALLED_SECONDS:
-        text = f"no write has finished for {stall.seconds:.0f} s: {stall.text}"
+        text = f"no {'login' if stall.of_logins else 'write'} has finished for {stall.seconds:.0f} s: {stall.text}"
         yield Issue(IssueCode.WRITES_STALLED, state.primary, text)
     if report.unreplicated:
         rebuilds = ", then ".join(f"`raftctl member rebuild {m}`" for m in state.data_members if m != state.primary)

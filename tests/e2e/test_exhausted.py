@@ -267,6 +267,7 @@ def test_a_primarys_controller_without_space_hands_over_to_another_host(stage: S
         stage.make_primary(member)
         with stage.writing() as writer:
             with disk.full():
+                stage.wait(lambda s: says_full(s, member), "status says that the disk is full")
                 decide_much(stage, log)
                 stage.wait_new_primary(member)
                 assert writer.wait_for(20, 60), stage.story()

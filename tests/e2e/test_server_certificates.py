@@ -15,7 +15,8 @@ from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.sessions import end_sessions_of
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
-from tests.support.builders.server_certificates import LONG_AGO, install, new_pair
+from tests.support.as_root import roles, sql
+from tests.support.builders.server_certificates import LONG_AGO, install, new_issuer, new_pair, write
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
@@ -109,3 +110,11 @@ def test_an_expired_certificate_is_told_and_stops_nothing(stage: Stage) -> None:
             assert writer.wait_for(50, SECONDS), stage.story()
         stage.wait_healthy()
     stage.verify(writer)
+
+
+def test_status_warns_before_a_certificate_expires(stage: Stage, tmp_path: Path) -> None:
+    _, (member, _) = roles(stage)
+    for days, expected in ((10, {"mysqld-certificate"}), (100, set())):
+        settings = write(tmp_path, new_issuer("server", days=days)).items()
+        sql(stage, member, *(f"SET GLOBAL {name} = '{file}'" for name, file in settings), "ALTER INSTANCE RELOAD TLS")
+        stage.wait(lambda s, expected=expected: {one.code for one in s.issues} == expected, f"the issues are {expected}")

@@ -60,6 +60,9 @@ def add_logs(report: pytest.TestReport) -> None:
     found += map(_read, _running)
     directory = KEPT / re.sub(r"[^\w.-]+", "-", f"{report.nodeid.rpartition('/')[2]:.200}-{report.when}")
     shutil.rmtree(directory, ignore_errors=True)
+    if any(found):  # pytest prints this only when the whole run has ended
+        directory.mkdir(parents=True)
+        (directory / "failure").write_text(report.longreprtext, errors="replace")
     for number, logs in enumerate(found, start=1):
         for name, text in logs.items():
             path = directory / str(number) / name

@@ -115,6 +115,10 @@ def failover(
         bool,
         typer.Option("--accept-data-loss", help="Go on even if acknowledged writes are lost. The plan names them."),
     ] = False,
+    even_if_healthy: Annotated[
+        bool,
+        typer.Option("--even-if-healthy", help="Also replace a primary that raftctl judges to be well or only busy."),
+    ] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
@@ -126,7 +130,7 @@ def failover(
     """
     from raftctl.cluster.request_bodies import FailoverRequest
 
-    body = FailoverRequest(target=to, accept_data_loss=accept_data_loss)
+    body = FailoverRequest(target=to, accept_data_loss=accept_data_loss, even_if_healthy=even_if_healthy)
     _change(options, "failover", body, dry_run=dry_run, yes=yes)
 
 

@@ -56,6 +56,7 @@ class OutsideFence:
     current: Callable[[float], Awaitable[ClusterState]]
     ask: Callable[[str, int], Awaitable[tuple[str, bool]]]
     history: History
+    locate: Callable[[str], tuple[str, int]] = split_address
 
     def state_changed(self, before: ClusterState, after: ClusterState) -> None:
         """When a failover begins, fence the old primary if its controller seems down."""
@@ -119,7 +120,7 @@ class OutsideFence:
         server = state.certificates.get(member.name)
         if server is None:
             return "the certificate of its mysqld is not known", False
-        host, port = split_address(member.mysql)
+        host, port = self.locate(member.mysql)
         there = Endpoint(user=FENCER_USER, password=self.password, host=host, port=port, tls=expect(server))
         try:
             with connect(there, connect_timeout=CONNECT_SECONDS, timeout=READ_ONLY_SECONDS) as conn:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from raftctl.client.api import split_address
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList
@@ -46,4 +47,6 @@ class MysqldContext:
     hears: Callable[[str], bool] = lambda _: False  # whether that member's reports arrive
     leader: Callable[[], str] = str  # the Raft leader, "" if none is known
     cluster_id: str = ""  # never the same for two clusters
+    locate: Callable[[str], tuple[str, int]] = split_address  # a member's host and port, if possible without DNS
+    is_copy: Callable[[], bool] = lambda: False  # another machine is this member (rule R24)
     clock: Callable[[], float] = time.monotonic

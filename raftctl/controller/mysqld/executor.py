@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import ClusterState, Member, MemberRole
@@ -463,7 +462,7 @@ class ActionExecutor:
             raise MySQLError(f"{', '.join(sorted(gone))} is no longer a member")
         address = members[member].mysql
         assert address is not None, f"{member} runs no MySQL"
-        host, port = split_address(address)
+        host, port = self._context.locate(address)
         return Source(
             host=host,
             port=port,

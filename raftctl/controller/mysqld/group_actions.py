@@ -14,10 +14,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.client.api import split_address
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import FENCER_USER
+from raftctl.cluster.names import FENCER_USER, join_address
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -130,7 +129,7 @@ class GroupActions:
         state, old = self._context.log.state, self._context.log.state.previous_primary
         if not state.sources or self._context.hears(old) or old not in state.certificates:
             return
-        host, port = split_address(state.members[old].mysql or "")
+        host, port = self._context.locate(state.members[old].mysql or "")
         password, tls = self._context.password(FENCER_USER, ""), expect(state.certificates[old])
         there = Endpoint(user=FENCER_USER, password=password, host=host, port=port, tls=tls)
         with connect(there, connect_timeout=CHANNELS_SECONDS, timeout=CHANNELS_SECONDS) as conn:
@@ -170,6 +169,8 @@ class GroupActions:
         if unknown := missing_certificates(state):
             raise MySQLError(f"the certificate of mysqld on {', '.join(unknown)} is not known yet")
         addresses = group_addresses(state)
+        if not state.xcom_addresses:  # the group's one thread would wait for DNS whenever it calls a lost member
+            addresses = {name: join_address(*self._context.locate(address)) for name, address in addresses.items()}
         own = addresses.pop(me)
         seeds = sorted(addresses, key=lambda name: name != state.primary)  # another one might be in a second group
         settings = plugin.GroupSettings(

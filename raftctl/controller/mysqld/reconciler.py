@@ -26,6 +26,7 @@ from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.observer import DeathWatch, Observer
 from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
+from raftctl.controller.mysqld.source_names import needs_name_service, with_source_name
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
@@ -44,6 +45,7 @@ from raftctl.controller.watchers.fitness import FitnessWatch
 from raftctl.controller.watchers.flow_control import FlowControlWatch
 from raftctl.controller.watchers.gauges import GaugeWatch
 from raftctl.controller.watchers.kept_data import KeptDataWatch
+from raftctl.controller.watchers.logins import LoginWatch
 from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.relaxed import RelaxedWatch
@@ -94,6 +96,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     CertificateWatch,
     FitnessWatch,
     ProgressWatch,
+    LoginWatch,
     RehearsalWatch,
     high_water.HighWaterWatch,
     KeptDataWatch,
@@ -342,6 +345,7 @@ class MysqldReconciler:
 
         def probe() -> tuple[ProbeResult, CloneProgress | None]:
             found = self.observer.probe(with_clone=self._clone_watch.is_marked)
+            found = with_source_name(self._context, found)
             return record.judged(found, confirmed=self.confirmed, may_hold_writes=may_hold), self.observer.clone
 
         loop = asyncio.get_running_loop()
@@ -356,13 +360,15 @@ class MysqldReconciler:
     ) -> Circumstances:
         for watcher in self.watchers.values():
             known = watcher.add_facts(known, probe)
+        has_login = self._executor.login_in_use(self._log.state.source_of(self._context.me))
         waited = self.watcher(pulse.PulseWatch).pulse()
         return msgspec.structs.replace(
             known,
             incomplete=copy is Copy.INCOMPLETE,
             unverified=copy is Copy.UNVERIFIED,
             reports=self._context.reports(),
-            password_in_use=self._executor.login_in_use(self._log.state.source_of(self._context.me)),
+            password_in_use=has_login and not needs_name_service(self._context, probe),
+            is_copy=self._context.is_copy(),
             rebuilding=self._rebuilder.running,
             unanswered_seconds=waited.stalled_seconds if waited else self.observer.unanswered_seconds,
             saved=newest(self._context.directory / pre_start_protocol.SAVED),

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl import tls
-from raftctl.client.api import ApiClient, CallError, split_address
+from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.group import members_needed, present_members
 from raftctl.cluster.group_view import GroupState, GroupView
@@ -30,6 +30,7 @@ from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.held_process import MysqldKiller
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.services import Unit, local_services
+from raftctl.member_files.addresses import load_addresses
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
@@ -38,6 +39,7 @@ from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.group import plugin
 from raftctl.mysql.observe.probe import observe
 from raftctl.planner.refusal import Reason
+from raftctl.raftnode.addresses import AddressBook
 from raftctl.waiting import Deadline, Patience, retry, wait_until
 
 CALL_SECONDS: Final = 2.0
@@ -100,7 +102,7 @@ class _PlannedStop:
 
     def switch_over(self, deadline: Deadline) -> str:
         """Make another member primary and wait for it. Raises RaftctlError if that fails."""
-        me, member = self._config.node, self._config.member
+        me, member = self._config.node, self._config.member_here
         state = self._state = self._facts().state
         if state.primary and state.primary != me:
             return f"{state.primary} is the primary: nothing to do"
@@ -132,7 +134,7 @@ class _PlannedStop:
 
         def is_released() -> bool:
             try:
-                self._api.post({self._config.node: self._config.member}, "/v1/pre-stop", {}, CALL_SECONDS)
+                self._api.post({self._config.node: self._config.member_here}, "/v1/pre-stop", {}, CALL_SECONDS)
             except RaftctlError as error:
                 return not (isinstance(error, RefusedError) and error.reason == Reason.CHANGE_UNDER_WAY)
             return False  # it has become the primary meanwhile, and hands over
@@ -142,7 +144,7 @@ class _PlannedStop:
 
     def _facts(self) -> MemberFacts:
         try:
-            return self._api.get(self._config.member, "/v1/member", CALL_SECONDS, MemberFacts)
+            return self._api.get(self._config.member_here, "/v1/member", CALL_SECONDS, MemberFacts)
         except CallError as error:
             raise RaftctlError(f"the controller does not answer ({error})") from None
 
@@ -177,7 +179,9 @@ class _PlannedStop:
         with contextlib.suppress(RaftctlError):
             self._state = self._facts().state  # a switchover may have changed it
         password = load_secrets(self._config.secrets_file).password(FENCER_USER)
-        return _stop_writes(self._state, self._config.node, self._endpoint, password)
+        return _stop_writes(
+            self._state, self._config.node, self._endpoint, password, load_addresses(self._config.directory)
+        )
 
     def close(self) -> Fenced | None:
         """Make sure that mysqld accepts no more writes. Raises HostError.
@@ -245,7 +249,7 @@ def primaries_to_close(state: ClusterState, me: str, group: GroupView) -> list[s
     return [name for name in state.data_members if name != me and state.members[name].mysql in primaries]
 
 
-def _stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: Password) -> str:
+def _stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: Password, book: AddressBook) -> str:
     """Make the primary read-only if it needs this member (`strict`). Return what was done, "" if nothing.
 
     The primary's controller does that too, but only after the member has left. It also allows writes again."""
@@ -258,7 +262,7 @@ def _stop_writes(state: ClusterState, me: str, own: Endpoint, fencer_password: P
     for name in primaries_to_close(state, me, group):
         if (certificate := state.certificates.get(name)) is None:
             continue
-        host, port = split_address(state.members[name].mysql or "")
+        host, port = book.locate(state.members[name].mysql or "")
         there = Endpoint(user=FENCER_USER, password=fencer_password, host=host, port=port, tls=expect(certificate))
         try:
             with connect(there, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:

@@ -8,11 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.state import Member, MemberRole
 from raftctl.controller.coordination.known_members import MembersFile
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.services import START_SECONDS_MAX, Unit, local_services
+from raftctl.member_files.addresses import load_addresses
 from raftctl.member_files.config import ControllerConfig
 from raftctl.waiting import Deadline
 
@@ -26,6 +26,7 @@ class Surroundings:
     def __init__(self, config: ControllerConfig) -> None:
         self._config = config
         self._services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
+        self._locate = load_addresses(config.directory).locate
         self._up: set[str] = set()
         self._first_controller: tuple[int, Deadline] | None = None
 
@@ -52,10 +53,10 @@ class Surroundings:
 
     def _is_up(self, member: Member) -> bool:
         """Whether the member's controller or mysqld accepts a connection. A refusal may come from a firewall."""
-        refusal = _connect(member.raft)
+        refusal = _connect(self._locate(member.raft))
         if isinstance(refusal, ConnectionRefusedError) and member.mysql:
             # Ask mysqld only once: it blocks a host after max_connect_errors connections without a login.
-            return member.name in self._up or _connect(member.mysql) is None
+            return member.name in self._up or _connect(self._locate(member.mysql)) is None
         return refusal is None
 
     def _controller_starts(self) -> bool:
@@ -70,9 +71,9 @@ class Surroundings:
         return pid == first and not deadline.has_passed
 
 
-def _connect(address: str) -> OSError | None:
+def _connect(address: tuple[str, int]) -> OSError | None:
     try:
-        socket.create_connection(split_address(address), timeout=CONNECT_SECONDS).close()
+        socket.create_connection(address, timeout=CONNECT_SECONDS).close()
     except OSError as error:
         return error
     return None

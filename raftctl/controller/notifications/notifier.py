@@ -89,7 +89,7 @@ class Notifier:
             tasks.create_task(self._keep_marks())
             while True:
                 await rest(ROUND_SECONDS)
-                if self._node.started:
+                if self._node.started and not self._node.raft.is_copy:
                     await self._round()
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:

@@ -11,11 +11,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member
 from raftctl.cluster.vip import IPAddress
 from raftctl.cluster.vitals import Gauge, Part
+from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.controller.watchers.disk import write_block
@@ -105,7 +105,7 @@ class GaugeWatch(Watcher):
     def _of_links(self, members: Mapping[str, Member], seconds: float) -> Samples:
         """All TCP connections to a member's host count. One that delivers nothing is broken or idle, not slow."""
         if (wanted := (members, self._sampled_at // _NAMES_SECONDS)) != self._resolved:
-            self._peers, self._resolved = _peers_of(self._context.me, members), wanted
+            self._peers, self._resolved = _peers_of(self._context, members), wanted
         sockets = tcp_sockets.connections_with(self._peers)
         before, self._traffic = self._traffic, {one.kernel_id: one.traffic for one in sockets if one.traffic}
         used: dict[str, list[Traffic]] = {}
@@ -123,11 +123,11 @@ class GaugeWatch(Watcher):
                 yield Part.ROUND_TRIP, peer, Sample(best.round_trip_seconds, rate, usual=best.least_round_trip_seconds)
 
 
-def _peers_of(me: str, members: Mapping[str, Member]) -> dict[IPAddress, str]:
+def _peers_of(context: MysqldContext, members: Mapping[str, Member]) -> dict[IPAddress, str]:
     """Return the other members by their addresses. No link leads to one on this host."""
-    found = {}
+    me, found = context.me, {}
     for member in sorted(members.values(), key=lambda member: member.name == me):
-        for host in {split_address(address)[0] for address in (member.raft, member.mysql) if address}:
+        for host in {context.locate(address)[0] for address in (member.raft, member.mysql) if address}:
             with contextlib.suppress(OSError, ValueError):
                 for *_, address in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM):
                     found[tcp_sockets.plain(str(address[0]).partition("%")[0])] = member.name

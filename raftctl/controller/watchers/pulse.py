@@ -10,19 +10,23 @@ import math
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from raftctl.client.api import split_address
 from raftctl.cluster.vitals import Pulse
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.disk import DiskWatch
+from raftctl.controller.watchers.logins import LoginWatch
 from raftctl.hosts import tcp_sockets
 from raftctl.hosts.held_process import cpu_ns
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.observe.files import redo_files
+from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
-from raftctl.planner.verdict import is_worth_waiting
+from raftctl.planner.verdict import BUSY_SECONDS, is_worth_waiting
 
 LOOK_SECONDS: Final = 0.1
 _SIGNS_SECONDS: Final = 0.5
@@ -47,7 +51,14 @@ class PulseWatch(Watcher):
             return None
         now, pid = self._context.clock(), self._mysqld.observer.pid
         self._wait.note_cpu(cpu_ns(pid) if pid else None, now)
-        return self._wait.pulse(now)
+        return self._with_logins(self._wait.pulse(now))
+
+    def _with_logins(self, pulse: Pulse) -> Pulse:
+        """While the probe waits, no report tells of hanging logins. So other work stops counting instead."""
+        stall = self._mysqld.watcher(LoginWatch).stall
+        if stall and has_stalled(stall, in_group=False) and self._context.log.state.is_failover_automatic:
+            return msgspec.structs.replace(pulse, still_seconds=max(pulse.still_seconds, stall.seconds))
+        return pulse
 
     def is_busy(self) -> bool:
         """Whether the missing answer says nothing against mysqld. Thread-safe."""
@@ -71,6 +82,8 @@ class PulseWatch(Watcher):
         """A disk that hangs holds up only this task."""
         with contextlib.suppress(OSError, BinlogError):
             wait.note_signs(await in_own_thread(self._signs), self._context.clock())
+            if self._mysqld.observer.unanswered_seconds >= BUSY_SECONDS:
+                self._mysqld.watcher(LoginWatch).logins.excuse(wait.bulk_until)
         await asyncio.sleep(_SIGNS_SECONDS)
 
     def _signs(self) -> Signs:

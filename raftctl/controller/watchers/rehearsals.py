@@ -14,7 +14,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.client.api import split_address
 from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
@@ -38,6 +37,7 @@ from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log, surely_serves
 from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.verdict import BUSY_SECONDS
 from raftctl.planner.view import UP_STATES
 
 ROUND_SECONDS: Final = 15.0
@@ -130,7 +130,9 @@ class RehearsalWatch(Watcher):
         if own is None or own.observation is None or own.state not in UP_STATES:
             return []
         others = [m for m in state.data_members if m != me and m in state.certificates and self._context.hears(m)]
-        return [me, *(m for m in others if (mysql := reports[m].mysql) and mysql.state in _SETTLED)]
+        settled = {m for m in others if (mysql := reports[m].mysql) and mysql.state in _SETTLED}
+        unanswering = {m for m in others if m == state.primary and reports[m].unanswered_seconds >= BUSY_SECONDS}
+        return [me, *(m for m in others if m in settled | unanswering)]
 
     def _is_due(self, source: str) -> bool:
         now, at = self._context.clock(), self._tried_at.get(source, float("-inf"))
@@ -213,7 +215,7 @@ class RehearsalWatch(Watcher):
 
     def _log_in(self, state: ClusterState, server: str, user: str) -> Connection:
         uids = remote_users({name: member.uid for name, member in state.members.items()})
-        host, port = split_address(state.members[server].mysql or "")
+        host, port = self._context.locate(state.members[server].mysql or "")
         password = self._context.password(user, uids[user])
         endpoint = Endpoint(
             user=user, password=password, host=host, port=port, tls=trusting(state.certificates[server])

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
+import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
@@ -24,7 +25,7 @@ from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.member_files.config import load, load_secrets
 from raftctl.mysql.accounts import replication_user
-from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate
+from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate, read_expiry
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.observe.files import ServerFiles, server_files
 from raftctl.planner.group.settings import AUTHORITIES
@@ -142,7 +143,12 @@ class CertificateWatch(Watcher):
     def set_up(self) -> None:
         context = self._context
         self.authorities = AuthorityFiles(lambda: remembered(context.directory), lambda: context.log.state.certificates)
+        self._expiry: tuple[ServerCertificate, float] | None = None
         context.log.listen(self._state_changed)
+
+    @property
+    def days_left(self) -> float | None:
+        return round((self._expiry[1] - time.time()) / 86_400, 2) if self._expiry else None
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         if after.primary == self._context.me != before.primary:
@@ -161,6 +167,9 @@ class CertificateWatch(Watcher):
             )
             if shown != known:
                 await self._context.ask_leader(ShowCertificate(shown))
+            if self._expiry is None or self._expiry[0] != shown:
+                at = await self._in_thread(lambda: read_expiry(self._context.endpoint, timeout=_CALL_SECONDS))
+                self._expiry = shown, at
         except MySQLError as error:  # continue: the other members' CA files are needed even if mysqld does not answer
             logger.info("cannot read mysqld's certificate: %s", error)
         await self._in_thread(self.authorities.keep_all)

@@ -34,6 +34,12 @@ def read_certificate(own: Endpoint, known: ServerCertificate | None, *, timeout:
     return shown if _verified(own, shown, timeout=timeout) else ServerCertificate(certificate)
 
 
+def read_expiry(own: Endpoint, *, timeout: float) -> float:
+    """Return when the local mysqld's certificate or an issuer expires, in seconds since 1970. Raises MySQLError."""
+    with _connect(own, unverified_tls(), timeout=timeout) as conn:
+        return conn.certificates_expire_at()
+
+
 def expect(server: ServerCertificate) -> ssl.SSLContext:
     """Return a TLS context that accepts only this server's certificate, even if it has expired."""
     context = _Expecting(ssl.PROTOCOL_TLS_CLIENT)

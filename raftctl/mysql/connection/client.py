@@ -268,6 +268,11 @@ class Connection:
         shown = self._session._sock._sslobj.get_unverified_chain()  # public from Python 3.13 on
         return tuple(ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in shown)
 
+    def certificates_expire_at(self) -> float:
+        """Return when the first of `server_certificates` expires, in seconds since 1970."""
+        shown = self._session._sock._sslobj.get_unverified_chain()
+        return min(ssl.cert_time_to_seconds(certificate.get_info()["notAfter"]) for certificate in shown)
+
     def hang_up(self) -> None:
         """Make the running call fail. Unlike all other methods, this one is for another thread."""
         if (sock := self._session._sock) is not None:

@@ -28,6 +28,16 @@ SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
 FROM performance_schema.processlist
 WHERE (COMMAND IN ('Query', 'Execute', 'Killed') OR INFO = '{EMPTY_TRANSACTION}') AND USER <> 'system user'
 """  # noqa: S608 (only constants)
+# A wait for a lock is somebody's choice, and one in a commit has rules of its own.
+_IN_INIT_CONNECT: Final = """
+WITH sessions AS (
+  SELECT USER, ID, TIME, STATE,
+         (LOCATE(NULLIF(CAST(INFO AS BINARY), ''), CAST(@@init_connect AS BINARY)) > 0) IS TRUE AS is_inside
+  FROM performance_schema.processlist)
+SELECT ID AS id
+FROM sessions JOIN (SELECT USER, MAX(IF(is_inside, 0, ID)) AS last_through FROM sessions GROUP BY USER) u USING (USER)
+WHERE ID > last_through AND TIME >= 1 AND STATE NOT REGEXP ' lock$|commit|ACK'
+"""
 _LOCK_HOLDERS: Final = """
 SELECT GROUP_CONCAT(PROCESSLIST_ID, ' (', PROCESSLIST_USER, '@', PROCESSLIST_HOST, ')' SEPARATOR ', ')
 FROM performance_schema.threads WHERE THREAD_ID IN (
@@ -38,6 +48,11 @@ FROM performance_schema.threads WHERE THREAD_ID IN (
 def count_sessions(conn: Connection) -> Row:
     """Return the fields of `planner.local.stalls.Sessions`."""
     return conn.query(_SESSIONS, (ADMIN_USER,) * _SESSIONS.count("%s"))[0]
+
+
+def stuck_in_init_connect(conn: Connection) -> set[int]:
+    """Return the sessions that hang in `init_connect`, unless a later one of their account has got through."""
+    return {row["id"] for row in conn.query(_IN_INIT_CONNECT)} if conn.scalar("SELECT @@init_connect <> ''") else set()
 
 
 def commits_finish(conn: Connection, gtids: GTIDSet) -> bool:

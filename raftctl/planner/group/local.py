@@ -141,7 +141,7 @@ def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context
     may_end = context.group.closure is Closure.HELD or not seen.read_only or group.reachable > 2
     if _has_stalled(context) and may_end and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
-        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because commits hang in the group")
+        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because commits or logins hang")
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
         return LocalPlan((do.LeaveGroup(),), note="leaves the group")

@@ -12,7 +12,7 @@ from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
 from raftctl.planner.member_changes import switchover_target
 from raftctl.planner.plans import Start
-from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
+from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
 
 
@@ -121,24 +121,31 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
 
 
 def request_failover(
-    state: ClusterState, view: ClusterView, *, target: str = "", by: str, accepts_loss: bool = False
+    state: ClusterState,
+    view: ClusterView,
+    *,
+    target: str = "",
+    by: str,
+    accepts_loss: bool = False,
+    even_if_healthy: bool = False,
 ) -> BeginFailover | BeginSwitchover | list[Refusal]:
     """Handle `raftctl failover`: begin to bootstrap a failed group again.
 
     This works even if automatic failover is off. It is refused while the group can commit and elect its own primary.
-    Exception: a primary that works without its controller is replaced by a switchover."""
+    Exception: with `even_if_healthy`, or if the primary works without its controller, the group elects another one."""
     del accepts_loss  # a loss shows only when all members have left the group
     if refusal := not_now(state):
         return [refusal]
     groups = group_views(state, view)
-    if _is_unattended(state, view, groups):
+    works = any(group.has_majority for group in groups.values())
+    if _is_unattended(state, view, groups) or (works and even_if_healthy):
         return request_switchover(state, view, target=target, by=by)
     if target:
         text = "raftctl itself chooses a member with all transactions to restart the group: omit --to"
         return [Refusal(Reason.NO_TARGET, text, target)]
-    if any(group.has_majority for group in groups.values()):
+    if works:
         text = "the group works, and replaces a lost primary by itself: use `raftctl switchover`"
-        return [Refusal(Reason.PRIMARY_HEALTHY, text, state.primary)]
+        return [Refusal(Reason.PRIMARY_HEALTHY, text, state.primary, OVERRULE)]
     if missing := silent_members(state, view, groups):
         return [Refusal(Reason.NOT_REPORTING, explain_missing(state, view, missing))]
     return BeginFailover(based_on=state.version, cause=Cause.REQUESTED, why=f"requested by {by}", by=by)

@@ -103,6 +103,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     relaxed: bool = False
     silent: frozenset[str] = frozenset()  # their `reports` are out of date
 
+    is_copy: bool = False  # the other controllers have found another machine at this member's address
     killed: bool = False
     rebuilding: bool = False
     disk_full: str = ""
@@ -240,6 +241,9 @@ class Memory:
         self, state: ClusterState, seen: MySQLObservation, context: LocalContext, known: Circumstances, now: float
     ) -> LocalPlan:
         """Return the engine's plan, with what both engines add to it."""
+        if known.is_copy and seen.is_read_only:  # it has the real member's account and UUID (rule R24)
+            stop = (do.StopReceiver(),) if seen.receiver_runs else ()
+            return LocalPlan(stop, note=f"does not replicate: another machine is {self._me}")
         rules = self._rules(state.engine)
         plan = rules.decide_local(state, self._me, seen, context)
         plan = amend(plan, state, seen, rules.describe(state, self._me, seen), context, known.findings)

@@ -21,6 +21,7 @@ JOIN_SECONDS_MAX: Final = 120.0
 STALL_SECONDS: Final = 20.0  # a primary on which no write finishes for this long has failed (rule R18)
 STALLED_GROUP_SECONDS: Final = 60.0  # the same for commits in a group, which also wait while others purge binary logs
 HANGING_SECONDS: Final = 30.0  # wait this long for a mysqld that does not answer: it may still serve clients
+STALLED_LOGINS_SECONDS: Final = HANGING_SECONDS  # its old connections may, too
 CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything becomes writable within this time
 JOINED_SECONDS: Final = 10.0  # a member that has been online for this time has joined successfully
 SYNC_BYTES_PER_SECOND: Final = 20e6  # a disk that works is at least so fast
@@ -171,6 +172,8 @@ class JoinBackoff(Backoff):
 
 def has_stalled(stall: Stall, *, in_group: bool) -> bool:
     limit = STALLED_GROUP_SECONDS if in_group and stall.where == "commit" else STALL_SECONDS
+    if stall.of_logins:
+        limit = STALLED_LOGINS_SECONDS
     return stall.seconds >= limit and not stall.is_on_purpose
 
 

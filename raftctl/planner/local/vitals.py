@@ -12,6 +12,8 @@ from raftctl.planner.local.stalls import Stopwatch, synced_by
 
 UNCOMMITTED_SECONDS: Final = 40.0  # so long other work counts without a commit. A hung server still writes checkpoints
 SENT_BYTES_MIN: Final = 256 << 10  # heartbeats need minutes for so much
+BUSY_SECONDS_MAX: Final = 580.0  # later work does not count, so a busy server is given up after 10 minutes
+BULK_BYTES: Final = 4 << 20  # so much shows a large commit, and not a heartbeat
 
 WINDOW_SECONDS: Final = 14.0
 SAMPLES_MIN: Final = 3
@@ -33,10 +35,14 @@ class Signs(NamedTuple):
 
 
 class ProbeWait:
-    """Follows mysqld from the moment at which it left a probe unanswered."""
+    """Follows mysqld from the moment at which it left a probe unanswered.
+
+    `bulk_until`: until then, it was writing, syncing or sending a large commit."""
 
     def __init__(self, began: float) -> None:
-        self._ran_at = self._moved_at = self._committed_at = began
+        self._ran_at = self._moved_at = self._committed_at = self._began = began
+        self.bulk_until = -math.inf
+        self._bulk_bytes = 0
         self._cpu_ns: int | None = None
         self._signs: Signs | None = None
         self._work = Pulse(0, 0).work
@@ -62,9 +68,13 @@ class ProbeWait:
         elif signs != before and now - self._committed_at < UNCOMMITTED_SECONDS:
             self._work = "it writes its redo log" if signs.statements == before.statements else "it answers slowly"
             self._moved_at = max(self._moved_at, now)
+        self._bulk_bytes += max(grown, signs.sent_bytes - before.sent_bytes, 0)
+        if self._bulk_bytes >= BULK_BYTES:
+            self.bulk_until, self._bulk_bytes = self._moved_at, 0
 
     def pulse(self, now: float) -> Pulse:
-        return Pulse(now - self._ran_at, max(0.0, now - self._moved_at), self._work)
+        moved_at = min(self._moved_at, self._began + BUSY_SECONDS_MAX)
+        return Pulse(now - self._ran_at, max(0.0, now - moved_at), self._work)
 
 
 class Sample(NamedTuple):

@@ -21,7 +21,7 @@ from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.member_changes import switchover_target, too_busy
-from raftctl.planner.refusal import Reason, Refusal, not_now, unknown_target
+from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
 from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.failover import await_controller
@@ -97,7 +97,13 @@ def _follows_at_once(state: ClusterState, view: ClusterView, member: str) -> boo
 
 
 def request_failover(
-    state: ClusterState, view: ClusterView, *, target: str = "", by: str, accepts_loss: bool = False
+    state: ClusterState,
+    view: ClusterView,
+    *,
+    target: str = "",
+    by: str,
+    accepts_loss: bool = False,
+    even_if_healthy: bool = False,
 ) -> BeginFailover | list[Refusal]:
     """Begin the failover that an operator requests, or say why not.
 
@@ -113,8 +119,10 @@ def request_failover(
         text = f"{target} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
     diagnosis = diagnose(state, view, state.primary)
-    if diagnosis is None and _serves(state, view) and not view.keeps_crashing(state.primary):
-        return [Refusal(Reason.PRIMARY_HEALTHY, f"{state.primary} is healthy: use `raftctl switchover`", state.primary)]
+    is_healthy = diagnosis is None and _serves(state, view) and not view.keeps_crashing(state.primary)
+    if is_healthy and not even_if_healthy:
+        text = f"{state.primary} is healthy: use `raftctl switchover`"
+        return [Refusal(Reason.PRIMARY_HEALTHY, text, state.primary, OVERRULE)]
     proves_its_end = accepts_loss and view.up(state, state.primary) is not None
     if not proves_its_end and (refusal := infeasible(state, view)):
         return [refusal]

@@ -26,7 +26,7 @@ def new_pair(name: str, *, issuer: KeyPair | None = None, age: dt.timedelta = dt
     return KeyPair(own.certificate + issuer.certificate, own.key)
 
 
-def new_issuer(name: str, by: KeyPair | None = None, *, key_ids: bool = False) -> KeyPair:
+def new_issuer(name: str, by: KeyPair | None = None, *, key_ids: bool = False, days: int = 100) -> KeyPair:
     """Create a CA, or one below `by`."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -38,7 +38,7 @@ def new_issuer(name: str, by: KeyPair | None = None, *, key_ids: bool = False) -
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=1))
-        .not_valid_after(now + dt.timedelta(days=100))
+        .not_valid_after(now + dt.timedelta(days=days))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     )
     signer = serialization.load_pem_private_key(by.key, password=None) if by else key

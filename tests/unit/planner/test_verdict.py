@@ -75,9 +75,9 @@ def test_a_primary_that_neither_answers_nor_sends_heartbeats(pulse, mysql, word)
         pytest.param(int, lambda t: Signs("b.1", 10**9 * (t > 0)), 71, id="syncs a gigabyte"),
         pytest.param(int, lambda t: Signs(statements=t // 13), 59, id="a storm of queries"),
         pytest.param(int, lambda t: Signs(f"b.{min(t, 60)}", 10**8), 85, id="hangs after many commits"),
-        pytest.param(int, lambda t: Signs("b.1", 300 * t), None, id="commits"),
-        pytest.param(int, lambda t: Signs(f"b.{t}", 300), None, id="rotates"),
-        pytest.param(int, lambda t: Signs(sent_bytes=100_000 * t), None, id="sends over a thin link"),
+        pytest.param(int, lambda t: Signs("b.1", 300 * t), 600, id="commits"),
+        pytest.param(int, lambda t: Signs(f"b.{t}", 300), 600, id="rotates"),
+        pytest.param(int, lambda t: Signs(sent_bytes=100_000 * t), 600, id="sends over a thin link"),
         pytest.param(lambda t: min(t, 5), lambda t: Signs("b.1", 10**9 * (t > 0)), 7, id="freezes in a large commit"),
     ],
 )

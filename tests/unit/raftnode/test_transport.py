@@ -23,6 +23,8 @@ import pytest
 
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, bundle
 from raftctl.listener import PLACES
+from raftctl.raftnode import addresses as host_addresses
+from raftctl.raftnode import instances
 from raftctl.raftnode.connection import MAX_MESSAGE_BYTES
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.transport import Address, PeerTransport, TLSContexts
@@ -560,3 +562,51 @@ async def test_two_forced_memberships_with_the_same_number_refuse_each_other(sta
     for node in nodes:
         await until(lambda node=node: "other-branch" in [event.detail["reason"] for event in node.events])
     assert (later, nodes[0].history, nodes[1].history) == ([], [], [])
+
+
+def apart(*names: str) -> dict[str, Address]:
+    """Each listens at an address of its own, while all calls come from 127.0.0.1."""
+    return {name: Address(f"127.0.0.{n}", one.port) for n, (name, one) in enumerate(addresses(*names).items(), 2)}
+
+
+@pytest.mark.parametrize("places", [addresses, apart])
+@pytest.mark.parametrize(("copied", "other"), [("db1", "db2"), ("db2", "db1")])
+async def test_a_copy_is_refused_also_while_the_member_is_away(start, monkeypatch, places, copied, other):
+    monkeypatch.setattr(instances, "LASTING_SECONDS", 0.3)
+    peers = places("db1", "db2", "elsewhere")
+    elsewhere = peers.pop("elsewhere")
+    real, peer = await start(copied, peers), await start(other, peers)
+    await until(lambda: connected(real, peer) and peer.transport._peers[copied].instances.at_address)
+    copy = await start(copied, peers, listen=elsewhere)
+    await until(lambda: copy.transport.is_copy and peer.transport.copies == {copied: ("127.0.0.1",)})
+    assert (real.history, real.transport.is_copy) == ([f"+{other}"], False)
+    await real.transport.stop()
+    await until(lambda: "not-at-its-address" in copy.reasons(NodeEventKind.REFUSED_BY_PEER))
+    back = await start(copied, peers)
+    await until(lambda: connected(back, peer))
+    assert copy.history == []
+
+
+async def test_a_copy_that_comes_first_is_refused(start):
+    peers = apart("db1", "db2", "elsewhere")
+    elsewhere = peers.pop("elsewhere")
+    peer, copy = await start("db2", peers), await start("db1", peers, listen=elsewhere)
+    await until(lambda: copy.events or peer.history)
+    assert (copy.reasons(NodeEventKind.REFUSED_BY_PEER), peer.history) == (["not-at-its-address"], [])
+
+
+async def test_a_name_leads_to_a_new_address_only_when_the_old_one_has_long_been_silent(start, monkeypatch):
+    peers, look_up = apart("db1", "db2"), socket.getaddrinfo
+    names, port, book = {"db2.test": peers["db2"].host}, peers["db2"].port, host_addresses.AddressBook()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *a, **k: look_up(names.get(host, host), *a, **k))
+    old = await start("db2", peers)
+    peer = await start("db1", peers | {"db2": Address("db2.test", port)}, addresses=book)
+    await until(lambda: connected(peer, old))
+    names["db2.test"] = "127.0.0.9"
+    new = await start("db2", peers, listen=Address("127.0.0.9", port))
+    await old.transport.stop()
+    await until(lambda: book.of("db2.test").answer == ("127.0.0.9",))
+    assert await book.of("db2.test").candidates() == [peers["db2"].host]
+    monkeypatch.setattr(host_addresses, "MOVE_SECONDS", 0)
+    await until(lambda: connected(peer, new))
+    assert book.locate("db2.test:3306") == ("127.0.0.9", 3306)

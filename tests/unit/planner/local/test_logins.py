@@ -1,0 +1,74 @@
+"""Hanging logins, and a person who overrules "healthy" (rule R18)."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftctl.cluster.commands import BeginFailover
+from raftctl.cluster.facts import MySQLState, PathFailure
+from raftctl.cluster.request_bodies import FailoverRequest
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.logins import HangingLogins
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.stalls import has_stalled
+from raftctl.planner.local.vitals import ProbeWait, Signs
+from raftctl.planner.refusal import Reason
+from raftctl.planner.requests import plan_request
+from tests.support.builders.planner_builders import a_replica, a_report, a_state, a_view
+
+STATE = a_state()
+
+
+def replaced_after(step, *, unanswered=("db1",)):
+    paths = dict.fromkeys(unanswered, PathFailure(2013, "timed out"))
+    logins, heard = HangingLogins(), {name: a_report(name, state=STATE, failed_paths=paths) for name in STATE.members}
+    for now in range(500):
+        step(logins, now)
+        if (stall := logins.stall(STATE, heard, now)) and has_stalled(stall, in_group=False):
+            return now
+    return None
+
+
+@pytest.mark.parametrize(
+    ("signs", "seconds"),
+    [
+        pytest.param(lambda t: Signs("b.1", 300 * t), 30, id="a heartbeat"),
+        pytest.param(lambda t: Signs("b.1", 10**9 * (t > 0)), 81, id="syncs a gigabyte"),
+        pytest.param(lambda t: Signs(sent_bytes=500_000 * t), None, id="sends a large commit"),
+    ],
+)
+def test_only_a_large_commit_excuses_them(signs, seconds):
+    wait = ProbeWait(0)
+
+    def step(logins, now):
+        wait.note_signs(signs(now), now)
+        logins.excuse(wait.bulk_until)
+        logins.hang(now)
+
+    assert replaced_after(step) == seconds
+
+
+def test_a_slow_login_is_an_answer():
+    assert replaced_after(lambda logins, now: logins.hang(now) if now % 25 else logins.answered(set(), now)) is None
+
+
+def test_the_primary_stays_if_logins_hang_everywhere():
+    assert replaced_after(HangingLogins.hang, unanswered=STATE.members) is None
+
+
+def test_one_session_in_init_connect_proves_nothing():
+    assert replaced_after(lambda logins, now: logins.answered({7}, now)) is None
+    assert replaced_after(lambda logins, now: logins.answered({now}, now)) == 32
+
+
+def test_the_flag_overrules_only_healthy():
+    overrule = FailoverRequest(even_if_healthy=True)
+    assert [one.reason for one in plan_request(STATE, a_view(STATE), FailoverRequest())] == [Reason.PRIMARY_HEALTHY]
+    assert isinstance(plan_request(STATE, a_view(STATE), overrule).command, BeginFailover)
+    short = a_view(STATE, reports=[a_report("db3", state=STATE, mysql=MySQLState.DOWN)])
+    assert [one.reason for one in plan_request(STATE, short, overrule)] == [Reason.TOO_FEW_REPLICAS]
+
+
+def test_a_machine_that_is_no_longer_the_member_stops_acknowledging():
+    known = Circumstances(confirmed=True, is_copy=True)
+    assert Memory("db2", 0).observed(STATE, ProbeResult(1, a_replica()), known, 0).actions == (do.StopReceiver(),)
