@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+from raftctl.controller.process.crash_loop import wait_if_looping
 from raftctl.controller.programs import PROGRAMS
 from raftctl.migrations.old_names import CONTROLLER_COMMANDS
 
@@ -16,6 +17,7 @@ from raftctl.migrations.old_names import CONTROLLER_COMMANDS
 def main() -> None:
     match sys.argv[1:]:
         case ["controller", given, "--config", config] if (name := CONTROLLER_COMMANDS.get(given, given)) in PROGRAMS:
+            wait_if_looping()
             from raftctl.cli.exit_codes import run_and_exit
 
             run_and_exit(lambda: PROGRAMS[name](Path(config)))

@@ -19,6 +19,11 @@ from typing import Final, TypeVar
 T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.1
+# A deadline that guards safety or an outage is short, and stands beside its rule. One that only guards against a hang
+# is one of these. They fit a host that is thirty times slower than usual.
+ANSWER_SECONDS: Final = 30.0  # for a sign of life: a connection, a login, one value
+COMMAND_SECONDS: Final = 180.0  # for a program on a host that has answered, such as `systemctl daemon-reload`
+UNDO_SECONDS: Final = 900.0  # the same in an undo, which must not fail at the deadline at which its step has
 # For a blocking call whose progress somebody else watches. poll(2) takes no more than 24 days.
 WATCHED_SECONDS: Final = 20 * 86400.0
 

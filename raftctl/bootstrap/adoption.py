@@ -128,7 +128,7 @@ class Adoption:
     def _install(self) -> None:
         def work(plan: HostPlan) -> None:
             if plan.host.name in self.new:
-                remove_old_controller(plan.host, runs=False)
+                remove_old_controller(plan.host)
             if server := self._servers.get(plan.host.name):
                 server.begin()
                 undo.record_settings(server.plan, self._primary.before)
@@ -231,6 +231,9 @@ class Adoption:
         if formation.wait_for_leader(self._api, members, timeout=self.timeout).state.phase is not Phase.UNINITIALIZED:
             self._is_taken = True
             raise RefusedError("another bootstrap has initialized the cluster", reason="initialized")
+        # The leader needs only a majority, so the controller of a slow host may still be starting.
+        has_started = partial(waiting.wait_for_member, self._api, timeout=self.timeout, problem=lambda _: "")
+        waiting.on_all(has_started, list(members.values()))
         for host in self.cluster.hosts:
             wait = min(self.timeout, _REACH_SECONDS)
             if problem := waiting.wait_for_member(self._api, host.member, timeout=wait, problem=self._unreached):

@@ -22,10 +22,10 @@ from raftctl.inventory.secret_files import read_password, read_variables
 from raftctl.member_files.backup import BackupSettings, dump_settings
 from raftctl.member_files.layout import HostLayout
 from raftctl.secret import Secret, url_password
+from raftctl.waiting import COMMAND_SECONDS
 
 RESTIC_MIN: Final = (0, 14)
 _FETCH_SECONDS: Final = 2400.0
-_STOP_SECONDS: Final = 60.0
 # A file that was written for restic itself often has these. The inventory decides them.
 _NAMED_IN_INVENTORY: Final = re.compile(r"RESTIC_(REPOSITORY|PASSWORD)(_FILE|_COMMAND)?")
 
@@ -89,5 +89,5 @@ def backup_files(cluster: ClusterInventory, host: InventoryHost) -> list[HostFil
 def stop_jobs(host: InventoryHost) -> None:
     """End the jobs of a stopped controller now. By themselves, they would first finish a step. Raises HostError."""
     if host.has_mysql and not host.services:
-        units = [f"raftctl-{duty}.service" for duty in Duty]
-        reach(host).run(["systemctl", "stop", *units], timeout=_STOP_SECONDS, check=False)  # exist only while they run
+        units = [f"raftctl-{duty}.service" for duty in Duty]  # they exist only while they run
+        reach(host).run(["systemctl", "stop", *units], timeout=COMMAND_SECONDS, check=False)

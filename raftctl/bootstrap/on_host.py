@@ -18,8 +18,8 @@ from raftctl.hosts.reach import located, reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection import admin_port
+from raftctl.waiting import COMMAND_SECONDS
 
-COMMAND_SECONDS: Final = 30.0
 # Each of these imports only the standard library and those before it.
 _KILL_MODULES: Final = (
     raftctl,

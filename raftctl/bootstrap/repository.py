@@ -12,7 +12,7 @@ from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.checks import backup_checks as checks
 from raftctl.bootstrap.checks.backup_facts import BackupFacts, HostRestic, gather, identity_on, installed_settings
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, warning
-from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts
+from raftctl.bootstrap.checks.script import ask_hosts
 from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.waiting import on_all
 from raftctl.cluster.backups import Lineage
@@ -23,7 +23,7 @@ from raftctl.member_files.backup import MYSQL_FILES, WORK_DIR
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.runner.steps import Step
 from raftctl.secret import masked_url
-from raftctl.waiting import wait_until
+from raftctl.waiting import COMMAND_SECONDS, wait_until
 
 ANSWER_SECONDS: Final = 30.0
 REPAIR_SECONDS: Final = 10.0  # how long the repository may delay the repair of a cluster
@@ -44,11 +44,11 @@ class BackupSurvey:
         self._wanted = {host.name: one for host in cluster.hosts if (one := settings_for(cluster, host))}
         hosts = [cluster.host(name) for name in self._wanted if name in servers]
         self._moving: set[str] = set()  # the hosts that still have the default work_dir of 1.2.0
-        has_them = list(ask_hosts(hosts, self._has_settings, SCRIPT_SECONDS).values())
+        has_them = list(ask_hosts(hosts, self._has_settings, COMMAND_SECONDS).values())
         # One host may have lost its file, or have got new settings early from `member add`.
         self._is_in_use = is_formed and has_them.count(True) >= max(has_them.count(False), 1)
         self._seconds = REPAIR_SECONDS if repairs and self._is_in_use else ANSWER_SECONDS
-        self._answers = ask_hosts(hosts, self._gather, self._seconds + 5 * SCRIPT_SECONDS)
+        self._answers = ask_hosts(hosts, self._gather, self._seconds + 2 * COMMAND_SECONDS)
         self._facts = {name: one for name, one in self._answers.items() if not isinstance(one, str)}
         self._opening = [name for name, one in self._facts.items() if one.identity]
 

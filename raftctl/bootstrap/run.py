@@ -62,14 +62,13 @@ from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
 from raftctl.runner.steps import Runner, Step, operation, plan_of
-from raftctl.waiting import Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience
 
 TIMEOUT_SECONDS = Patience(120.0)
 MYSQLD_START_SECONDS = 20.0
 _POLL_SECONDS = 0.5
 _WAITING = "waiting until the cluster is healthy"
 _ACKS = "rpl_semi_sync_source_wait_for_replica_count"
-_CERTIFICATE_SECONDS = 15.0  # for a running controller to use a new certificate
 
 
 class BootstrapReport(msgspec.Struct, kw_only=True):
@@ -348,7 +347,7 @@ class _Bootstrap:
         api = api_of(self._cluster)
         for host in hosts:
             if facts[host.name].controller_active:
-                waiting.wait_for_member(api, host.member, timeout=_CERTIFICATE_SECONDS)  # problems are reported later
+                waiting.wait_for_member(api, host.member, timeout=ANSWER_SECONDS)  # problems are reported later
         return True
 
     def _settled_facts(self) -> tuple[dict[str, HostFacts], list[Finding]]:
@@ -420,7 +419,7 @@ class _Bootstrap:
 
         def work(plan: HostPlan) -> None:
             if plan.host.name in new:
-                remove_old_controller(plan.host, runs=False)
+                remove_old_controller(plan.host)
             install(plan, cluster, secrets, self._admin_password, progress=self._progress)
             if server := server_of(plan):
                 server.configure(is_idle=True)  # the controllers do not use the old semi-sync plugins

@@ -13,7 +13,7 @@ from typing import Final
 
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.bootstrap.primary import accepts_writes
-from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
+from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState
@@ -47,7 +47,7 @@ from raftctl.mysql.replication.clone import (
 )
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
-from raftctl.waiting import WATCHED_SECONDS, Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, WATCHED_SECONDS, Deadline, Patience
 
 CLONE_SECONDS: Final = Patience(3600.0)  # MySQL shows no progress while it deletes the old data and syncs the new
 RESTART_SECONDS: Final = Patience(600.0)
@@ -58,7 +58,7 @@ _LAG_SECONDS_MAX: Final = 0.5  # writes pause for as long as the replicas lag wh
 
 def prove_login(host: InventoryHost, *, source: InventoryHost, secrets: Secrets) -> None:
     """Log in from the host to `source`'s mysqld, as its replication will. Raises RaftctlError."""
-    certificate = read_certificate(own_endpoint(source, secrets), None, timeout=CALL_SECONDS)
+    certificate = read_certificate(own_endpoint(source, secrets), None, timeout=ANSWER_SECONDS)
     try:
         run_on_host(host, "try-login", source.name, data=to_json(certificate))
     except HostError as error:
@@ -73,11 +73,11 @@ def attach(host: InventoryHost, *, source: InventoryHost, secrets: Secrets, prog
     """Start replication from `source`, without acknowledgements. Raises RaftctlError."""
     with log_in(own_endpoint(host, secrets)) as conn:
         if left := replication.unapplied(conn):
-            replication.start_applier(conn, timeout=CALL_SECONDS)
+            replication.start_applier(conn, timeout=ANSWER_SECONDS)
             apply_relay_log(host.name, conn, left, progress)
-        replication.point_to(conn, trusted_source(host, source, secrets), timeout=CALL_SECONDS)
-        replication.start_receiver(conn, timeout=CALL_SECONDS)
-        replication.start_applier(conn, timeout=CALL_SECONDS)
+        replication.point_to(conn, trusted_source(host, source, secrets), timeout=ANSWER_SECONDS)
+        replication.start_receiver(conn, timeout=ANSWER_SECONDS)
+        replication.start_applier(conn, timeout=ANSWER_SECONDS)
 
 
 def apply_relay_log(name: str, conn: Connection, gtids: GTIDSet, progress: Callable[[str], None]) -> None:
@@ -126,7 +126,7 @@ def catch_up(
 def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets) -> Source:
     """Return how the host logs in to `source`, and make its mysqld trust that server's certificate."""
     user = replication_user(host.name)
-    certificate = read_certificate(own_endpoint(source, secrets), None, timeout=CALL_SECONDS)
+    certificate = read_certificate(own_endpoint(source, secrets), None, timeout=ANSWER_SECONDS)
     return Source(
         host=source.address,
         port=source.mysql_port,
@@ -142,14 +142,14 @@ def seed(
     """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
     endpoint, source = own_endpoint(host, secrets), trusted_source(host, donor, secrets)
     with log_in(endpoint) as conn:
-        stop_replica(conn, timeout=CALL_SECONDS)
+        stop_replica(conn, timeout=ANSWER_SECONDS)
         if bandwidth:
             limit_bandwidth(conn, min(bandwidth, BANDWIDTH_MAX))
         clearance = clear(gtid_executed(conn), accepted=True)  # bootstrap's plan has named the copy
         with watched(conn, f"the CLONE to {host.name}", CLONE_SECONDS, partial(_report, host.name, endpoint, progress)):
             after = clone_from(conn, source, clearance, timeout=WATCHED_SECONDS)
     if after is AfterClone.MUST_BE_STARTED:
-        services_of(host).start(Unit.MYSQLD, timeout=CALL_SECONDS)
+        services_of(host).start(Unit.MYSQLD, timeout=ANSWER_SECONDS)
     hint = f"see mysqld's error log on {host.name}, then run the same command again"
     activity = MysqldActivity(reach(host), services_of(host))
     for deadline in Deadline(RESTART_SECONDS).tries():

@@ -32,14 +32,13 @@ from raftctl.mysql.replication import existing_setup, replica
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
-from raftctl.waiting import WATCHED_SECONDS, Deadline, Patience, in_background
+from raftctl.waiting import COMMAND_SECONDS, WATCHED_SECONDS, Deadline, Patience, in_background
 
 RESTART_SECONDS: Final = Patience(3600.0)  # the unit's commands before a stop and a start show no progress
 _SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
 SAFE: Final = {name: "ON" if name.endswith("_no_replica") else value for name, value in IN_FORCE.items()}
 _DOWN_SECONDS: Final = 30.0  # without a process for this long, mysqld does not start; the pre-start check takes 20 s
 _FOR_EVER_MS: Final = 3_600_000  # with such a timeout, a DBA wants no fallback to asynchronous replication
-_HOST_SECONDS: Final = 30.0
 _STARTS_MAX: Final = 3
 _SHOWN_LENGTH_MAX: Final = 1024  # SHOW VARIABLES cuts longer values
 _HEAD_START_SECONDS: Final = 0.02
@@ -347,7 +346,7 @@ def while_restarting(host: InventoryHost, deadline: Deadline, progress: Callable
     A shutdown or recovery that advances renews the deadline. Raises HostError once mysqld clearly does not start."""
     services = services_of(host)
     activity = MysqldActivity(reach(host), services)
-    main_pid = partial(services.main_pid, Unit.MYSQLD, timeout=_HOST_SECONDS)
+    main_pid = partial(services.main_pid, Unit.MYSQLD, timeout=COMMAND_SECONDS)
     old = main_pid()
 
     def tries() -> Iterator[None]:

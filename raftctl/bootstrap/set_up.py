@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime as dt
 import ipaddress
 from collections.abc import Callable, Mapping
-from typing import Final
 
 import msgspec
 
@@ -20,7 +19,7 @@ from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files
 from raftctl.bootstrap.receivers import receiver_files
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import interface_files
-from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, despite_brief_locks
+from raftctl.client.mysql_login import admin_endpoint, despite_brief_locks
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import Member, Settings
 from raftctl.cluster.timers import with_times
@@ -36,10 +35,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.profile import profile_for
 from raftctl.secret import Secret
-
-STOP_SECONDS: Final = 15.0
-RESTART_SECONDS: Final = 90.0  # more than the units may take to stop and to start
-FILES_SECONDS: Final = 30.0
+from raftctl.waiting import COMMAND_SECONDS, UNDO_SECONDS
 
 
 class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -254,9 +250,9 @@ def start(plan: HostPlan, *, progress: Callable[[str], None]) -> None:
 def uninstall(plan: HostPlan) -> None:
     """Undo `install` and `start` on a host that belongs to no working cluster. Raises HostError."""
     layout = HostLayout(plan.host.directory)
-    remove_old_controller(plan.host, runs=False)
+    _remove_controller(plan.host)
     files = [layout.secrets, layout.notify, layout.backup, layout.key, layout.authority]
-    reach(plan.host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
+    reach(plan.host).run(["rm", "-f", *files], timeout=UNDO_SECONDS)
     system.remove(plan.host, plan.system)
 
 
@@ -271,39 +267,41 @@ def start_units(host: InventoryHost, *, again: bool = False) -> None:
     `again`: restart them, one after the other, so that they are never both stopped."""
     services = services_of(host)
     for unit in units_of(host):
-        (services.restart if again else services.start)(unit, timeout=RESTART_SECONDS)
-    reach(host).run(["rm", "-f", HostLayout(host.directory).restart_pending], timeout=CALL_SECONDS)
+        (services.restart if again else services.start)(unit, timeout=COMMAND_SECONDS)
+    reach(host).run(["rm", "-f", HostLayout(host.directory).restart_pending], timeout=COMMAND_SECONDS)
 
 
 def stop_units(host: InventoryHost) -> None:
-    """Stop the controller, the watchdog and the backup jobs; mysqld keeps running. Raises HostError."""
+    """Stop the controller, the watchdog and the backup jobs; mysqld keeps running. Raises HostError.
+
+    Controller and watchdog restart each other, unless the controller has got far enough to announce its stop."""
     services = services_of(host)
-    for unit in reversed(units_of(host)):
-        services.stop(unit, timeout=STOP_SECONDS)
+    for unit in (Unit.CONTROLLER, *units_of(host)):
+        services.stop(unit, timeout=UNDO_SECONDS)
     stop_jobs(host)
 
 
-def remove_old_controller(host: InventoryHost, *, runs: bool) -> None:
+def remove_old_controller(host: InventoryHost) -> None:
     """Stop the controller of an earlier member on this host and delete its state.
 
     Otherwise the new member could vote with the old member's Raft log, or bring back the old cluster."""
-    layout = HostLayout(host.directory)
-    machine = reach(host)
-    machine.run(["rm", "-f", layout.config, layout.certificate], timeout=FILES_SECONDS)
-    services = services_of(host)
-    # an interrupted removal can leave units running without a configuration
-    if runs or any(services.is_active(unit, timeout=CALL_SECONDS) for unit in units_of(host)):
-        stop_units(host)
+    _remove_controller(host)
+    services_of(host).unmask(Unit.CONTROLLER, timeout=COMMAND_SECONDS)  # `force-members` may have left it masked
+
+
+def _remove_controller(host: InventoryHost) -> None:
+    layout, machine = HostLayout(host.directory), reach(host)
+    stop_units(host)  # first, and also one without a process: without its files, systemd would restart it for ever
+    machine.run(["rm", "-f", layout.config, layout.certificate], timeout=UNDO_SECONDS)
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
     # Keep the saved transactions, because somebody may still need them. Also keep the marks of incomplete data.
     kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", clone_mark.FILE, "!", "-name", relaxed_mark.FILE.name]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
-    machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=FILES_SECONDS)
+    machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=UNDO_SECONDS)
     # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.
     the_mark = ["-maxdepth", "1", "-name", clone_mark.FILE]
-    machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=FILES_SECONDS)
-    services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)  # `force-members` may have left the unit masked
+    machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=UNDO_SECONDS)
 
 
 def hosts_to_renew(
@@ -352,4 +350,4 @@ def write_pair(host: InventoryHost, pair: KeyPair) -> None:
     machine.write_file(f"{layout.certificate}.new", pair.certificate, mode=0o644)
     # Rename both together: a controller cannot start with a key and a certificate that do not match.
     move = 'mv -f "$1.new" "$1" && mv -f "$2.new" "$2"'
-    machine.run(["sh", "-c", move, "sh", layout.key, layout.certificate], timeout=FILES_SECONDS)
+    machine.run(["sh", "-c", move, "sh", layout.key, layout.certificate], timeout=COMMAND_SECONDS)

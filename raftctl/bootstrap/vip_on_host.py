@@ -26,8 +26,8 @@ from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.layout import HostLayout
+from raftctl.waiting import COMMAND_SECONDS
 
-COMMAND_SECONDS: Final = 20.0
 # Each of these imports only the standard library and those before it.
 _MODULES: Final = (raftctl, rules, hosts, netlink, addresses, neighbours, tcp_sockets, vip_survey)
 _SURVEY: Final = program_source("survey_vip")

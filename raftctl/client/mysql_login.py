@@ -18,10 +18,11 @@ from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.secret import Secret
+from raftctl.waiting import ANSWER_SECONDS
 
 T = TypeVar("T")
 
-CALL_SECONDS = 5.0
+CALL_SECONDS = 5.0  # for a statement. While it waits for a lock, applications may wait behind it
 LOCK_ATTEMPTS = 3
 
 
@@ -68,7 +69,7 @@ def _fail(error: HostError, _timeout: float) -> socket.socket:
 
 def log_in(endpoint: Endpoint) -> Connection:
     """Connect to a host's mysqld, with a deadline for each call. Raises MySQLError."""
-    return connect(endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS)
+    return connect(endpoint, connect_timeout=ANSWER_SECONDS, timeout=CALL_SECONDS)
 
 
 def despite_brief_locks(endpoint: Endpoint, change: Callable[[Connection], T]) -> T:

@@ -11,11 +11,10 @@ from typing import Final
 from raftctl.errors import HostError
 from raftctl.hosts.base import Host
 from raftctl.hosts.services import ServiceManager, Unit
-from raftctl.waiting import Deadline
+from raftctl.waiting import ANSWER_SECONDS, Deadline
 
 LOOK_SECONDS: Final = 2.0
 BLIND_SECONDS: Final = 86400.0  # for a process whose counters are hidden, as they are from root without CAP_SYS_PTRACE
-_CALL_SECONDS: Final = 10.0
 _STEP_BYTES: Final = 4 << 20  # a hung mysqld still writes to its error log
 _PROCESSES_MAX: Final = 3  # one that crashes in each recovery is busy, too
 
@@ -48,10 +47,10 @@ class MysqldActivity:
         return f"mysqld has read and written {moved >> 20} MiB" if moved else "mysqld is not ready"
 
     def _has_advanced(self) -> bool:
-        pid = self._services.main_pid(Unit.MYSQLD, timeout=_CALL_SECONDS)
+        pid = self._services.main_pid(Unit.MYSQLD, timeout=ANSWER_SECONDS)
         if pid is None or len({pid, *self._first}) > _PROCESSES_MAX:
             return False
-        counters = self._machine.run(["cat", f"/proc/{pid}/io"], timeout=_CALL_SECONDS, check=False).stdout
+        counters = self._machine.run(["cat", f"/proc/{pid}/io"], timeout=ANSWER_SECONDS, check=False).stdout
         moved = moved_bytes(counters.decode(errors="replace"))
         before = self._last.setdefault(pid, self._first.setdefault(pid, moved or 0))
         if moved is None:

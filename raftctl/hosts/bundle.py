@@ -17,10 +17,10 @@ import msgspec
 from raftctl.errors import HostError
 from raftctl.hosts.base import BUNDLE_PYTHON, BUNDLED_PYTHONS, Host, python_command
 from raftctl.hosts.scratch import Archive, stage
+from raftctl.waiting import COMMAND_SECONDS
 
 ROOT: Final = Path(__file__).resolve().parents[3]  # of the bundle, if this file is in one
 MANIFEST: Final = "bundle.json"
-_CALL_SECONDS: Final = 10.0
 _BLOCK_BYTES: Final = 4096
 _PACKING: Final = threading.Lock()
 
@@ -78,9 +78,9 @@ def find_python(machine: Host, named: str) -> str:
     """Return a Python for small scripts: `named` if it works, else one of raftctl's. Raises HostError."""
     if (own := own_bundle()) is None:
         return named
-    if machine.run(python_command(named, _IS_USABLE), timeout=_CALL_SECONDS, check=False).status == 0:
+    if machine.run(python_command(named, _IS_USABLE), timeout=COMMAND_SECONDS, check=False).status == 0:
         return named
-    said = machine.run(["sh", "-c", _FIND, "sh", _IS_USABLE], timeout=_CALL_SECONDS).stdout
+    said = machine.run(["sh", "-c", _FIND, "sh", _IS_USABLE], timeout=COMMAND_SECONDS).stdout
     found = said.decode(errors="replace").strip().rpartition("\n")[2]
     if found.startswith("/"):
         return found
@@ -93,7 +93,7 @@ def find_python(machine: Host, named: str) -> str:
 def lend_python(machine: Host, own: Bundle) -> str:
     """Return the Python of this program's bundle on the host. It stays until this command ends. Raises HostError."""
     python = f"{stage(machine, own.release, own_archive())}/{BUNDLE_PYTHON}"
-    done = machine.run(python_command(python, _IS_USABLE), timeout=_CALL_SECONDS, check=False)
+    done = machine.run(python_command(python, _IS_USABLE), timeout=COMMAND_SECONDS, check=False)
     if done.status != 0:
         raise does_not_start(machine, done.last_error or f"exit status {done.status}")
     return python

@@ -10,8 +10,8 @@ from typing import Final
 
 from raftctl.errors import HostError
 from raftctl.hosts.services import run_here
+from raftctl.waiting import COMMAND_SECONDS
 
-_START_SECONDS: Final = 20.0
 _PROPERTIES: Final = (
     "User=root",  # sets HOME, where ssh finds the key for an SFTP repository
     "KillMode=mixed",  # the job ends its own programs first
@@ -37,5 +37,5 @@ def launch(name: str, argv: Sequence[str], with_systemd: bool) -> None:
         *(f"--setenv={key}={value}" for key, value in os.environ.items() if key.startswith("PYTHON")),
         *(word.replace("$", "$$") for word in argv),
     ]
-    if (done := run_here(command, _START_SECONDS)).status != 0:
+    if (done := run_here(command, COMMAND_SECONDS)).status != 0:
         raise HostError(done.last_error or f"systemd-run ended with status {done.status}")

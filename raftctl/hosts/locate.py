@@ -14,8 +14,8 @@ from raftctl.errors import HostError
 from raftctl.hosts.base import Host, python_command
 from raftctl.hosts.programs import program_source
 from raftctl.inventory.model import MYSQL_SERVICE, MYSQL_SOCKET, InventoryHost
+from raftctl.waiting import COMMAND_SECONDS
 
-SURVEY_SECONDS: Final = 20.0
 UNIT_HINT: Final = 'run mysqld as the main process of a systemd unit: see "A unit for mysqld" in docs/start/install.md'
 
 _SURVEY: Final = program_source("find_servers")
@@ -72,7 +72,7 @@ def survey(machine: Host, host: InventoryHost) -> list[Server]:
     """List the processes that are called mysqld. Logs in to none of them. Raises HostError."""
     unit = "" if "mysql_service" in host.unnamed else host.mysql_service
     output = machine.run(
-        python_command(machine.python, _SURVEY, unit, host.mysql_socket), timeout=SURVEY_SECONDS
+        python_command(machine.python, _SURVEY, unit, host.mysql_socket), timeout=COMMAND_SECONDS
     ).stdout
     try:
         return msgspec.json.decode(output.strip().rpartition(b"\n")[2], type=list[Server])

@@ -18,8 +18,8 @@ from raftctl.errors import HostError
 from raftctl.hosts.reach import located, reach
 from raftctl.hosts.services import CONTROLLER_UNIT, WATCHDOG_UNIT
 from raftctl.inventory.model import InventoryHost
+from raftctl.waiting import ANSWER_SECONDS
 
-CALL_SECONDS: Final = 30.0
 SANDBOX_FILES: Final = {
     "controller.log": "controller",
     "watchdog.log": "watchdog",
@@ -79,7 +79,7 @@ def _from_journal(host: InventoryHost, since: float | None, last: int) -> list[L
     argv = ["journalctl", "--output=json", "--no-pager", f"--lines={last or 'all'}"]
     argv += [] if since is None else [f"--since=-{since}s"]
     argv += [f"--unit={unit}" for unit in units]
-    output = reach(host).run(argv, timeout=CALL_SECONDS).stdout
+    output = reach(host).run(argv, timeout=ANSWER_SECONDS).stdout
     return list(parse_journal(output, host=host.name, units=units))
 
 

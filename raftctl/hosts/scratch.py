@@ -15,12 +15,11 @@ from typing import Final
 
 from raftctl.errors import HostError
 from raftctl.hosts.base import RUNTIME_DIRECTORY, Host
-from raftctl.waiting import Deadline
+from raftctl.waiting import COMMAND_SECONDS, Deadline
 
 PREFIX: Final = ".raftctl-scratch."
 SEND_SECONDS: Final = 300.0
 SPARE_BYTES: Final = 64 << 20  # mysqld may write to the same file system
-_CALL_SECONDS: Final = 20.0
 _REMOVE_SECONDS: Final = 10.0
 
 # Prints the directory, or why there is none. One whose flock is free was left by a power cut.
@@ -94,7 +93,7 @@ def stage(machine: Host, name: str, source: Archive | str, *, near: str = RUNTIM
 
 
 def _is_there(machine: Host, scratch: _Scratch) -> bool:
-    if scratch.keeper is None or machine.run(["test", "-d", scratch.path], timeout=_CALL_SECONDS, check=False).status:
+    if scratch.keeper is None or machine.run(["test", "-d", scratch.path], timeout=COMMAND_SECONDS, check=False).status:
         return False
     try:
         scratch.keeper.recv(1)
@@ -108,8 +107,8 @@ def _create(machine: Host, scratch: _Scratch, near: str) -> None:
         scratch.keeper.close()
     scratch.keeper, scratch.names = None, set()
     argv, said = ["sh", "-c", _KEEP, "sh", near, PREFIX], ""
-    keeper = machine.dial_program(argv, what="cannot create a temporary directory", timeout=_CALL_SECONDS)
-    keeper.settimeout(_CALL_SECONDS)
+    keeper = machine.dial_program(argv, what="cannot create a temporary directory", timeout=COMMAND_SECONDS)
+    keeper.settimeout(COMMAND_SECONDS)
     with contextlib.suppress(OSError), keeper.makefile("rb") as lines:
         said = lines.readline().decode(errors="replace")
     if not (said.startswith("/") and said.endswith("\n")):

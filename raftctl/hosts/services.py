@@ -32,6 +32,7 @@ START_SECONDS_MAX: Final = 600.0  # a busy host may need more than START_SECONDS
 THREADS_MAX: Final = 32  # threads that wait for programs at the same time
 _POLL_SECONDS: Final = 0.02
 SANDBOX_POLL_SECONDS: Final = 0.01
+_NOT_INSTALLED: Final = 5  # the exit status of systemctl
 _threads = threading.BoundedSemaphore(THREADS_MAX)
 
 # For when systemd does not answer: kill the processes of the unit's cgroup (version 2, then 1).
@@ -136,7 +137,7 @@ class SystemdServices:
         self._systemctl(timeout, "start", "--no-block", self._names[unit])
 
     def stop(self, unit: Unit, *, timeout: float) -> None:
-        self._systemctl(timeout, "stop", self._names[unit])
+        self._systemctl(timeout, "stop", self._names[unit], harmless=0 if unit is Unit.MYSQLD else _NOT_INSTALLED)
 
     def restart(self, unit: Unit, *, timeout: float) -> None:
         self._systemctl(timeout, "restart", self._names[unit])
@@ -180,9 +181,9 @@ class SystemdServices:
         if outcome.status != 0:
             raise HostError(f"cannot kill {unit}: systemctl failed, and no process was found in the unit's cgroup")
 
-    def _systemctl(self, timeout: float, *arguments: str) -> str:
+    def _systemctl(self, timeout: float, *arguments: str, harmless: int = 0) -> str:
         outcome = self._run(["systemctl", *arguments], timeout)
-        if outcome.status != 0:
+        if outcome.status not in (0, harmless):
             lines = outcome.stderr.decode(errors="replace").strip().splitlines()
             why = lines[0] if lines else f"exit status {outcome.status}"
             raise HostError(f"systemctl {arguments[0]} {arguments[-1]}: {why}")

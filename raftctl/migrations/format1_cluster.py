@@ -38,14 +38,14 @@ from raftctl.hosts.services import UNIT_DIRECTORY, Unit
 from raftctl.inventory.model import AdminLogin, ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.migrations import format1_files as files
-from raftctl.migrations.format1_files import CALL_SECONDS, MemberFiles
+from raftctl.migrations.format1_files import MemberFiles
 from raftctl.mysql import accounts, fencing
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.replication.clone import is_cloning
 from raftctl.runner.steps import Step
 from raftctl.secret import Secret
-from raftctl.waiting import Deadline
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline
 
 GUARD_UNIT: Final = "raftctl-guard.service"
 LEADER_SECONDS: Final = 30.0
@@ -201,7 +201,7 @@ class Migration:
 
     def _stop_controller(self, host: InventoryHost) -> None:
         self._files[host.name].park()  # first, so that neither the guard nor systemd can start it again
-        services_of(host).stop(Unit.CONTROLLER, timeout=CALL_SECONDS)
+        services_of(host).stop(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
 
     def _close(self, host: InventoryHost, *, timeout: float) -> None:
         """Make mysqld read-only. Only then can it do without its guard."""
@@ -209,12 +209,12 @@ class Migration:
             return
         deadline = Deadline(timeout)
         with self._log_in(host) as conn:
-            while not fencing.set_super_read_only(conn, timeout=CALL_SECONDS):
+            while not fencing.set_super_read_only(conn, timeout=ANSWER_SECONDS):
                 if deadline.has_passed:
                     raise MySQLError(f"{host.name} does not become read-only", hint="see SHOW PROCESSLIST there")
-                fencing.end_client_sessions(conn, timeout=CALL_SECONDS)
+                fencing.end_client_sessions(conn, timeout=ANSWER_SECONDS)
         if not host.services:
-            reach(host).run(["sh", "-c", _REMOVE_GUARD, "sh", UNIT_DIRECTORY, GUARD_UNIT], timeout=CALL_SECONDS)
+            reach(host).run(["sh", "-c", _REMOVE_GUARD, "sh", UNIT_DIRECTORY, GUARD_UNIT], timeout=COMMAND_SECONDS)
 
     def _convert(self, host: InventoryHost) -> None:
         machine, secrets = reach(host), self._secrets()
@@ -226,7 +226,7 @@ class Migration:
         self._files[host.name].convert(secrets)
         if platform := self._platforms.get(host.name):
             activate = [runtime.DIRECTORY, runtime.release(platform.target), runtime.COMMAND]
-            machine.run(["sh", "-c", _ACTIVATE, "sh", *activate], timeout=CALL_SECONDS)
+            machine.run(["sh", "-c", _ACTIVATE, "sh", *activate], timeout=COMMAND_SECONDS)
             plan = system.plan_system(host, machine, platform)
             system.apply(host, msgspec.structs.replace(plan, target=None), progress=lambda _: None)
 
@@ -256,7 +256,7 @@ class Migration:
 
 
 def _start(host: InventoryHost) -> None:
-    if not services_of(host).is_active(Unit.CONTROLLER, timeout=CALL_SECONDS):
+    if not services_of(host).is_active(Unit.CONTROLLER, timeout=COMMAND_SECONDS):
         start_units(host)
 
 

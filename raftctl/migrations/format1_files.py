@@ -36,9 +36,9 @@ from raftctl.migrations import format1_log
 from raftctl.raftnode.wal import FILE_NAME, LOCK_NAME
 from raftctl.raftnode.wal_records import ReadLog, read_log
 from raftctl.secret import Secret
+from raftctl.waiting import COMMAND_SECONDS
 
 BACKUP: Final = "format-1"
-CALL_SECONDS: Final = 30.0
 _UNDECIDED: Final = "?"  # the branch of a host that `force-members` fenced, until it has met a survivor
 _HERE: Final = LocalHost("this machine")
 
@@ -146,11 +146,11 @@ class MemberFiles:
             with contextlib.suppress(CorruptLogError, msgspec.DecodeError):  # no controller reads these logs again
                 if log := self.read_log(number):
                     self.write_log(number, format1_log.converted([log], founders=_founders(self.config))[0])
-        machine.run(["sh", "-c", _RENAME_STATE, "sh", layout.state], timeout=CALL_SECONDS)
+        machine.run(["sh", "-c", _RENAME_STATE, "sh", layout.state], timeout=COMMAND_SECONDS)
         self._convert_server_files()
         self._convert_fencings()
         if self.config.mysql is None:  # no backup: a witness must not know MySQL's passwords
-            machine.run(["rm", "-f", layout.secrets], timeout=CALL_SECONDS)
+            machine.run(["rm", "-f", layout.secrets], timeout=COMMAND_SECONDS)
         elif secrets is not None:
             _back_up(machine, layout.directory, "secrets.json")
             machine.write_file(layout.secrets, today.dump_secrets(secrets), mode=0o600)
@@ -161,7 +161,7 @@ class MemberFiles:
 
     def _move(self, old: str, new: str) -> None:
         script = 'mv -T "$1" "$2" && sync "$3"'
-        self.machine.run(["sh", "-c", script, "sh", old, new, self.layout.directory], timeout=CALL_SECONDS)
+        self.machine.run(["sh", "-c", script, "sh", old, new, self.layout.directory], timeout=COMMAND_SECONDS)
 
     def _convert_server_files(self) -> None:
         """Add mysqld's user to `mysqld.json`. Without it, the pre-start check would ignore the file."""
@@ -169,7 +169,7 @@ class MemberFiles:
         with contextlib.suppress(ValueError, KeyError, TypeError):  # the controller writes the file again
             files = json.loads(self.machine.read_file(path) or b"")
             stat = ["stat", "-L", "-c", "%u", "--", files["datadir"]]
-            owner = int(self.machine.run(stat, timeout=CALL_SECONDS, check=False).stdout)
+            owner = int(self.machine.run(stat, timeout=COMMAND_SECONDS, check=False).stdout)
             self.machine.write_file(path, json.dumps(files | {"owner": owner}).encode(), mode=0o600)
 
     def _convert_fencings(self) -> None:
@@ -221,7 +221,7 @@ def convert_logs(members: Sequence[MemberFiles]) -> None:
     for member in members:
         lock = f"{member.log_directory(member.current().incarnation)}/{LOCK_NAME}"
         is_free = ["sh", "-c", 'test ! -e "$1" || flock -n "$1" true', "sh", lock]
-        if member.machine.run(is_free, timeout=CALL_SECONDS, check=False).status != 0:
+        if member.machine.run(is_free, timeout=COMMAND_SECONDS, check=False).status != 0:
             raise RefusedError(
                 f"{member.machine.name}: a controller still uses the Raft log",
                 reason="log-in-use",

@@ -58,11 +58,11 @@ from raftctl.mysql.profile import profile_for
 from raftctl.operations import restore_plan as rules
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.operations.force_members import choose_log_donor
-from raftctl.operations.restore_hosts import HOST_SECONDS, RestoredHost
+from raftctl.operations.restore_hosts import RestoredHost
 from raftctl.planner.backup_duties import lineage_of
 from raftctl.runner.steps import Step
 from raftctl.status.model import ClusterStatus, IssueCode
-from raftctl.waiting import Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience
 
 R = TypeVar("R")
 
@@ -183,7 +183,7 @@ class ClusterRestore:
 
         def ask(one: RestoredHost) -> None:
             try:
-                services_of(one.host).is_active(Unit.CONTROLLER, timeout=HOST_SECONDS)
+                services_of(one.host).is_active(Unit.CONTROLLER, timeout=ANSWER_SECONDS)
                 for name, marks in ((RELEASED, self._released), (HOLD.name, self._holds)):
                     if mark := one.read_mark(name):
                         marks[one.name] = mark
@@ -412,7 +412,7 @@ class ClusterRestore:
         self._run(
             jobs.BeginHistory(lineage=replace(self._order(GTIDSet()).lineage, branch=self._mark.branch), route=route)
         )
-        services_of(primary.host).stop(Unit.WATCHDOG, timeout=HOST_SECONDS)  # CLONE turns super_read_only off
+        services_of(primary.host).stop(Unit.WATCHDOG, timeout=COMMAND_SECONDS)  # CLONE turns super_read_only off
         primary.give_up_data()
         primary.forget_transactions()
         installed = self._run(jobs.Install(route=route))

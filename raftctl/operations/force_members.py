@@ -47,12 +47,11 @@ from raftctl.planner.forced import ForcePlan, ForceReason, judge_again
 from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.runner.lock import FORCE_FILE, lock_this_machine
 from raftctl.runner.steps import Progress
-from raftctl.waiting import POLL_SECONDS, Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, POLL_SECONDS, Deadline, Patience
 
 ASK_SECONDS = 10.0  # a host that is only slow must not count as lost
 SURVIVOR_SECONDS = Patience(90)  # for a survivor's start or crash recovery
 HELD_SECONDS = 5.0  # a pre-start check that takes longer waits for the lost hosts
-CALL_SECONDS = 30.0
 TIMEOUT_SECONDS = Patience(60)
 
 
@@ -68,14 +67,14 @@ def _hold_controller(host: InventoryHost) -> None:
 
     Without the mask, every restart of mysqld would also start the controller."""
     services = services_of(host)
-    services.mask(Unit.CONTROLLER, timeout=CALL_SECONDS)
-    services.kill(Unit.CONTROLLER, timeout=CALL_SECONDS)  # a normal stop of a masked unit can take 90 seconds
+    services.mask(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
+    services.kill(Unit.CONTROLLER, timeout=COMMAND_SECONDS)  # a normal stop of a masked unit can take 90 seconds
 
 
 def _start_controller(host: InventoryHost) -> None:
     services = services_of(host)
-    services.unmask(Unit.CONTROLLER, timeout=CALL_SECONDS)
-    services.start(Unit.CONTROLLER, timeout=CALL_SECONDS)
+    services.unmask(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
+    services.start(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
 
 
 def probe_survivors(
@@ -156,7 +155,7 @@ def _skipping_pre_start(host: InventoryHost) -> Iterator[None]:
         yield
     finally:
         with contextlib.suppress(HostError):  # if mysqld's unit is stopped, no check has removed it
-            reach(host).run(["rm", "-f", "--", path], timeout=CALL_SECONDS)
+            reach(host).run(["rm", "-f", "--", path], timeout=COMMAND_SECONDS)
 
 
 def _secrets(cluster: ClusterInventory) -> Secrets:
@@ -207,7 +206,7 @@ def _ask(cluster: ClusterInventory, host: InventoryHost, secrets: Secrets) -> Su
 def _host_error(host: InventoryHost) -> str:
     """Return why the host itself does not answer, "" if it does."""
     try:
-        reach(host).run(["true"], timeout=CALL_SECONDS)
+        reach(host).run(["true"], timeout=ANSWER_SECONDS)
         services_of(host).is_active(Unit.CONTROLLER, timeout=ASK_SECONDS)
     except HostError as error:
         return str(error)
@@ -262,7 +261,7 @@ def force(
                     stopped.append(host)
                     _hold_controller(host)
                 if host.has_mysql:
-                    kill_mysqld(host, timeout=CALL_SECONDS)
+                    kill_mysqld(host, timeout=ANSWER_SECONDS)
             if cluster.engine is Engine.GROUP:
                 _end_old_group([cluster.host(name) for name in _old_group(plan)])
                 if plan.target not in _old_group(plan):
@@ -296,7 +295,7 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     # it applies everything that it has acknowledged before it accepts writes.
     for name in plan.replicas:
         with log_in(own_endpoint(cluster.host(name), secrets)) as conn:
-            stop_receiving(conn, spare=(), timeout=CALL_SECONDS)
+            stop_receiving(conn, spare=(), timeout=ANSWER_SECONDS)
             left |= observe(conn).holds - plan.lost
     if left:
         with log_in(own_endpoint(cluster.host(plan.target), secrets)) as conn:
@@ -321,7 +320,7 @@ def _end_delay(cluster: ClusterInventory, name: str) -> None:
     """Let a delayed replica apply what it has. In a MySQL group, its controller does not look for a delay."""
     with log_in(own_endpoint(cluster.host(name), _secrets(cluster))) as conn:
         if with_replication_options(conn, observe(conn)).by_hand.delay_seconds:
-            clear_delay(conn, timeout=CALL_SECONDS)
+            clear_delay(conn, timeout=ANSWER_SECONDS)
 
 
 def _end_old_group(members: Sequence[InventoryHost]) -> None:
@@ -330,7 +329,7 @@ def _end_old_group(members: Sequence[InventoryHost]) -> None:
     Each mysqld then restarts without joining a group. The new primary must be the last host in `members`."""
     # STOP GROUP_REPLICATION would take a minute, and group_replication_force_members would keep the old group name.
     for host in members:
-        kill_mysqld(host, timeout=CALL_SECONDS)
+        kill_mysqld(host, timeout=ANSWER_SECONDS)
 
 
 def _choose_donor(

@@ -26,7 +26,6 @@ from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.set_up import (
-    FILES_SECONDS,
     PreflightError,
     install,
     plan_host,
@@ -53,7 +52,7 @@ from raftctl.mysql.requirements.row import Others
 from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest
 from raftctl.runner.steps import Progress, Step
-from raftctl.waiting import poll
+from raftctl.waiting import COMMAND_SECONDS, poll
 
 _REPORT_SECONDS: Final = 3.0  # long enough for the primary to report its GTIDs several times
 
@@ -217,7 +216,7 @@ class Newcomer:
         found = self.found
         uid = state.members[self.host.name].uid
         if found.config is None or found.config.member.uid != uid:
-            remove_old_controller(self.host, runs=found.config is not None)
+            remove_old_controller(self.host)
             found = msgspec.structs.replace(found, config=None, controller_active=False)
         plan = plan_host(
             self._cluster,
@@ -285,7 +284,7 @@ def retire(cluster: ClusterInventory, name: str) -> None:
     host = located(cluster.host(name))  # before its configuration is deleted
     layout = HostLayout(host.directory)
     files = [layout.config, layout.secrets, layout.notify, layout.backup, layout.key, layout.certificate]
-    reach(host).run(["rm", "-f", *files], timeout=FILES_SECONDS)
+    reach(host).run(["rm", "-f", *files], timeout=COMMAND_SECONDS)
     try:
         if host.has_mysql:
             secrets = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))[0].secrets

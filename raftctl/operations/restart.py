@@ -38,7 +38,7 @@ from raftctl.operations.restart_plan import CATCHING_UP
 from raftctl.planner.refusal import Reason
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
-from raftctl.waiting import Deadline, Patience
+from raftctl.waiting import COMMAND_SECONDS, Deadline, Patience
 
 STEP_SECONDS: Final = Patience(3600.0)
 _POLL_SECONDS: Final = 0.5
@@ -47,7 +47,6 @@ _FIRST_CATCH_UP_SECONDS: Final = 30.0  # before anything has changed
 _FIRST_TROUBLE_SECONDS: Final = 3.0
 _TROUBLE_SECONDS: Final = 60.0
 _TAKE_BACK_SECONDS: Final = 30.0
-_HOST_SECONDS: Final = 30.0
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
 
@@ -356,7 +355,7 @@ class Mysqld:
             raise HostError(f"it does not answer its controller after {deadline}")
 
     def _pid(self) -> int | None:
-        return self._services.main_pid(Unit.MYSQLD, timeout=_HOST_SECONDS)
+        return self._services.main_pid(Unit.MYSQLD, timeout=COMMAND_SECONDS)
 
     def _variables(self, secrets: Secrets) -> Mapping[str, str]:
         with log_in(own_endpoint(self._host, secrets)) as conn:
@@ -371,7 +370,7 @@ class Mysqld:
         with contextlib.suppress(HostError):
             lines += read_logs(host, since=None, last=_LOG_LINES)
             if self._error_log:
-                tail = reach(host).run(["tail", "-n", str(_LOG_LINES), "--", self._error_log], timeout=_HOST_SECONDS)
+                tail = reach(host).run(["tail", "-n", str(_LOG_LINES), "--", self._error_log], timeout=COMMAND_SECONDS)
                 texts = tail.stdout.decode(errors="replace").splitlines()
                 lines += parse_file(texts, host=host.name, unit="mysqld", zone=dt.UTC)
         return [line for line in lines if line.unit == "mysqld" and "[ERROR]" in line.text]

@@ -34,9 +34,8 @@ from raftctl.mysql.connection.errors import ConnectFailed, ConnectionLost
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile
 from raftctl.mysql.replication.replica import reset_binary_logs
-from raftctl.waiting import Deadline, retry
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, retry
 
-HOST_SECONDS: Final = 30.0
 # With these, the controller would take the restore for a loss of data (rules R13, R15, R16, R21).
 _ABOUT_OLD_DATA: Final = (
     high_water.FILE,
@@ -76,18 +75,18 @@ class RestoredHost:
 
     def _change_files(self, script: str, *names: str) -> None:
         argv = ["sh", "-ec", f'cd "$0"; {script}; sync .', self.directory, *names]
-        reach(self.host).run(argv, timeout=HOST_SECONDS)
+        reach(self.host).run(argv, timeout=COMMAND_SECONDS)
 
     def end_controller(self) -> None:
         """The next one finds the mark, and waits."""
-        services_of(self.host).kill(Unit.CONTROLLER, timeout=HOST_SECONDS)
+        services_of(self.host).kill(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
 
     def release(self) -> None:
         """Let the controller go on."""
         self.remove(pre_start_protocol.OPEN)  # rule R9 must hold at the next crash
         for unit in units_of(self.host):
-            services_of(self.host).unmask(unit, timeout=HOST_SECONDS)  # after an interrupted `force-members`
-            services_of(self.host).start(unit, timeout=HOST_SECONDS)
+            services_of(self.host).unmask(unit, timeout=COMMAND_SECONDS)  # after an interrupted `force-members`
+            services_of(self.host).start(unit, timeout=COMMAND_SECONDS)
         self._change_files('test ! -e "$1" || mv -f "$1" "$2"', HOLD.name, RELEASED)
 
     # --- mysqld ----------------------------------------------------------------------------------------
@@ -112,7 +111,7 @@ class RestoredHost:
             with self._log_in() as conn:
                 restoring.close_to_clients(conn, timeout=CALL_SECONDS)
         except MySQLError:
-            kill_mysqld(self.host, timeout=HOST_SECONDS)
+            kill_mysqld(self.host, timeout=COMMAND_SECONDS)
 
     def _note_held_writes(self) -> None:
         """During a pause, a controller leaves a group's primary read-only unless raftctl has made it so."""
@@ -136,9 +135,9 @@ class RestoredHost:
 
     def restart_mysqld(self) -> None:
         self.write(pre_start_protocol.OPEN, b"")  # no controller would answer the pre-start check
-        kill_mysqld(self.host, timeout=HOST_SECONDS)
+        kill_mysqld(self.host, timeout=COMMAND_SECONDS)
         with contextlib.suppress(HostError):  # somebody may have masked it
-            services_of(self.host).start(Unit.MYSQLD, timeout=HOST_SECONDS)
+            services_of(self.host).start(Unit.MYSQLD, timeout=COMMAND_SECONDS)
 
     def keep_clients_out(self) -> None:
         """Wait until mysqld has started."""
@@ -153,7 +152,7 @@ class RestoredHost:
         else:
             raise HostError(f"{self.host.name}: mysqld has not started after {deadline}", causes=[cause])
         with conn:
-            fencing.set_offline(conn, timeout=HOST_SECONDS)
+            fencing.set_offline(conn, timeout=ANSWER_SECONDS)
 
     def forget_transactions(self) -> None:
         """After `give_up_data`: delete relay logs and GTIDs, which the controller would save or repair as errant."""

@@ -44,6 +44,7 @@ def no_accepting_thread(stage, primary):
 def no_probe_either(stage, primary):
     with no_accepting_thread(stage, primary):
         stage.sandbox.kill(primary, Target.CONTROLLER)
+        stage.sandbox.start(primary, Target.CONTROLLER)
         yield
 
 

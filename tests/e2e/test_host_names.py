@@ -35,6 +35,7 @@ def test_a_failover_needs_no_name_service_also_after_a_restart(named):
     with stage.writing() as writer, names.silent():
         for name in replicas:
             stage.sandbox.kill(name, Target.CONTROLLER)
+            stage.sandbox.start(name, Target.CONTROLLER)
         before = stage.wait(lambda s: codes(s) == {"name-service"}, "only the name service is reported")
         assert before.primary == primary
         stage.sandbox.kill(primary, Target.MYSQLD)
@@ -63,6 +64,7 @@ def test_a_copy_is_refused_and_named_and_the_real_member_takes_over(named):
             names.register(real, address)  # as DHCP would
             stage.wait(lambda s: "name-service" in codes(s), "the wrong address is reported")
             sandbox.kill(real, Target.CONTROLLER)
+            sandbox.start(real, Target.CONTROLLER)
             stage.wait(lambda s: codes(s) == {"duplicate-member", "name-service"}, "the real one is back")
             sandbox.kill(status.primary, Target.HOST)
             assert stage.wait_new_primary(status.primary).primary

@@ -19,7 +19,7 @@ from raftctl.backup.programs import Stream, Tick
 from raftctl.backup.repository import Repository
 from raftctl.backup.restic import INHERITED, RepositoryError, Restic
 from raftctl.bootstrap.backups import RESTIC_MIN
-from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, run_python
+from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.errors import HostError, RaftctlError, UsageError
 from raftctl.hosts.programs import program_source
@@ -27,6 +27,7 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.backup import BackupSettings, parse_settings, restic_version
 from raftctl.member_files.layout import HostLayout
+from raftctl.waiting import COMMAND_SECONDS
 
 # A job gets its environment from systemd. With that of a login, such as an SSH agent, a check could pass in vain.
 _UNIT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -115,7 +116,7 @@ def _run(host: InventoryHost, argv: list[str], variables: dict[str, str], second
     """Run a program for at most `seconds`. `variables` travel on standard input. Raises HostError."""
     own = {name: value for name, value in os.environ.items() if host.services and INHERITED.fullmatch(name)}
     order = json.dumps({"variables": {"PATH": _UNIT_PATH} | own | variables, "seconds": seconds}).encode()
-    return run_python(reach(host), _RUN, argv, _Ended, data=order, timeout=seconds + SCRIPT_SECONDS)
+    return run_python(reach(host), _RUN, argv, _Ended, data=order, timeout=seconds + COMMAND_SECONDS)
 
 
 def installed_settings(host: InventoryHost) -> BackupSettings | None:
@@ -130,7 +131,7 @@ def gather(host: InventoryHost, settings: BackupSettings, variables: Mapping[str
     """`seconds`: how long the repository may take. Its errors are part of the result; others raise HostError."""
     machine, repository = reach(host), settings.repository.reveal()
     programs = [settings.restic, "version"], ["tar", "--version"]
-    restic, tar = (_run(host, argv, {}, SCRIPT_SECONDS).output for argv in programs)
+    restic, tar = (_run(host, argv, {}, COMMAND_SECONDS).output for argv in programs)
     found = BackupFacts(settings=settings, restic=restic_version(restic), has_gnu_tar="GNU tar" in tar)
     if datadir := variables.get("datadir"):
         paths = [settings.work_dir, datadir, variables.get("secure_file_priv") or "NULL"]

@@ -19,7 +19,7 @@ from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
 from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.runtime import PREPARE_SECONDS
 from raftctl.bootstrap.install.system import Platform, read_platform, try_runtime
-from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
+from raftctl.client.mysql_login import admin_endpoint, log_in, own_endpoint
 from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.locate import NotLocated, locate
@@ -37,9 +37,9 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.existing_setup import RunState, read_state
 from raftctl.mysql.requirements.access import is_loopback_only
 from raftctl.secret import Secret
-from raftctl.waiting import Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience
 
-GATHER_SECONDS = Patience(120.0 + PREPARE_SECONDS)
+GATHER_SECONDS = Patience(2 * COMMAND_SECONDS + PREPARE_SECONDS)
 _MEMBERS_SECONDS = Patience(20.0)
 _PORT_SECONDS = 1.0
 
@@ -187,7 +187,7 @@ def gather_facts(
     """Collect the facts about one host. Never raises: errors are part of the result."""
     machine, found = reach(host), HostFacts(name=host.name)
     try:
-        machine.run(["true"], timeout=CALL_SECONDS)
+        machine.run(["true"], timeout=ANSWER_SECONDS)
         try:
             host = locate(machine, host)
         except NotLocated as error:
@@ -244,7 +244,7 @@ def gather_members(hosts: Collection[InventoryHost], secrets: Secrets) -> dict[s
 def _plugin_files(machine: Host, mysql: ServerFacts) -> frozenset[str] | None:
     """Return the names in mysqld's plugin_dir, None if they cannot be listed."""
     try:
-        listed = machine.run(["ls", "--", mysql.variables["plugin_dir"]], timeout=CALL_SECONDS, check=False)
+        listed = machine.run(["ls", "--", mysql.variables["plugin_dir"]], timeout=ANSWER_SECONDS, check=False)
     except HostError:
         return None
     return None if listed.status else frozenset(listed.stdout.decode(errors="replace").splitlines())
@@ -271,7 +271,7 @@ def _try_runtime(host: InventoryHost, machine: Host, found: HostFacts) -> None:
 
 def _read_services(host: InventoryHost, found: HostFacts) -> None:
     try:
-        found.controller_active = services_of(host).is_active(Unit.CONTROLLER, timeout=CALL_SECONDS)
+        found.controller_active = services_of(host).is_active(Unit.CONTROLLER, timeout=ANSWER_SECONDS)
     except HostError as error:
         found.services_error, found.hint = error_text(error, host), error.hint
         return

@@ -8,11 +8,12 @@ from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, run_python
+from raftctl.bootstrap.checks.script import ask_hosts, run_python
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
+from raftctl.waiting import COMMAND_SECONDS
 
 _CONNECT: Final = program_source("probe_ports")
 RoundTrips = Mapping[tuple[str, str], float]  # seconds from one host to another and back
@@ -32,7 +33,7 @@ def check_reachability(cluster: ClusterInventory, facts: Mapping[str, HostFacts]
         ]
         return found or [passed(host.name, "network", "reaches the other members")]
 
-    answers = ask_hosts(cluster.hosts, check, 2 * SCRIPT_SECONDS)
+    answers = ask_hosts(cluster.hosts, check, 2 * COMMAND_SECONDS)
     return [
         finding
         for name, answer in answers.items()
@@ -50,7 +51,7 @@ def measure_round_trips(hosts: Sequence[InventoryHost]) -> RoundTrips:
         times = run_python(reach(host), _CONNECT, [places, "time"], list[float | None], prefix=prefix)
         return {(host.name, other.name): took for other, took in zip(others, times, strict=True) if took is not None}
 
-    answers = ask_hosts(hosts, measure, 2 * SCRIPT_SECONDS).values()
+    answers = ask_hosts(hosts, measure, 2 * COMMAND_SECONDS).values()
     return {pair: took for answer in answers if not isinstance(answer, str) for pair, took in answer.items()}
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -12,10 +12,9 @@ from raftctl.cluster.codec import from_json
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host, python_command
 from raftctl.inventory.model import InventoryHost
-from raftctl.waiting import Deadline
+from raftctl.waiting import COMMAND_SECONDS, Deadline
 
 T = TypeVar("T")
-SCRIPT_SECONDS: Final = 10.0
 
 
 def run_python(
@@ -26,7 +25,7 @@ def run_python(
     *,
     data: bytes = b"",
     prefix: Sequence[str] = (),
-    timeout: float = SCRIPT_SECONDS,
+    timeout: float = COMMAND_SECONDS,
 ) -> T:
     """Run `script` with the host's Python and decode the JSON that it prints. `data` is its standard input.
 

@@ -13,11 +13,11 @@ from raftctl.hosts.base import Host, python_command
 from raftctl.hosts.programs import program_source
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import Option, option, read_options, server_groups
+from raftctl.waiting import COMMAND_SECONDS
 
 _READ: Final = program_source("read_option_files")
 _ASK: Final = program_source("ask_mysqld")
 _REPLACE: Final = program_source("replace_file")
-_REPLACE_SECONDS: Final = 30.0
 _FATAL: Final = re.compile(
     r"(?<=\[ERROR\] \[MY-0000\d\d\] \[Server\] )unknown (?:variable |option )'-*(?P<name>[^=']+)"
     r"|(?:Error while setting value|Found option without preceding group|Wrong group definition).*"
@@ -98,4 +98,4 @@ def replace_file(machine: Host, path: str, data: bytes | None) -> None:
 
     An existing file keeps its owner and mode, and a symbolic link stays one."""
     encoded = msgspec.json.encode(data)
-    machine.run(python_command(machine.python, _REPLACE, path), data=encoded, timeout=_REPLACE_SECONDS)
+    machine.run(python_command(machine.python, _REPLACE, path), data=encoded, timeout=COMMAND_SECONDS)

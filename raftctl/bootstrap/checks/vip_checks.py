@@ -17,6 +17,7 @@ from raftctl.cluster.state import MemberRole, Settings
 from raftctl.errors import HostError
 from raftctl.hosts.vip_survey import INTERFACE, LISTENING, PRIVILEGES
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.waiting import COMMAND_SECONDS
 
 CHECK: Final = "vip"
 _FIXES: Final = {
@@ -53,7 +54,7 @@ def check_vip(cluster: ClusterInventory, settings: Settings, known: Situation) -
         return vip_on_host.survey(host, settings, probes=not known.newcomer and host.role is MemberRole.DATA)
 
     hosts = [host for host in cluster.hosts if host.has_mysql and known.newcomer in ("", host.name)]
-    return list(judge(cluster, settings.vip_address, ask_hosts(hosts, look, 2 * vip_on_host.COMMAND_SECONDS), known))
+    return list(judge(cluster, settings.vip_address, ask_hosts(hosts, look, 2 * COMMAND_SECONDS), known))
 
 
 def check_running(cluster: ClusterInventory, *, primary: str, plans: Mapping[str, ServerPlan]) -> list[Finding]:

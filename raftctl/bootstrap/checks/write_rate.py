@@ -14,7 +14,7 @@ import msgspec
 
 from raftctl.bootstrap.checks.finding import Finding, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.script import SCRIPT_SECONDS, ask_hosts, error_text, run_python
+from raftctl.bootstrap.checks.script import ask_hosts, error_text, run_python
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS
 from raftctl.cluster.facts import MemberFacts
@@ -24,6 +24,7 @@ from raftctl.hosts.base import Host
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.waiting import COMMAND_SECONDS
 
 CHECK: Final = "fsync"
 # A transaction that changes four rows, as in sysbench's oltp_write_only: GTID, BEGIN, four times a table map and a
@@ -69,7 +70,7 @@ def check_write_rate(cluster: ClusterInventory, facts: Mapping[str, HostFacts], 
         except HostError as error:
             return f"{directory}: {error_text(error, host)}"
 
-    disks = ask_hosts(map(cluster.host, servers), measure, 2 * SCRIPT_SECONDS)
+    disks = ask_hosts(map(cluster.host, servers), measure, 2 * COMMAND_SECONDS)
     source = running_state(cluster, facts) if has_cluster else cluster
     settings = source.settings if source else None
     mode = settings.acknowledge_from if settings and settings.durability != "async" else None

@@ -25,6 +25,7 @@ from raftctl.hosts import bundle, scratch
 from raftctl.hosts.base import BUNDLE_PYTHON, OPEN_TO_OTHERS, RUNTIME_DIRECTORY, Host, python_command
 from raftctl.hosts.bundle import Bundle
 from raftctl.hosts.programs import program_source
+from raftctl.waiting import COMMAND_SECONDS
 
 Target = TargetPython | Bundle
 
@@ -42,7 +43,6 @@ _NOT_ON_HOSTS: Final = (
     "cli/commands/demo.py",
     "cli/sandbox_programs.py",
 )
-_CALL_SECONDS: Final = 60.0
 
 _PACKING: Final = threading.Lock()
 _STARTED: Final[set[str]] = set()  # the temporary directories, all with random names, whose release has started
@@ -79,7 +79,7 @@ def release(target: Target) -> str:
 def require_closed(machine: Host, directory: str = DIRECTORY) -> None:
     """Raise HostError if another user could have put a program into `directory`: root would run it."""
     script = f'[ ! -e "$1" ] || find -H "$1" {OPEN_TO_OTHERS}'
-    if directory.encode() in machine.run(["sh", "-c", script, "sh", directory], timeout=_CALL_SECONDS).stdout:
+    if directory.encode() in machine.run(["sh", "-c", script, "sh", directory], timeout=COMMAND_SECONDS).stdout:
         hint = "check what is in it; then give it to root, with mode 755"
         raise HostError(f"{machine.name}: other users can write to {directory}", hint=hint)
 
@@ -87,7 +87,7 @@ def require_closed(machine: Host, directory: str = DIRECTORY) -> None:
 def start_error(machine: Host, target: Target, path: str) -> str:
     """Start the release in the host's directory `path`. Return why that fails, "" if it works. Raises HostError."""
     python = f"{path}/{BUNDLE_PYTHON}" if isinstance(target, Bundle) else target.program
-    done = machine.run([python, "-I", "-S", "-c", _TRY, path], timeout=_CALL_SECONDS, check=False)
+    done = machine.run([python, "-I", "-S", "-c", _TRY, path], timeout=COMMAND_SECONDS, check=False)
     return (done.last_error or f"exit status {done.status}") if done.status else ""
 
 
@@ -118,23 +118,23 @@ def install(machine: Host, target: Target, *, directory: str = DIRECTORY) -> Non
 
     The release before it stays, and so does each one that a process runs from. The others are deleted."""
     staged = prepare(machine, target, directory=directory)
-    machine.run(["sh", "-c", 'umask 022; mkdir -p "$1"', "sh", directory], timeout=_CALL_SECONDS)
+    machine.run(["sh", "-c", 'umask 022; mkdir -p "$1"', "sh", directory], timeout=COMMAND_SECONDS)
     require_closed(machine, directory)
-    link = machine.run(["readlink", f"{directory}/raftctl"], timeout=_CALL_SECONDS, check=False).stdout
+    link = machine.run(["readlink", f"{directory}/raftctl"], timeout=COMMAND_SECONDS, check=False).stdout
     compiler = "" if isinstance(target, Bundle) else target.program
     machine.run(["sh", "-c", _INSTALL, "sh", directory, release(target), compiler, staged], timeout=INSTALL_SECONDS)
     before = Path(link.decode(errors="replace")).parent.name
     if before == release(target):  # a repair, which does not know the release before
         return
     with contextlib.suppress(HostError):  # the next upgrade tries again
-        machine.run(python_command(machine.python, _PRUNE, directory, before), timeout=_CALL_SECONDS)
+        machine.run(python_command(machine.python, _PRUNE, directory, before), timeout=COMMAND_SECONDS)
 
 
 def remove(machine: Host, *, directory: str = DIRECTORY) -> None:
     """Delete all releases, but no temporary directory: scripts may still need its Python. Raises HostError."""
     script = '[ -d "$1" ] || exit 0; find -H "$1" -mindepth 1 -maxdepth 1 ! -name "$2*" -exec rm -rf {} +'
-    machine.run(["sh", "-c", script, "sh", directory, scratch.PREFIX], timeout=_CALL_SECONDS)
-    machine.run(["rmdir", directory], timeout=_CALL_SECONDS, check=False)
+    machine.run(["sh", "-c", script, "sh", directory, scratch.PREFIX], timeout=COMMAND_SECONDS)
+    machine.run(["rmdir", directory], timeout=COMMAND_SECONDS, check=False)
 
 
 @functools.cache

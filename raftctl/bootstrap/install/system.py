@@ -22,8 +22,7 @@ from raftctl.hosts.reach import reach
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
 from raftctl.member_files.layout import HostLayout
-
-CALL_SECONDS: Final = 10.0
+from raftctl.waiting import COMMAND_SECONDS, UNDO_SECONDS
 
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
 _READ_PLATFORM: Final = program_source("read_platform")
@@ -152,7 +151,7 @@ def recent_python(machine: Host, host: InventoryHost) -> str:
     runtime.require_closed(machine)
     for one in reversed(platform.usable_bundles):
         python = f"{one.path}/{BUNDLE_PYTHON}"
-        if machine.run([python, "-I", "-c", ""], timeout=CALL_SECONDS, check=False).status == 0:
+        if machine.run([python, "-I", "-c", ""], timeout=COMMAND_SECONDS, check=False).status == 0:
             return python
     if (own := bundle.own_bundle()) and not platform.misfit:
         return bundle.lend_python(machine, own)
@@ -213,26 +212,26 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
     if plan.target is not None:
         progress("installing raftctl")
         runtime.install(machine, plan.target)
-        machine.run(["ln", "-sT", runtime.PROGRAM, runtime.COMMAND], timeout=CALL_SECONDS, check=False)  # may exist
+        machine.run(["ln", "-sT", runtime.PROGRAM, runtime.COMMAND], timeout=COMMAND_SECONDS, check=False)  # may exist
     if plan.files or plan.reload or plan.enable:
         progress("writing units")
     for file in plan.files:
         machine.make_dir(file.path.rpartition("/")[0], mode=0o755)
         machine.write_file(file.path, file.data, mode=file.mode)
-    if plan.reload:
-        machine.run(["systemctl", "daemon-reload"], timeout=CALL_SECONDS)
     if plan.enable:
-        machine.run(["systemctl", "enable", *plan.enable], timeout=CALL_SECONDS)
+        machine.run(["systemctl", "enable", "--no-reload", *plan.enable], timeout=COMMAND_SECONDS)
+    if plan.reload or plan.enable:
+        machine.run(["systemctl", "daemon-reload"], timeout=COMMAND_SECONDS)
 
 
 def remove(host: InventoryHost, plan: SystemPlan) -> None:
     """Undo `apply`, except for the runtime, on a host whose units of raftctl are stopped. Raises HostError."""
     machine = reach(host)
-    if plan.enable:
-        machine.run(["systemctl", "disable", *plan.enable], timeout=CALL_SECONDS, check=False)  # may not exist yet
+    if plan.enable:  # they may not exist yet
+        machine.run(["systemctl", "disable", "--no-reload", *plan.enable], timeout=UNDO_SECONDS, check=False)
     if plan.files:
-        machine.run(["rm", "-f", *(file.path for file in plan.files)], timeout=CALL_SECONDS)
-        machine.run(["systemctl", "daemon-reload"], timeout=CALL_SECONDS)
+        machine.run(["rm", "-f", *(file.path for file in plan.files)], timeout=UNDO_SECONDS)
+        machine.run(["systemctl", "daemon-reload"], timeout=UNDO_SECONDS)
 
 
 def remove_runtime(host: InventoryHost, plan: SystemPlan) -> None:
@@ -240,5 +239,5 @@ def remove_runtime(host: InventoryHost, plan: SystemPlan) -> None:
     if plan.is_first:
         machine = reach(host)
         link = ["find", runtime.COMMAND, "-lname", runtime.PROGRAM, "-delete"]
-        machine.run(link, timeout=CALL_SECONDS, check=False)
+        machine.run(link, timeout=COMMAND_SECONDS, check=False)
         runtime.remove(machine)

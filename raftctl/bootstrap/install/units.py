@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.controller.process.crash_loop import STARTS_VARIABLE
 from raftctl.errors import HostError
 from raftctl.member_files.layout import HostLayout
 
@@ -102,6 +103,17 @@ def _argument(path: str) -> str:
     return _word(path).replace("$", "$$")
 
 
+def _restarts(name: str) -> str:
+    return f"""\
+Restart=always
+RestartSec=200ms
+# the program counts its starts there, and pauses in a crash loop
+RuntimeDirectory={name}
+RuntimeDirectoryPreserve=restart
+Environment={STARTS_VARIABLE}=/run/{name}/starts
+"""
+
+
 def controller_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the controller's systemd unit. `program` is the path of raftctl.
 
@@ -118,10 +130,8 @@ StartLimitIntervalSec=0
 Type=notify
 NotifyAccess=main
 ExecStart={program} controller run --config {_argument(layout.config)}
-Restart=always
-RestartSec=200ms
-WatchdogSec=10s
-TimeoutStartSec=60s
+{_restarts("raftctl-controller")}WatchdogSec=10s
+TimeoutStartSec=10min
 TimeoutStopSec=15s
 KillMode=mixed
 # elections must not wait for other processes; if memory runs out, the kernel kills other processes first
@@ -145,9 +155,7 @@ StartLimitIntervalSec=0
 
 [Service]
 ExecStart={program} controller watchdog --config {_argument(layout.config)}
-Restart=always
-RestartSec=200ms
-TimeoutStopSec=5s
+{_restarts("raftctl-watchdog")}TimeoutStopSec=5s
 Nice={NICE}
 OOMScoreAdjust=-950
 # it locks itself in memory, because fencing must not wait for a disk

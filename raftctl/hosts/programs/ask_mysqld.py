@@ -33,7 +33,7 @@ def printed(mysqld: MysqldProcess, environment: Dict[str, str], user: int, group
         mysqld.program + first + sys.argv[2:] + rest,
         env=environment,
         cwd="/",
-        timeout=8,
+        timeout=30,
         preexec_fn=become,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,

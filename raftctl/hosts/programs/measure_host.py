@@ -49,7 +49,7 @@ def updates_mysql_unattended() -> bool:
 
 
 def printed(*command: str) -> str:
-    return subprocess.check_output(command, timeout=4, stderr=subprocess.DEVNULL).decode(errors="replace")
+    return subprocess.check_output(command, timeout=30, stderr=subprocess.DEVNULL).decode(errors="replace")
 
 
 def main() -> None:

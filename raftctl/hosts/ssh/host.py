@@ -23,9 +23,8 @@ from raftctl.hosts.bundle import find_python
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.ssh.connection import SSHConnection, SSHConnections
 from raftctl.inventory.model import PYTHON, SSHAccess
-from raftctl.waiting import Deadline
+from raftctl.waiting import COMMAND_SECONDS, Deadline
 
-FILE_SECONDS: Final = 30.0
 TRANSFER_SECONDS_PER_MEGABYTE: Final = 5.0
 _GRACE_SECONDS: Final = 2.0  # extra time for the network, on top of the command's own deadline
 _ABSENT: Final = 44
@@ -161,7 +160,7 @@ class SSHHost:
     def _shell(
         self, script: str, *args: str, what: str, data: bytes = b"", accept: Sequence[int] = (0,)
     ) -> CommandResult:
-        timeout = FILE_SECONDS + TRANSFER_SECONDS_PER_MEGABYTE * len(data) / 1e6
+        timeout = COMMAND_SECONDS + TRANSFER_SECONDS_PER_MEGABYTE * len(data) / 1e6
         result = self.run(["sh", "-c", script, "sh", *args], data=data, timeout=timeout, check=False)
         if result.status not in accept:
             raise HostError(f"{self.name}: {what}", causes=[result.last_error or f"exit status {result.status}"])

@@ -33,7 +33,7 @@ def test_only_what_describes_mysqlds_data_is_kept(tmp_path: Path, monkeypatch: p
     clone_mark.save(state, clone_mark.CloneMark("db1"))
     monkeypatch.setattr(set_up, "reach", lambda _: LocalHost("db4"))
     unmasked = replace_services(monkeypatch)
-    set_up.remove_old_controller(SimpleNamespace(directory=str(tmp_path), has_mysql=True), runs=False)
+    set_up.remove_old_controller(SimpleNamespace(directory=str(tmp_path), has_mysql=True))
     assert unmasked == [Unit.CONTROLLER], "an interrupted `force-members` may have masked it"
     assert sorted(path.name for path in state.iterdir()) == sorted([SAVED, clone_mark.FILE])
     assert clone_mark.load(state) == clone_mark.CloneMark(donor="", is_cleared=False)
@@ -43,5 +43,5 @@ def test_others_cannot_read_the_directory_of_a_new_host(tmp_path: Path, monkeypa
     monkeypatch.setattr(set_up, "reach", lambda _: LocalHost("db4"))
     replace_services(monkeypatch)
     host = SimpleNamespace(directory=str(tmp_path / "raftctl"), has_mysql=True)
-    set_up.remove_old_controller(host, runs=False)
+    set_up.remove_old_controller(host)
     assert stat.S_IMODE((tmp_path / "raftctl").stat().st_mode) == 0o700
