@@ -205,6 +205,7 @@ class _Bootstrap:
         self._credentials, self._new_files = own_files.prepare(cluster.credentials, cluster.name, now=self._now)
         self._known: Mapping[str, Member] = {}
         self._settings: Settings | None = None  # the running cluster's settings; None for a new cluster
+        self._primary = ""  # of a running cluster
         self._ignores_filters = False  # a controller of a release that knows no unfit members still runs
         self._is_blocked = False  # a dry run cannot ask the controllers, because their certificates have expired
         self._report = BootstrapReport(cluster=cluster.name, dry_run=dry_run)
@@ -268,7 +269,7 @@ class _Bootstrap:
             plan=[f"credentials written to {directory}: {', '.join(self._new_files)}"],
             is_done=lambda: not self._new_files,
         )
-        in_order = sorted(plans, key=lambda plan: first is not None and plan.host.name == first.name)
+        in_order = sorted(plans, key=lambda plan: plan.host.name == (first.name if first else self._primary))
         changes = [line for plan in in_order for line in plan.changes]
         if first is None:
             yield Step(partial(self._update, plans, new=new), plan=changes)
@@ -390,7 +391,8 @@ class _Bootstrap:
         answers = api_of(self._cluster).fetch_all(members, "/v1/member", waiting.FIRST_CALL_SECONDS, MemberFacts)
         if (state := newest_state(answers.values())) is None:
             refuse_later_cluster(api_of(self._cluster), members)
-        for name, found in facts.items():
+        self._primary = state.primary if state else ""
+        for name, found in sorted(facts.items(), key=lambda item: item[0] == self._primary):
             if isinstance(answer := answers.get(name), MemberFacts) and answer.version != __version__:
                 found.restart_pending = True
                 self._ignores_filters |= found.mysql is not None and answer.report.fitness.shared is None

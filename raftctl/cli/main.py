@@ -56,6 +56,14 @@ For a cluster on your own hosts, write their names into inventory.yaml:
 raftctl --help lists all commands."""
 
 
+_HEADINGS = {
+    "Look": ("status", "check", "history", "logs", "explain", "web", "checksum"),
+    "Operate": ("switchover", "restart", "pause", "resume", "config", "member", "backup", "rotate", "access"),
+    "Recover": ("failover", "restore", "force-members"),
+    "Set up": ("sandbox", "doctor", "bootstrap", "source", "generate", "notify", "inventory", "playbooks"),
+}
+
+
 class _Program(Group):
     """The top-level command. A usage error in `raftctl check` exits as Nagios UNKNOWN."""
 
@@ -64,6 +72,16 @@ class _Program(Group):
             typer.echo(BEGIN)
             ctx.exit()
         return super().parse_args(ctx, args)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
+        longest = max(map(len, self.commands))
+        room = formatter.width - longest - 6
+        for heading, names in _HEADINGS.items():
+            present = {name: self.commands[name] for name in names if name in self.commands}
+            with formatter.section(heading):
+                formatter.write_dl(
+                    [(name.ljust(longest), one.get_short_help_str(room)) for name, one in present.items()]
+                )
 
     def make_context(self, info_name: str | None, args: list[str], *rest: Any, **more: Any) -> Any:
         command = next((word for word in args if word in self.commands), "")

@@ -24,14 +24,17 @@ def quorum_text(status: ClusterStatus) -> str:
     quorum = status.quorum
     if status.unasked:
         return "unknown"
-    return f"{quorum.reachable}/{quorum.voters}" + ("" if quorum.ok else " (lost)")
+    cut_off = {issue.member for issue in status.issues if issue.code is IssueCode.NO_LEADER_CONTACT}
+    together = quorum.reachable - sum(row.is_voter and row.name in cut_off for row in status.members)
+    return f"{together}/{quorum.voters}" + ("" if quorum.ok else " (lost)")
 
 
 def first_problem(status: ClusterStatus) -> str:
-    """Return the worst issue for a list of clusters, "" if there is none."""
+    """Return the cause of the worst problem for a list of clusters, "" if there is none."""
     if not status.issues:
         return ""
-    worst, others = status.issues[0], len(problems(status)) - 1
+    found = problems(status)
+    worst, others = found[0].causes[0], len(found) - 1
     text = "no controller was asked" if worst.code is IssueCode.QUORUM_UNKNOWN else worst.text
     return (f"{worst.member}: {text}" if worst.member else text) + (f" (and {others} more)" if others else "")
 

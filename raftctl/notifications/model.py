@@ -11,7 +11,6 @@ import msgspec
 from raftctl.cluster.events import Severity
 from raftctl.cluster.maintenance import utc
 from raftctl.status.advice import Problem
-from raftctl.status.model import Issue
 
 # Kinds besides those of the history and the codes of the issues
 FAILOVER: Final = "failover"
@@ -147,20 +146,25 @@ def _lines(message: Message, *, with_context: bool) -> Iterator[tuple[str, list[
     def to_do(members: str | None, advice: str) -> list[str]:
         return [_line(f"To do ({members or 'cluster'}): {advice}")] if advice else []
 
-    lost = next((problem for problem in message.problems if problem.causes[0].code.entry.revive), Problem((), (), ""))
-    issues: dict[object, Issue] = {(issue.code, issue.member): issue for issue in lost.issues}
-    own = {issues[key]: one for one in message.events if not one.resolved and (key := (one.kind, one.member)) in issues}
+    begun: dict[object, Occurrence] = {(one.kind, one.member): one for one in message.events if not one.resolved}
+
+    def together(problem: Problem) -> Iterator[tuple[str, list[str]]]:
+        advice = to_do(problem.members, problem.advice)
+        for issue in problem.issues:
+            event = begun.pop((issue.code, issue.member), None)
+            if event or (with_context and not issue.code.critical):  # the scheduler times a critical one
+                line = told(event) if event else _line(f"- {issue.code.entry.summary(issue.member)}")
+                yield ("  " if issue in problem.consequences else "") + line, advice
+                advice = []
+
+    grouped = [problem for problem in message.problems if problem.consequences or problem.way_out]
+    problem_of: dict[object, Problem] = {(i.code, i.member): problem for problem in grouped for i in problem.issues}
     for event in message.events:
-        if event not in own.values():
+        key = event.kind, event.member
+        if event.resolved or key not in problem_of:
             yield told(event), to_do(event.member, event.advice)
-        elif event is next(iter(own.values())):
-            advice = to_do(lost.members, lost.advice)
-            for issue in issues.values():
-                if issue in own or (with_context and not issue.code.critical):  # the scheduler times a critical one
-                    line = told(own[issue]) if issue in own else _line(f"- {issue.code.entry.summary(issue.member)}")
-                    indent = "  " if issue in lost.consequences else ""
-                    yield indent + line, advice
-                    advice = []
+        elif key in begun:
+            yield from together(problem_of[key])
 
 
 def trial(cluster: str, sender: str, at_ms: int) -> Message:

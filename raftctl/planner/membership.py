@@ -37,7 +37,7 @@ from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.cluster.stored_results import FROM_PRIMARY, asks_for_primary
 from raftctl.planner import donors, layout, rebuilds
 from raftctl.planner.plans import Reshape
-from raftctl.planner.refusal import START_AFRESH, Reason, Refusal, not_now
+from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
 
 Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | Admit | SetMember | Record
@@ -418,7 +418,7 @@ def _silent(state: ClusterState, view: ClusterView, name: str) -> Refusal | None
         hint = (
             "check that disk"
             if stall
-            else f"start it, or read its error log{START_AFRESH if name != state.primary else ''}"
+            else "start it, or read its error log. For damaged data, see docs/operate/recovery.md"
         )
         return Refusal(Reason.MYSQLD_DOWN, stall or f"mysqld of {name} does not answer", name, hint)
     return None

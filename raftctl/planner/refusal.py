@@ -5,16 +5,12 @@
 from __future__ import annotations
 
 import enum
-from typing import Final
 
 import msgspec
 
 from raftctl.cluster.state import ClusterState, Pause, Phase
 
 OVERRULE = "if applications cannot use the primary, add --even-if-healthy"
-START_AFRESH: Final = (
-    ". If its data are damaged, move its data directory aside, start mysqld on a new one, and run `raftctl bootstrap`"
-)
 
 
 class Reason(enum.StrEnum):

@@ -5,6 +5,8 @@ The terminal, the page and the messages all show what `problems` returns."""
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -12,7 +14,6 @@ from msgspec.structs import replace
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.estimates import backlog_text
-from raftctl.planner.refusal import START_AFRESH
 from raftctl.status.catalogue import Loss, Topic, Wait
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
 
@@ -24,13 +25,47 @@ _END_WITH_THE_BACKLOG: Final = (
     IssueCode.FENCED,
     IssueCode.NOT_IN_SYNC_SET,
 )
+# A member's first issue in these two lists explains its later ones. Those of the first also explain a lost mysqld.
+_CAUSES_OF_A_LOSS: Final = (
+    IssueCode.DISK_FULL,
+    IssueCode.DISK_STALLED,
+    IssueCode.NO_LEADER_CONTACT,
+    IssueCode.DATA_DAMAGED,
+    IssueCode.REBUILDING,
+)
+_CAUSES_IN_MYSQLD: Final = (
+    IssueCode.UNFIT,
+    IssueCode.ERRANT_TRANSACTIONS,
+    IssueCode.REPLICA_NOT_REPLICATING,
+    IssueCode.JOINING,
+    IssueCode.MEMBER_SLOW,
+    IssueCode.REPLICA_LAGGING,
+)
+_OF_A_LOST_MYSQLD: Final = (
+    IssueCode.MYSQLD_DOWN,
+    IssueCode.MYSQLD_UNRESPONSIVE,
+    IssueCode.MEMBER_BUSY,
+    IssueCode.PRIMARY_BUSY,
+    IssueCode.WRITES_STALLED,
+    IssueCode.PATH_FAILS,
+    IssueCode.ACTION_FAILING,
+    IssueCode.REBUILDING,
+)
+_OUTLOOK: Final = (IssueCode.SINGLE_POINT_OF_FAILURE, IssueCode.ZONE_CANNOT_BE_LOST, IssueCode.FAILOVER_TOO_SLOW)
+_HOUSEKEEPING: Final = (
+    IssueCode.DATA_KEPT,
+    IssueCode.CERTIFICATE_EXPIRES,
+    IssueCode.MYSQLD_CERTIFICATE,
+    IssueCode.SETTING_DIFFERS,
+    IssueCode.NOT_A_MEMBER,
+)
 
 # What to do instead of waiting, if nothing makes progress.
 AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
 FAILING: Final = (
-    "this does not end by waiting: remove the cause of the error. `raftctl member rejoin {member}` tries again, "
-    "`raftctl member rebuild {member}` replaces its data. If a plugin is missing, restart its mysqld"
+    "this does not end by waiting: remove the cause of the error. `raftctl member rejoin {member}` tries again, and "
+    "says what else to do. If a plugin is missing, restart its mysqld"
 )
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
 IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
@@ -46,11 +81,23 @@ START_WAITS: Final = "mysqld's start shows no progress: find out what it waits f
 
 @dataclasses.dataclass(frozen=True)
 class Problem:
-    """One issue, or the members that are lost with all that follows from it. `advice` is "" if the text has it."""
+    """One cause, on one or more members, with all that follows from it.
+
+    `step`: what to do now, "" if the cause's text says so. `way_out`: what is left if that step is impossible."""
 
     causes: tuple[Issue, ...]
     consequences: tuple[Issue, ...]
-    advice: str
+    step: str
+    way_out: str = ""
+
+    @property
+    def advice(self) -> str:
+        return ". ".join(filter(None, (self.step, self.way_out)))
+
+    @property
+    def is_housekeeping(self) -> bool:
+        """Whether it can wait until an incident is over."""
+        return all(issue.code in _HOUSEKEEPING or Topic.BACKUP in issue.code.entry.topics for issue in self.causes)
 
     @property
     def issues(self) -> tuple[Issue, ...]:
@@ -66,29 +113,91 @@ class Problem:
 
 
 def problems(status: ClusterStatus) -> list[Problem]:
-    """Put each issue into exactly one problem. The critical ones come first, then the lost members."""
-    # A member that the leader still hears is not lost: only this machine does not reach it. But a connection outlasts a
-    # silent host by some seconds, so it proves nothing for a member that has left the sync set.
-    rows = [row for row in status.members if row.leader_contact and (row.in_sync_set or row.role != MemberRole.DATA)]
-    heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in rows}
-    causes = tuple(one for one in status.issues if one.code.entry.revive and (one.code, one.member) not in heard)
-    # The absence of a drained member may be planned, and that of a host which is not a member explains nothing.
-    drained = {row.name for row in status.members if row.drained_until and row.name != status.primary}
-    strangers = {issue.member for issue in status.issues if issue.code is IssueCode.NOT_A_MEMBER}
-    causes = tuple(one for one in causes if one.member not in drained | strangers) or causes
-    found = [_lost_members(causes, status)] if causes and not status.unasked else []
-    others = [issue for issue in status.issues if not (found and issue in found[0].issues)]
-    if cut_off := _cut_off_zones(others, status):
-        found.append(cut_off)
-        others = [issue for issue in others if issue not in cut_off.issues]
-    found += [Problem((issue,), (), advice(issue, status)) for issue in others]
-    return sorted(found, key=lambda problem: not problem.is_critical)
+    """Put each issue into exactly one problem. The most urgent one comes first."""
+    finders: list[Callable[[list[Issue], ClusterStatus], Problem | None]] = [
+        *(partial(_with_symptoms, code) for code in _CAUSES_OF_A_LOSS),
+        _lost_members,
+        *(partial(_with_symptoms, code) for code in _CAUSES_IN_MYSQLD),
+    ]
+    found, left = [], list(status.issues)
+    for find in finders:
+        while problem := find(left, status):
+            found.append(problem)
+            left = [issue for issue in left if issue not in problem.issues]
+    found += [Problem((issue,), (), advice(issue, status)) for issue in left]
+    return sorted(found, key=_urgency)
+
+
+def _urgency(problem: Problem) -> tuple[bool, ...]:
+    is_outage = any(issue.code.is_outage for issue in problem.issues)
+    return not is_outage, not problem.is_critical, problem.is_housekeeping, problem.causes[0].code in _OUTLOOK
+
+
+# --- a member that answers, and cannot do its part ----------------------------------------------------
+
+
+def _with_symptoms(code: IssueCode, issues: list[Issue], status: ClusterStatus) -> Problem | None:
+    """Return the first issue with this code, together with those that need the same step, and what they explain."""
+    if not (alike := [issue for issue in issues if issue.code is code]):
+        return None
+    step = advice(alike[0], status)
+    causes = tuple(issue for issue in alike if advice(issue, status) == step)
+    if code is IssueCode.NO_LEADER_CONTACT:
+        causes, step = tuple(alike), _repair_network([str(issue.member) for issue in alike], status)
+    losses = _losses_by(code, status)
+
+    def follows(issue: Issue) -> bool:
+        if issue.code is code:
+            return False
+        if issue.member in (cause.member for cause in causes):
+            return _is_symptom(issue.code, of=code) or issue.code in _OUTLOOK
+        if issue.code is IssueCode.FAILOVER_TOO_SLOW:
+            return True
+        has_own_fault = any(row.name == issue.member and _has_own_fault(row, losses) for row in status.members)
+        return not has_own_fault and not losses.isdisjoint(issue.code.entry.follows)
+
+    return Problem(causes, tuple(filter(follows, issues)), step)
+
+
+def _is_symptom(code: IssueCode, *, of: IssueCode) -> bool:
+    if of in (IssueCode.MEMBER_SLOW, IssueCode.REPLICA_LAGGING):
+        return code is IssueCode.REPLICA_LAGGING
+    if of in _CAUSES_OF_A_LOSS and code in _OF_A_LOST_MYSQLD:
+        return True
+    return code not in _CAUSES_OF_A_LOSS and (code.entry.on_the_way_back or Loss.ITSELF in code.entry.follows)
+
+
+def _losses_by(code: IssueCode, status: ClusterStatus) -> set[Loss]:
+    """Return what the cluster lacks while the members with this issue are out of service."""
+    names = {issue.member for issue in status.issues if issue.code is code}
+    rows = {row.name: _without_mysqld(row) for row in status.members if row.name in names}
+    if code is IssueCode.NO_LEADER_CONTACT:
+        rows = {name: replace(row, raft=RaftRow()) for name, row in rows.items()}
+    losses = _losses(rows, status)
+    still_acknowledges = code in (IssueCode.MEMBER_SLOW, IssueCode.REPLICA_LAGGING, IssueCode.ERRANT_TRANSACTIONS)
+    # If no replica can replicate, the cause is at the primary, and the advice for waiting writes names it.
+    may_be_shut_out = code in (IssueCode.REPLICA_NOT_REPLICATING, IssueCode.JOINING) and status.primary not in names
+    return losses & {Loss.REDUNDANCY} if still_acknowledges or may_be_shut_out else losses
+
+
+def _without_mysqld(row: MemberRow) -> MemberRow:
+    return replace(row, mysql=row.mysql and replace(row.mysql, state=None))
+
+
+def _repair_network(cut_off: list[str], status: ClusterStatus) -> str:
+    zones = [zone for zone in status.zones if set(zone.members) <= set(cut_off)]
+    if sum(len(zone.members) for zone in zones) == len(cut_off):
+        names = " and ".join(zone.name for zone in zones)
+        return f"check the network between zone {names} and the other zones. The members then return by themselves"
+    return IssueCode.NO_LEADER_CONTACT.entry.advice.format(member=", ".join(cut_off))
 
 
 # --- lost members -----------------------------------------------------------------------------------
 
 
-def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
+def _lost_members(issues: list[Issue], status: ClusterStatus) -> Problem | None:
+    if status.unasked or not (causes := _signs_of_loss(issues, status)):
+        return None
     lost = {row.name: row for row in status.members if any(issue.member == row.name for issue in causes)}
     losses = _losses(lost, status)
     broken = {row.name for row in status.members if _has_own_fault(row, losses)}
@@ -101,7 +210,7 @@ def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
 
     if any(row.awaits_restore for row in lost.values()):
         finish = "wait for the restore. If it was interrupted, run the same command again"
-        return Problem(causes, tuple(filter(follows, status.issues)), finish)
+        return Problem(causes, tuple(filter(follows, issues)), finish)
     steps: dict[str, list[str]] = {}
     for issue in causes:
         name = str(issue.member)
@@ -110,30 +219,19 @@ def _lost_members(causes: tuple[Issue, ...], status: ClusterStatus) -> Problem:
     silent = [zone.name for zone in status.zones if all(m in lost and not lost[m].via for m in zone.members)]
     if silent and any(row.via for row in status.members):
         revive = f"nothing answers in zone {' and '.join(silent)}, so check the power and network there. Then, {revive}"
-    return Problem(causes, tuple(filter(follows, status.issues)), f"{revive}. {_way_out(lost, losses, status)}")
+    return Problem(causes, tuple(filter(follows, issues)), revive, _way_out(lost, losses, status))
 
 
-def _cut_off_zones(issues: list[Issue], status: ClusterStatus) -> Problem | None:
-    """Return the zones that this machine reaches and the leader does not, with what follows from that."""
-    apart = {issue.member: issue for issue in issues if issue.code is IssueCode.NO_LEADER_CONTACT}
-    zones = [zone for zone in status.zones if all(name in apart for name in zone.members)]
-    rows = {row.name: row for zone in zones for row in status.members if row.name in zone.members}
-    if not rows:
-        return None
-    causes = tuple(apart[name] for name in rows)
-    losses = _losses({name: _as_silent(row) for name, row in rows.items()}, status)
-
-    def follows(issue: Issue) -> bool:
-        entry = issue.code.entry
-        return (issue.member in rows and entry.on_the_way_back) or not losses.isdisjoint(entry.follows)
-
-    names = " and ".join(zone.name for zone in zones)
-    repair = f"check the network between zone {names} and the other zones. The members then return by themselves"
-    return Problem(causes, tuple(issue for issue in issues if issue not in causes and follows(issue)), repair)
-
-
-def _as_silent(row: MemberRow) -> MemberRow:
-    return replace(row, raft=RaftRow(), mysql=row.mysql and replace(row.mysql, state=None))
+def _signs_of_loss(issues: list[Issue], status: ClusterStatus) -> tuple[Issue, ...]:
+    # A member that the leader still hears is not lost: only this machine does not reach it. But a connection outlasts a
+    # silent host by some seconds, so it proves nothing for a member that has left the sync set.
+    rows = [row for row in status.members if row.leader_contact and (row.in_sync_set or row.role != MemberRole.DATA)]
+    heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in rows}
+    signs = tuple(issue for issue in issues if issue.code.entry.revive and (issue.code, issue.member) not in heard)
+    # The absence of a drained member may be planned, and that of a host which is not a member explains nothing.
+    drained = {row.name for row in status.members if row.drained_until and row.name != status.primary}
+    strangers = {issue.member for issue in status.issues if issue.code is IssueCode.NOT_A_MEMBER}
+    return tuple(issue for issue in signs if issue.member not in drained | strangers) or signs
 
 
 def _lacks_mysqld(row: MemberRow) -> bool:
@@ -190,6 +288,8 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
         return "If the majority is lost for good, see `raftctl force-members --help`"
     if Loss.PRIMARY in losses and (Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes):
         return "If no failover follows and the primary is lost for good, see `raftctl force-members --help`"
+    if Loss.PRIMARY in losses and status.primary and (status.pause or status.failover_automatic is False):
+        return "No failover follows by itself: to promote a replica now, run `raftctl failover`"
     if Loss.PRIMARY in losses:
         return "If no failover follows, run `raftctl failover`" if status.primary else logs
     if Loss.REQUIRED_REPLICAS in losses and IssueCode.ACKS_SHORT in codes:
@@ -200,9 +300,6 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
         return f"{logs}. {remove}" if has_logs else remove
     if any(map(_while_starting, lost.values())):
         return f"For its progress, {_LOGS.format(member=' '.join(lost))}"
-    are_down = all(row.mysql and row.mysql.state == MySQLState.DOWN for row in lost.values())
-    if are_down and status.primary and not any(row.in_sync_set for row in lost.values()):
-        return f"If it does not start, see its error log{START_AFRESH}"
     return logs
 
 
@@ -266,9 +363,7 @@ def _without_progress(issue: Issue, status: ClusterStatus) -> str | None:
     if hindrances := [one.code for one in status.issues if one.member == row.name and one.code.entry.blocks_return]:
         return f"it cannot return before you have solved: {', '.join(hindrances)}"
     if row.mysql.state == MySQLState.DOWN:
-        is_replaceable = status.primary not in (None, row.name) and not row.in_sync_set
-        start = f"start its mysqld. If it does not start, {_LOGS}{START_AFRESH if is_replaceable else ''}"
-        return _while_starting(row) or start
+        return _while_starting(row) or f"start its mysqld. If it does not start, {_LOGS}"
     if row.mysql.error:
         return FAILING_PRIMARY if row.name == status.primary else FAILING
     is_fed = (

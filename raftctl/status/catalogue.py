@@ -362,9 +362,9 @@ class IssueCode(enum.StrEnum):
         "replica-not-replicating",
         meaning="replication is not connected, has another source, or has stopped with an error",
         topics=(Topic.REPLICATION,),
-        advice="if it does not connect again by itself, see `raftctl logs {member}`, or rebuild it: `raftctl member "
-        "rebuild {member}`",
-        manual="`raftctl member rejoin NAME` tries again, and says what else to do",
+        advice="if it does not go on by itself, remove the cause of the error. `raftctl member rejoin "
+        "{member}` tries again, and says what else to do",
+        manual="If its rows differ from the primary's, run `raftctl member rebuild NAME`",
         follows=(Loss.PRIMARY,),
         on_the_way_back=True,
     )

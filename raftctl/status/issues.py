@@ -111,7 +111,7 @@ def _authority_issue(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
     """Warn once for the whole cluster if the certificate authority expires soon."""
     left = min((row.authority_days_left for row in rows if row.authority_days_left is not None), default=None)
     if left is not None and left < CERTIFICATE_WARNING_DAYS:
-        text = f"the certificate authority expires in {left:.0f} days. Run: raftctl rotate certificates --authority"
+        text = f"the certificate authority expires in {left:.0f} days. Run `raftctl rotate certificates --authority`"
         yield Issue(IssueCode.CERTIFICATE_EXPIRES, None, text)
 
 
@@ -200,9 +200,9 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
         yield Issue(IssueCode.LEAVING, row.name, "is being removed")
     if row.certificate_days_left is not None and row.certificate_days_left < CERTIFICATE_WARNING_DAYS:
         left = row.certificate_days_left
-        text = f"the certificate expires in {left:.0f} days. Run: raftctl rotate certificates"
+        text = f"the certificate expires in {left:.0f} days. Run `raftctl rotate certificates`"
         if left <= 0:
-            text = "the certificate has expired. Run: raftctl bootstrap"
+            text = "the certificate has expired. Run `raftctl bootstrap`"
         yield Issue(IssueCode.CERTIFICATE_EXPIRES, row.name, text)
     shown = state.certificates.get(row.name) if state else None
     if shown is not None and not shown.authority:

@@ -18,6 +18,7 @@ from raftctl.cluster.facts import ZoneTolerance
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.explanation import Explanation
 from raftctl.status.advice import Problem, problems
+from raftctl.status.headline import Headline, headline
 from raftctl.status.model import ClusterStatus, Health, MemberRow
 from raftctl.waiting import Deadline
 from raftctl.web import summary
@@ -113,7 +114,7 @@ class Shown(msgspec.Struct, frozen=True):
     age_seconds: float
     health: Health
     since: Since
-    headline: summary.Headline
+    headline: Headline
     figures: list[summary.Figure]
     activity: list[str]
     problems: list[ProblemView]
@@ -215,7 +216,7 @@ def _shown(watch: Watch, look: Look, age_seconds: float, history_version: str, f
         age_seconds=age_seconds,
         health=status.health,
         since=since(look, history.entries if history else ()),
-        headline=summary.headline(status),
+        headline=headline(status),
         figures=summary.figures(status),
         activity=summary.activity(status),
         problems=[problem_view(one) for one in problems(status)],

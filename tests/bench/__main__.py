@@ -69,6 +69,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--cases", **several, choices=CASES)
     add("--shapes", **several, choices=SHAPES, help="only the first three cases run in production shape")
     add("--rate", type=_positive, help=f"updates a second of the steady load; default: {default.rate}")
+    add("--log-files", type=_count, help="earlier binary logs; from 1280 on, raftctl rotates no more. Default: 1")
     add("--log-megabytes", type=_count, help=f"of binary log before the faults; default: {default.log_megabytes}")
     add("--behind-seconds", type=_positive, help=f"in `one-behind`; default: {default.behind_seconds}")
     add("--backlog", type=_positive, help=f"transactions in `all-behind`; default: {default.backlog}")
@@ -133,7 +134,7 @@ def method(part: str, choices: Choices) -> str:
     if part == parts.DRIVERS:
         lengths = ("switchovers", "think_ms")
     if part == parts.PRODUCTION:
-        lengths = ("cases", "shapes", "rate", "log_megabytes", "behind_seconds", "backlog")
+        lengths = ("cases", "shapes", "rate", "log_megabytes", "log_files", "behind_seconds", "backlog")
     if part == parts.BUSY:
         lengths = ("minutes", "work")
     if part in (parts.PACKAGE, parts.SLOW_PRIMARY):

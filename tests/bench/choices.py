@@ -43,6 +43,7 @@ class Choices:
     shapes: Sequence[str] = SHAPES
     rate: int = 150
     log_megabytes: int = 900
+    log_files: int = 1
     behind_seconds: int = 120
     backlog: int = 6000
     minutes: float = 30.0

@@ -147,6 +147,7 @@ BLOCKS: Final = {
     ),
     "package": Block(("package",), tables.package),
     "replica-loss": Block(("replica-loss",), tables.replica_loss),
+    "purge": Block(("purge",), tables.purge),
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
     "verification": Block(("verification",), tables.verification),

@@ -339,6 +339,18 @@ def _sizes(run: Run) -> list[str]:
     return sorted((key.split()[1] for key in run.samples if key.startswith("base ")), key=float)
 
 
+def purge(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    rows = (
+        ("a purge: the longest pause of commits (s)", "pause", "≤ 1.5, plus 1 s"),
+        ("the purge itself (s)", "seconds", ""),
+        ("binary logs of 30 days", "files", ""),
+    )
+    return _with_targets(
+        _row(title, run.of(key, names.RAFTCTL), names.PLAIN, run.of(key, names.PLAIN), aim) for title, key, aim in rows
+    )
+
+
 def verification(runs: Sequence[Run]) -> str:
     (run,) = runs
     rows = (

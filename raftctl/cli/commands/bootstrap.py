@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 import sys
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated
 
@@ -115,7 +116,11 @@ def require_any_host(cluster: ClusterInventory, findings: Sequence[Finding]) -> 
 
 
 @with_options
-def doctor(options: Options, upgrade_to: UpgradeTo = None) -> None:
+def doctor(
+    options: Options,
+    upgrade_to: UpgradeTo = None,
+    everything: Annotated[bool, typer.Option("--all", help="Also list the checks that have passed.")] = False,
+) -> None:
     """Check hosts and MySQL servers, and suggest fixes.
 
     Runs the checks of `raftctl bootstrap`, also on a running cluster. Changes nothing.
@@ -135,7 +140,11 @@ def doctor(options: Options, upgrade_to: UpgradeTo = None) -> None:
     else:
         findings = examine_upgrade(cluster, upgrade_to)
     if options.output is Output.TABLE:
-        _show(findings)
+        if listed := [finding for finding in findings if everything or finding.severity != "pass"]:
+            _show(listed)
+        counts = Counter(finding.severity for finding in findings)
+        rest = "; --all lists them" if len(listed) < len(findings) else ""
+        line(f"{counts['fail']} failed, {counts['warn']} warned, {counts['pass']} passed{rest}")
         say_where(" ".join(finding.fix for finding in findings))
     else:
         emit({"findings": findings}, options.output)
@@ -149,7 +158,7 @@ def _show(findings: list[Finding]) -> None:
     """Print a table. Rich's would break the commands in the last column."""
     from rich.text import Text
 
-    styles = {"pass": "green", "warn": "yellow", "fail": "red"}
+    styles = {"fail": "red", "warn": "yellow", "pass": "green"}  # in the order of the rows
     order = {finding.host: number for number, finding in reversed(list(enumerate(findings)))}
     host_width = max(map(len, ["HOST", *order]))
     check_width = max(map(len, ["CHECK", *(finding.check for finding in findings)]))
@@ -164,7 +173,7 @@ def _show(findings: list[Finding]) -> None:
             left = Text(" " * len(left))
 
     row("RESULT", "HOST", "CHECK", "FINDING -> FIX", "bold")
-    for finding in sorted(findings, key=lambda finding: order[finding.host]):
+    for finding in sorted(findings, key=lambda finding: (list(styles).index(finding.severity), order[finding.host])):
         row(finding.severity, finding.host, finding.check, finding.what)
         if finding.fix:
             row("", "", "", f"-> {with_selection(finding.fix)}")

@@ -34,10 +34,12 @@ def status(
         ),
     ] = 1.0,
     tree: Annotated[bool, typer.Option("--tree", help="Show who replicates from whom.")] = False,
+    everything: Annotated[bool, typer.Option("--all", help="Show every problem, symptom and detail.")] = False,
 ) -> None:
     """Show the cluster's health, primary, members and problems.
 
-    Says for each problem what to do. Exits with code 3 if a cluster has no quorum or does not answer.
+    In an incident, one screen says whether writes work, the cause, what raftctl does, and your next step.
+    Exits with code 3 if a cluster has no quorum or does not answer.
 
     If the inventory has several clusters, shows one line for each, the worst first. For this overview, it asks only
     one controller per cluster, unless that controller cannot reach all members. `-c NAME` shows one cluster in full.
@@ -51,7 +53,8 @@ def status(
     def draw(found: list[ClusterStatus], width: int) -> RenderableType:
         from raftctl.cli.views import status as status_view
 
-        return status_view.draw(found, width, tree=tree, wide=options.wide, live=watch)
+        brief = not (everything or options.wide)
+        return status_view.draw(found, width, tree=tree, wide=options.wide, live=watch, brief=brief)
 
     if watch and options.output is Output.TABLE:
         render.watch(lambda width: draw(ask(), width), lambda: time.sleep(interval), wide=options.wide)

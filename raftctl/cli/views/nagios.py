@@ -13,8 +13,9 @@ from raftctl.client.wording import backup_text, source_text, zones_text
 from raftctl.cluster.facts import MySQLState
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import UsageError
+from raftctl.status import advice
 from raftctl.status.catalogue import Topic
-from raftctl.status.model import ClusterStatus, IssueCode, MemberRow
+from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
 _BROAD = (Topic.ALL, Topic.AVAILABILITY)
@@ -102,6 +103,7 @@ def judge(
 ) -> CheckResult:
     """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
     problems = list(_issues(status, topic))
+    told_first = 1 if problems else 0  # the cause, whatever its own level
     if topic in (*_BROAD, Topic.QUORUM):
         problems += _thin_quorum(status)
     if topic in (*_BROAD, Topic.LAG):
@@ -111,7 +113,7 @@ def judge(
             problems.append((Level.CRITICAL if critical.alerts(lag) else Level.WARNING, f"{lag:.1f} s behind {name}"))
     if topic is Topic.BACKUP and status.backup is None and status.quorum.ok:
         problems.append((Level.WARNING, "backups are off: set backup.repository, and run `raftctl bootstrap`"))
-    problems.sort(key=lambda problem: -problem[0])
+    problems[told_first:] = sorted(problems[told_first:], key=lambda problem: -problem[0])
     level = max((found for found, _ in problems), default=Level.OK)
     texts = [text for _, text in problems[:TEXTS_MAX]]
     if len(problems) > TEXTS_MAX:
@@ -121,8 +123,12 @@ def judge(
     return CheckResult(level, f"{status.cluster}: {text}", perfdata, status.cluster)
 
 
+def _cause_first(status: ClusterStatus) -> list[Issue]:
+    return [issue for problem in advice.problems(status) for issue in problem.issues]
+
+
 def _issues(status: ClusterStatus, topic: Topic) -> Iterable[tuple[Level, str]]:
-    for issue in status.issues:
+    for issue in _cause_first(status):
         if issue.code in (IssueCode.REPLICA_LAGGING, IssueCode.SOURCE_LAGGING):  # -w and -c decide about lag
             continue
         lacks_quorum = issue.code in (IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN)

@@ -9,6 +9,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 from rich.tree import Tree
 
+from raftctl.cli.views import incident
 from raftctl.cli.views.advised import has_command, with_selection, wrapped
 from raftctl.cli.views.render import Cell, Column, table
 from raftctl.client import wording
@@ -55,15 +56,26 @@ _STATE_STYLE: dict[str, str] = {
 }
 _HEALTH_STYLE = {Health.OK: "bold green", Health.DEGRADED: "bold yellow", Health.CRITICAL: "bold red"}
 _ABSENT = Cell("-", "dim")
+_FRAME_LINES = 2  # an empty line, and a heading or the time
+_INCIDENT_LINES_MIN = 10  # the table of a large cluster gives way to them
 
 
 def draw(
-    found: Sequence[ClusterStatus], width: int, *, tree: bool = False, wide: bool = False, live: bool = False
+    found: Sequence[ClusterStatus],
+    width: int,
+    *,
+    tree: bool = False,
+    wide: bool = False,
+    live: bool = False,
+    brief: bool = False,
 ) -> RenderableType:
     """Draw one cluster in full, or one line per cluster, within `width` characters.
 
     `tree` replaces the member table with a replication tree. `wide` adds columns to the member table.
-    A command may be longer than `width`, except with `live`: such a display would cut off its end."""
+    A command may be longer than `width`, except with `live`: such a display would cut off its end.
+    `brief`: a cluster with problems gets one screen, about the most urgent one."""
+    if len(found) == 1 and brief and found[0].issues:
+        return _in_brief(found[0], width, tree=tree, live=live)
     if len(found) == 1:
         return _in_full(found[0], width, tree=tree, wide=wide, live=live)
     time = Text(f"{_now()}; `raftctl status -c NAME` shows one cluster in full", "dim")
@@ -85,6 +97,27 @@ def _now() -> str:
     return f"as of {dt.datetime.now().astimezone():%H:%M:%S %Z}"
 
 
+def _summary(status: ClusterStatus) -> Text:
+    health = status.health.value, _HEALTH_STYLE[status.health]
+    return Text.assemble(f"{status.cluster}: ", health, f"; {summary_text(status)}")
+
+
+def _in_brief(status: ClusterStatus, width: int, *, tree: bool, live: bool) -> RenderableType:
+    summary, end = _summary(status), Text(f"{_now()}; --all shows every problem and detail", "dim")
+    members = [Text(""), _tree(status) if tree else _table(status, width, wide=False)]
+    room = incident.SCREEN_LINES - len(wrapped(summary.plain, incident.SCREEN_COLUMNS)) - _FRAME_LINES
+    if (beside_members := room - len(status.members) - _FRAME_LINES) >= _INCIDENT_LINES_MIN:
+        room = beside_members
+    else:
+        members = []
+    told = []
+    for paragraph in incident.paragraphs(status, room):
+        lines = wrapped(" ".join(paragraph.lines()), width - incident.LABEL_COLUMNS)
+        text = paragraph.label.ljust(incident.LABEL_COLUMNS) + f"\n{' ' * incident.LABEL_COLUMNS}".join(lines)
+        told.append(Text(text, paragraph.style, overflow="fold" if live else "ignore"))
+    return Group(summary, Text(""), *told, *members, end)
+
+
 def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live: bool) -> RenderableType:
     def prose(text: str, style: str = "", lead: str = "") -> Text:
         if not lead and not has_command(text):
@@ -92,9 +125,6 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
         lines = wrapped(with_selection(text), width - len(lead))
         return Text(lead + f"\n{' ' * len(lead)}".join(lines), style, overflow="fold" if live else "ignore")
 
-    summary = Text.assemble(
-        f"{status.cluster}: ", (status.health.value, _HEALTH_STYLE[status.health]), f"; {summary_text(status)}"
-    )
     issues: list[RenderableType] = []
     for problem in problems(status):
         for issue in problem.issues:
@@ -121,7 +151,14 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
     has_zones = status.zones and status.primary
     zones = [prose(f"{wording.zones_text(status)}; {wording.acknowledgers_text(status)}")] if has_zones else []
     forecast = [Text(text)] if (text := wording.forecast_text(status)) else []
-    above = [summary, *zones, *backup, *(Text(wording.source_text(row)) for row in status.sources), *forecast, note]
+    above = [
+        _summary(status),
+        *zones,
+        *backup,
+        *(Text(wording.source_text(row)) for row in status.sources),
+        *forecast,
+        note,
+    ]
     return Group(*above, Text(""), members, *([Text(""), *below] if below else []))
 
 

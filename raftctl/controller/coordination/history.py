@@ -157,7 +157,7 @@ def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:
     names = ", ".join(answer) if isinstance(answer, tuple) else ""
     match action:
         case do.PointTo(source):
-            return Event.REJOINED, f"follows {source}; no rebuild"
+            return Event.REJOINED, f"follows {source}"
         case do.ClearDelay(seconds):
             return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
         case do.DiscardRelayLog():

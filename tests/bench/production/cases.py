@@ -91,7 +91,8 @@ class Bench(NamedTuple):
 def fill_log(bench: Bench) -> None:
     """Begin a new binary log first, so that MySQL does not rotate it on the way."""
     primary = bench.system.primary
-    bench.run(bench.system.names, "FLUSH LOCAL BINARY LOGS")
+    for _ in range(bench.choices.log_files):
+        bench.run(bench.system.names, "FLUSH LOCAL BINARY LOGS")
     with bench.root(primary) as conn:
         load.write_log(conn, bench.choices.log_megabytes)
     bench.wait_replicated(primary)

@@ -95,6 +95,9 @@ def test_a_rolling_upgrade_loses_nothing(engine, install):
         with stage.writing() as writer:
             install("db2")
             succeed(sandbox, "restart", "db2", "--yes")
+            refused = stage.raftctl("member", "rebuild", "db2", "--yes")
+            assert (refused.returncode, "cannot-clone" in refused.stderr) == (1, True), refused
+            stage.wait_healthy()
             sandbox.kill("db1", Target.MYSQLD)
             last = stage.wait_new_primary("db1").primary
             sandbox.start("db1", Target.MYSQLD)

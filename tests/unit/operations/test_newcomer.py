@@ -19,8 +19,9 @@ from raftctl.member_files.layout import HostLayout
 def replace_services(monkeypatch: pytest.MonkeyPatch) -> list[Unit]:
     """Give the host services that do not run. Return the units that are unmasked later."""
     unmasked: list[Unit] = []
-    services = SimpleNamespace(is_active=lambda *_, **__: False, unmask=lambda unit, **_: unmasked.append(unit))
+    services = SimpleNamespace(stop=lambda *_, **__: None, unmask=lambda unit, **_: unmasked.append(unit))
     monkeypatch.setattr(set_up, "services_of", lambda _: services)
+    monkeypatch.setattr(set_up, "stop_jobs", lambda _: None)
     return unmasked
 
 
@@ -45,3 +46,15 @@ def test_others_cannot_read_the_directory_of_a_new_host(tmp_path: Path, monkeypa
     host = SimpleNamespace(directory=str(tmp_path / "raftctl"), has_mysql=True)
     set_up.remove_old_controller(host)
     assert stat.S_IMODE((tmp_path / "raftctl").stat().st_mode) == 0o700
+
+
+def test_an_undo_stops_a_unit_between_two_processes_before_its_files_go(tmp_path, monkeypatch):
+    config, stops = Path(HostLayout(str(tmp_path)).config), []
+    config.touch()
+    monkeypatch.setattr(set_up, "reach", lambda _: LocalHost("db4"))
+    monkeypatch.setattr(set_up.system, "remove", lambda *_: None)
+    unmasked = replace_services(monkeypatch)
+    set_up.services_of(None).stop = lambda unit, **_: stops.append((unit, config.exists()))
+    set_up.uninstall(SimpleNamespace(host=SimpleNamespace(directory=str(tmp_path), has_mysql=True), system=None))
+    assert stops[-2:] == [(Unit.WATCHDOG, True), (Unit.CONTROLLER, True)]
+    assert (config.exists(), unmasked) == (False, [])

@@ -49,7 +49,7 @@ ONE_CAUSE = {
     "lowered": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db3"), "member remove db3"),
     "primary and a mysqld": (without(in_state(WELL, "db3"), "db1"), FORCE),
     "mysqld": (in_state(WELL, "db3"), "logs db3"),
-    "mysqld that stays down": (in_state(SHRUNK, "db3"), "bootstrap"),
+    "mysqld that stays down": (in_state(SHRUNK, "db3"), "logs db3"),
     "primary's mysqld": (in_state(ORPHANED, "db1"), "failover"),
     "two replicas": (without(f.leaderless(in_state(WELL, "db1", MySQLState.FENCED)), "db2", "db3"), FORCE),
     "primary and replica": (without(f.leaderless(ORPHANED), "db1", "db2"), FORCE),
@@ -94,7 +94,7 @@ def test_lost_members_are_one_problem_with_one_command(answers, command):
 def test_what_a_loss_does_not_explain_keeps_its_own_advice(answers, code):
     status = status_of(answers)
     (issue,) = (one for one in status.issues if one.code == code)
-    assert [one.advice for one in problems(status) if one.issues == (issue,)] == [advice(issue, status)]
+    assert [one.advice for one in problems(status) if one.causes == (issue,)] == [advice(issue, status)]
 
 
 def test_a_lost_host_does_not_hide_what_to_do_about_another_hosts_mysqld():

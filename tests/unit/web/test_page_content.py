@@ -12,10 +12,11 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from raftctl.status.advice import problems
 from raftctl.status.evidence import DirectAnswer
+from raftctl.status.headline import Writes, headline
 from raftctl.status.history import LATE_MS
 from raftctl.status.model import Issue, IssueCode, Outsider
 from raftctl.web.board import parts, problem_view
-from raftctl.web.summary import Writes, activity, figures, headline, topology
+from raftctl.web.summary import activity, figures, topology
 from raftctl.web.watch import GAP_MS, Since, after_look, since, timeline
 from tests.support.builders import member_facts as make
 from tests.support.builders.member_facts import (
