@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+import enum
 from typing import Final
 
 import msgspec
 
 from raftctl.member_files.state_file import StateFile
+
+
+class Stage(enum.Enum):
+    """How far a variable is on this member. It begins again with a new value, or a start without it."""
+
+    TO_SET = enum.auto()
+    AWAITS_RESTART = enum.auto()
+    ON_TRIAL = enum.auto()  # in force, but neither in the log nor persisted
+    IN_FORCE = enum.auto()
 
 
 class Managed(msgspec.Struct, frozen=True, kw_only=True):
@@ -21,6 +31,16 @@ class Managed(msgspec.Struct, frozen=True, kw_only=True):
     made: str | None = None  # what MySQL has made of `value`; None until that is in force
     is_fatal: bool = False  # mysqld did not start with `value`
     is_on_trial: bool = False  # `value` is in force, but neither in the log nor persisted
+
+    @property
+    def stage(self) -> Stage:
+        if self.made is None:
+            return Stage.AWAITS_RESTART if self.needs_restart else Stage.TO_SET
+        return Stage.ON_TRIAL if self.is_on_trial else Stage.IN_FORCE
+
+    @property
+    def is_given_back(self) -> bool:
+        return self.value is None and self.made is not None
 
     @property
     def is_proven(self) -> bool:

@@ -5,7 +5,6 @@ Failovers, the handover from a slow primary and `status` all ask `judge`. docs/u
 from __future__ import annotations
 
 import math
-from collections import Counter
 from typing import ClassVar, Final
 
 import msgspec
@@ -20,15 +19,17 @@ from raftctl.planner.local.vitals import is_far_above
 from raftctl.planner.view import ClusterView, disk_stall
 
 BUSY_SECONDS: Final = 1.0  # a probe is usually answered in milliseconds
-FROZEN_SECONDS_MIN: Final = 2.0  # without a second witness, however short the election timeout is
+FROZEN_SECONDS_MIN: Final = 2.0  # without corroboration, however short the election timeout is
 HANDOVER_SECONDS: Final = 20.0  # a primary that is slow for a shorter time stays
 OVERDUE_SECONDS: Final = 45.0  # by then it should have handed over
 HUNG_UP_SECONDS: Final = 0.3  # after a network error, controllers reconnect within this time
 TOGETHER_SECONDS: Final = 2.5  # mysqld and its controller may end at slightly different times
-# With the replicas as witnesses, mysqld may be frozen for this fraction of the election timeout. By default, a
+# If the replicas corroborate it, mysqld may be frozen for this fraction of the election timeout. By default, a
 # controller reports every quarter of that timeout, so the third report exceeds this limit.
 UNANSWERED_TIMEOUTS: Final = 0.72
 UNANSWERED_SECONDS_MIN: Final = 0.25
+
+_Links = dict[tuple[str, str], Gauge]  # by their two ends
 
 
 class Well(msgspec.Struct, frozen=True):
@@ -101,13 +102,13 @@ def _lost(state: ClusterState, view: ClusterView, report: MemberReport) -> Lost 
     name, mysql = report.member, report.mysql
     if mysql is None:
         return None
-    has_witnesses = name == state.last_primary
-    if has_witnesses and _has_hung_up(state, view, name):
+    has_replicas = name == state.last_primary
+    if has_replicas and _has_hung_up(state, view, name):
         why = f"{name}'s controller closed its connections, and replicas cannot reach its mysqld"
         return Lost(Cause.HOST_SILENT, why)
     if mysql.state is MySQLState.DOWN:
         return Lost(Cause.MYSQLD_DEAD, f"mysqld of {name} is down")
-    if has_witnesses and (silent := fell_silent(state, view, name)) and _replicas_agree(state, view, silent):
+    if has_replicas and (silent := fell_silent(state, view, name)) and _replicas_agree(state, view, silent):
         return silent
     if mysql.state is MySQLState.UNRESPONSIVE:
         seconds = report.pulse.stalled_seconds if report.pulse else report.unanswered_seconds
@@ -123,7 +124,7 @@ def _lost(state: ClusterState, view: ClusterView, report: MemberReport) -> Lost 
 
 
 def fell_silent(state: ClusterState, view: ClusterView, name: str) -> Lost | None:
-    """Return the suspicion that a member's host or mysqld is frozen. It is early, so it needs a second witness."""
+    """Return the suspicion that a member's host or mysqld is frozen. It is early, so it needs corroboration."""
     timeout, silence = state.settings.election_timeout, view.silence_seconds(name)
     if silence >= timeout:
         return Lost(Cause.HOST_SILENT, f"{name}'s controller and mysqld have been silent for {timeout:g} s", silence)
@@ -209,19 +210,10 @@ def _slow_disk(state: ClusterState, view: ClusterView, report: MemberReport) -> 
 
 
 def _slow_link(state: ClusterState, view: ClusterView, member: str) -> Slow | None:
-    """Blame the end that has more bad links. Blame the primary only if its commits must use them."""
     links = _bad_links(state, view)
-    if not (peers := sorted(peer for one, peer in links if one == member)):
-        return None
-    count, primary = Counter(one for one, _ in links), state.last_primary
-    replicas = [m for m in state.unlocked_acknowledgers if view.up(state, m)]
-    is_hindered = sum((primary, m) not in links for m in replicas) < max(replicas_needed(state), 1)
-    is_primarys_fault = is_hindered and any((primary, m) in links and count[m] < count[primary] for m in replicas)
-    if member == primary:
-        peers = peers if is_primarys_fault else []
-    else:
-        peers = [m for m in peers if (not is_primarys_fault if m == primary else count[m] <= count[member])]
-    if not peers:
+    if not (
+        peers := sorted(peer for end, peer in links if end == member and _is_to_blame(state, view, links, end, peer))
+    ):
         return None
     gauge = max((links[member, peer] for peer in peers), key=lambda one: one.raised_seconds or 0.0)
     figures = f"has a round trip of {_ms(gauge.figure)} (usually {_ms(gauge.usual or 0)})"
@@ -230,9 +222,30 @@ def _slow_link(state: ClusterState, view: ClusterView, member: str) -> Slow | No
     return Slow(f"its link to {' and '.join(peers)} {figures}", gauge)
 
 
-def _bad_links(state: ClusterState, view: ClusterView) -> dict[tuple[str, str], Gauge]:
+def _is_to_blame(state: ClusterState, view: ClusterView, links: _Links, member: str, peer: str) -> bool:
+    """Whether the bad link between these two is the fault of `member`."""
+    if member == state.last_primary:
+        return _is_primarys_fault(state, view, links)
+    if peer == state.last_primary:
+        return not _is_primarys_fault(state, view, links)
+    return _count(links, member) >= _count(links, peer)
+
+
+def _is_primarys_fault(state: ClusterState, view: ClusterView, links: _Links) -> bool:
+    """Whether its commits must use a bad link, and it has more bad links than the replica at such a link."""
+    primary, replicas = state.last_primary, [m for m in state.unlocked_acknowledgers if view.up(state, m)]
+    badly_linked = [m for m in replicas if (primary, m) in links]
+    is_hindered = len(replicas) - len(badly_linked) < max(replicas_needed(state), 1)
+    return is_hindered and any(_count(links, m) < _count(links, primary) for m in badly_linked)
+
+
+def _count(links: _Links, member: str) -> int:
+    return sum(end == member for end, _ in links)
+
+
+def _bad_links(state: ClusterState, view: ClusterView) -> _Links:
     """Return each bad link in both directions: only the sender of a lost packet notices it."""
-    links: dict[tuple[str, str], Gauge] = {}
+    links: _Links = {}
     for name, seen in view.members.items():
         for gauge in seen.report.gauges:
             if gauge.raised_seconds is not None and view.report(state, gauge.peer) and view.report(state, name):

@@ -117,4 +117,6 @@ def test_status_warns_before_a_certificate_expires(stage: Stage, tmp_path: Path)
     for days, expected in ((10, {"mysqld-certificate"}), (100, set())):
         settings = write(tmp_path, new_issuer("server", days=days)).items()
         sql(stage, member, *(f"SET GLOBAL {name} = '{file}'" for name, file in settings), "ALTER INSTANCE RELOAD TLS")
-        stage.wait(lambda s, expected=expected: {one.code for one in s.issues} == expected, f"the issues are {expected}")
+        stage.wait(
+            lambda s, expected=expected: {one.code for one in s.issues} == expected, f"the issues are {expected}"
+        )

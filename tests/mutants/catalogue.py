@@ -529,9 +529,7 @@ MUTANTS += [
     Mutant("R14: ignore the watchdog's proof", STEP, "if takes_its_word else", "if False else", STEP_MODEL),
     Mutant("R14: trust the watchdog against a look", STEP, "> self.permit.refutes_until", "> 0", NO_HARM),
     Mutant("R14: trust the watchdog without terms", STEP, "word = self.terms.has_terms and ", "word = ", NO_HARM),
-    Mutant(
-        "R14: await a restart without a failsafe", FAILOVER, " and _failsafe_can_hold(state, witnesses)", "", NO_HARM
-    ),
+    Mutant("R14: await a restart without a failsafe", FAILOVER, " and _failsafe_can_hold(state, hearers)", "", NO_HARM),
     Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),
     Mutant("R23: keep a former primary's tail", AS_REPLICA, "me in (entry.before, entry.after) or ", "", NO_HARM),
     Mutant("R23: keep what force-members gave up", AS_REPLICA, " or entry.kind == Event.FORCE_MEMBERS", "", NO_HARM),

@@ -152,7 +152,7 @@ def saved_as_unacknowledged(state: ClusterState, member: str) -> str:
     return str(last.detail.get("saved", "")) if last and last.kind == kinds[0] and state.may_lack_writes else ""
 
 
-def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:
+def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:  # noqa: C901 (a flat table)
     """Return the kind and text of an action's history entry. None if it needs none."""
     names = ", ".join(answer) if isinstance(answer, tuple) else ""
     match action:

@@ -75,7 +75,7 @@ class GroupActions:
         self._authorities = authorities
         self.record = GroupRecordFile(context)
 
-    def carry_out(self, conn: Connection, action: do.GroupAction) -> tuple[str, ...] | None:
+    def carry_out(self, conn: Connection, action: do.GroupAction) -> tuple[str, ...] | None:  # noqa: C901 (a flat table)
         """Run one Group Replication action on this host's mysqld. Raises MySQLError.
 
         An action that ends the sessions of clients returns their accounts."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from raftctl.cluster.variables import VariablesReport
-from raftctl.member_files.variables import LEDGER, STARTS, Ledger, Managed, Starts
+from raftctl.member_files.variables import LEDGER, STARTS, Ledger, Managed, Stage, Starts
 from raftctl.mysql import shared_variables as sql
 from raftctl.mysql.connection.client import Connection
 
@@ -27,18 +27,27 @@ class VariableKeeper:
         if (starts := STARTS.load(self._directory)) is None:
             return []
         running, stored = sql.running(conn), sql.persisted(conn)  # after the file: so its last attempt has succeeded
-        self._save({n: _after_start(n, one, starts, running.get(n), stored.get(n)) for n, one in self.managed.items()})
+        self._save(
+            {
+                n: _after_start(n, variable, starts, running.get(n), stored.get(n))
+                for n, variable in self.managed.items()
+            }
+        )
         STARTS.remove(self._directory)
         return [name for name in self.managed if starts.blames(name)]
 
     def renew(self, names: Collection[str]) -> None:
         """Let the next `converge` set these again."""
-        again = {name: replace(one, made=None, is_fatal=False) for name, one in self.managed.items() if name in names}
+        again = {
+            name: replace(variable, made=None, is_fatal=False)
+            for name, variable in self.managed.items()
+            if name in names
+        }
         self._save(self.managed | again)
 
     def outdated(self, wanted: Mapping[str, str]) -> list[str]:
         """Return the variables whose values the log has replaced or removed."""
-        return [name for name, one in self.managed.items() if one.value != wanted.get(name)]
+        return [name for name, variable in self.managed.items() if variable.value != wanted.get(name)]
 
     def distrust(self, wanted: Mapping[str, str]) -> None:
         """If mysqld fails to start, let the pre-start check remove outdated values, even those that have worked once.
@@ -47,7 +56,8 @@ class VariableKeeper:
         if (starts := STARTS.load(self._directory)) and starts.count > 1:
             old = {name: self.managed[name] for name in self.outdated(wanted)}
             unproven = {
-                n: replace(one, started=None, started_persisted=one.original_persisted) for n, one in old.items()
+                n: replace(variable, started=None, started_persisted=variable.original_persisted)
+                for n, variable in old.items()
             }
             self._save(self.managed | unproven)
 
@@ -60,21 +70,25 @@ class VariableKeeper:
         running, stored = sql.running(conn), sql.persisted(conn)
         differing = self._record(conn, wanted, running, stored)
         for name in sql.in_order(self.managed.keys() - differing.keys()):
+            made = self.managed[name].made
             try:
-                if (one := self.managed[name]).made is None and one.needs_restart:
-                    self._prepare(conn, name, running[name], stored.get(name), may_try=may_try)
-                elif one.made is None:
-                    self._set(conn, name, on_trial)
-                elif one.is_on_trial and name not in on_trial:
-                    self._persist(conn, name)
-                elif running[name] != one.made:
-                    differing[name] = f"{name} is {running[name]!r} instead of {one.made!r}: somebody has changed it"
+                match self.managed[name].stage:
+                    case Stage.AWAITS_RESTART:
+                        self._prepare(conn, name, running[name], stored.get(name), may_try=may_try)
+                    case Stage.TO_SET:
+                        self._set(conn, name, on_trial)
+                    case Stage.ON_TRIAL if name not in on_trial:
+                        self._persist(conn, name)
+                    case Stage.ON_TRIAL | Stage.IN_FORCE if running[name] != made:
+                        differing[name] = f"{name} is {running[name]!r} instead of {made!r}: somebody has changed it"
             except sql.Refused as error:
                 differing[name] = str(error)
-        self._save({name: one for name, one in self.managed.items() if one.value is not None or one.made is None})
-        waiting = {n: one for n, one in self.managed.items() if one.made is None and n not in differing}
-        fatal = {name: f"mysqld did not start with the new {name}" for name, one in waiting.items() if one.is_fatal}
-        pending = {name: one.started for name, one in waiting.items()}
+        self._save({name: variable for name, variable in self.managed.items() if not variable.is_given_back})
+        waiting = {n: variable for n, variable in self.managed.items() if variable.made is None and n not in differing}
+        fatal = {
+            name: f"mysqld did not start with the new {name}" for name, variable in waiting.items() if variable.is_fatal
+        }
+        pending = {name: variable.started for name, variable in waiting.items()}
         return VariablesReport(number, pending, tuple(fatal), differing | fatal)
 
     def _record(
@@ -86,8 +100,8 @@ class VariableKeeper:
             sql.store(conn, name, None)
             del managed[name]
         for name in {*wanted, *managed}:
-            one, value = managed.get(name), wanted.get(name)
-            if one is not None and one.value == value:
+            variable, value = managed.get(name), wanted.get(name)
+            if variable is not None and variable.value == value:
                 continue
             try:
                 needs_restart = managed[name].needs_restart if value is None else sql.check(conn, name, value, running)
@@ -96,49 +110,51 @@ class VariableKeeper:
                 continue
             # A coupled variable that came earlier has changed this one, and knows what it was before.
             earlier = {key: old for other in managed.values() for key, old in other.original.items()}
-            one = one or Managed(
+            variable = variable or Managed(
                 value=value,
                 needs_restart=needs_restart,
                 original={key: earlier.get(key, now) for key, now in sql.snapshot(conn, name).items()},
                 original_persisted=stored.get(name),
                 started_persisted=stored.get(name),
             )
-            managed[name] = replace(one, value=value, needs_restart=needs_restart, made=None, is_fatal=False)
+            managed[name] = replace(variable, value=value, needs_restart=needs_restart, made=None, is_fatal=False)
         self._save(managed)
         return refused
 
     def _set(self, conn: Connection, name: str, on_trial: Collection[str]) -> None:
-        one = self.managed[name]
+        variable = self.managed[name]
         if (other := sql.COUPLED.get(name, "")) in self.managed:  # it is set before and after this one
             self._set(conn, other, on_trial)
             self.renew([other])
-        if one.value is None:
-            sql.store(conn, name, _to_persist(name, one))
-            sql.set_all(conn, one.original)
+        if variable.value is None:
+            sql.store(conn, name, _to_persist(name, variable))
+            sql.set_all(conn, variable.original)
         else:
-            sql.assign(conn, "GLOBAL" if name in on_trial else "PERSIST", name, _to_persist(name, one))
-        self._save(self.managed | {name: replace(one, made=sql.running(conn)[name], is_on_trial=name in on_trial)})
+            sql.assign(conn, "GLOBAL" if name in on_trial else "PERSIST", name, _to_persist(name, variable))
+        self._save(self.managed | {name: replace(variable, made=sql.running(conn)[name], is_on_trial=name in on_trial)})
 
     def _persist(self, conn: Connection, name: str) -> None:
         """Keep a value that has passed its trial."""
         if name not in sql.RESIZED:
             self._set(conn, name, ())
             return
-        one = self.managed[name]  # InnoDB may still be resizing, and would refuse even the same value
-        sql.store(conn, name, _typed(name, one, one.made))
-        self._save(self.managed | {name: replace(one, is_on_trial=False)})
+        variable = self.managed[name]  # InnoDB may still be resizing, and would refuse even the same value
+        sql.store(conn, name, _typed(name, variable, variable.made))
+        self._save(self.managed | {name: replace(variable, is_on_trial=False)})
 
     def _prepare(self, conn: Connection, name: str, running: str, stored: str | None, *, may_try: bool) -> None:
         """Persist a value that needs a restart, or keep it out of the next start."""
-        one = self.managed[name]
-        value = _to_persist(name, one)
-        runs = one.value == one.started or sql.is_same(running, one.original[name] if value is None else value)
-        if not runs and (one.is_fatal or not may_try):
-            value = _typed(name, one, one.started_persisted)
+        variable = self.managed[name]
+        value = _to_persist(name, variable)
+        runs = variable.value == variable.started or sql.is_same(
+            running, variable.original[name] if value is None else value
+        )
+        if not runs and (variable.is_fatal or not may_try):
+            value = _typed(name, variable, variable.started_persisted)
         if not sql.is_same(stored, value):
             sql.store(conn, name, value)
         if runs:
-            self._save(self.managed | {name: _proven(one, running, sql.persisted(conn).get(name))})
+            self._save(self.managed | {name: _proven(variable, running, sql.persisted(conn).get(name))})
 
     def _save(self, managed: dict[str, Managed]) -> None:
         if managed != self.managed:
@@ -146,26 +162,31 @@ class VariableKeeper:
             self.managed = managed
 
 
-def _after_start(name: str, one: Managed, starts: Starts, running: str | None, stored: str | None) -> Managed:
-    if one.is_on_trial:
-        return replace(one, made=None, is_on_trial=False)
+def _after_start(name: str, variable: Managed, starts: Starts, running: str | None, stored: str | None) -> Managed:
+    if variable.is_on_trial:
+        return replace(variable, made=None, is_on_trial=False)
     if name in starts.withheld:
-        return replace(one, made=None, is_fatal=one.needs_restart and starts.blames(name))
-    if sql.is_same(stored, _to_persist(name, one)) if one.needs_restart else sql.is_same(stored, one.made):
-        return _proven(one, running, stored) if one.needs_restart or running == one.made else replace(one, made=None)
-    # Either the file is gone with the data directory, or somebody has persisted another value, which stays.
-    is_pending = one.made is None and sql.is_same(stored, one.started_persisted)
-    made = None if stored is None else one.made
-    return one if is_pending else replace(one, made=made, started=None, started_persisted=stored)
+        return replace(variable, made=None, is_fatal=variable.needs_restart and starts.blames(name))
+    if variable.needs_restart and sql.is_same(stored, _to_persist(name, variable)):
+        return _proven(variable, running, stored)
+    if not variable.needs_restart and sql.is_same(stored, variable.made):
+        return _proven(variable, running, stored) if running == variable.made else replace(variable, made=None)
+    if variable.made is None and sql.is_same(stored, variable.started_persisted):  # this start was not meant to have it
+        return variable
+    if stored is None:  # the file is gone with the data directory, so set the value again
+        return replace(variable, made=None, started=None, started_persisted=None)
+    return replace(
+        variable, started=None, started_persisted=stored
+    )  # somebody has persisted another value, which stays
 
 
-def _proven(one: Managed, running: str | None, stored: str | None) -> Managed:
-    return replace(one, made=running, started=one.value, started_persisted=stored, is_fatal=False)
+def _proven(variable: Managed, running: str | None, stored: str | None) -> Managed:
+    return replace(variable, made=running, started=variable.value, started_persisted=stored, is_fatal=False)
 
 
-def _to_persist(name: str, one: Managed) -> sql.Value:
-    return _typed(name, one, one.original_persisted if one.value is None else one.value)
+def _to_persist(name: str, variable: Managed) -> sql.Value:
+    return _typed(name, variable, variable.original_persisted if variable.value is None else variable.value)
 
 
-def _typed(name: str, one: Managed, text: str | None) -> sql.Value:
-    return None if text is None else sql.typed(name, text, one.original[name])
+def _typed(name: str, variable: Managed, text: str | None) -> sql.Value:
+    return None if text is None else sql.typed(name, text, variable.original[name])

@@ -167,16 +167,32 @@ def without_own_settings(seen: MySQLObservation, part: CatchUp) -> MySQLObservat
 
 def with_catch_up(plan: LocalPlan, part: CatchUp) -> LocalPlan:
     """Add the change of the mode to a role's plan. No server opens before its fsyncs are back."""
-    actions = plan.actions
-    if part is CatchUp.STAND_BY and do.StartReceiver() in actions:
-        actions = tuple(action for action in actions if action != do.StartReceiver())
-        return replace(plan, actions=actions, note="connects when the primary has nearly applied its backlog")
-    if part in (CatchUp.STAND_BY, CatchUp.DURABLE, CatchUp.GUARD) or any(
-        isinstance(action, do.Fence) for action in actions
-    ):
+    if part is CatchUp.STAND_BY:
+        return _standing_by(plan)
+    if part in (CatchUp.DURABLE, CatchUp.GUARD) or any(isinstance(action, do.Fence) for action in plan.actions):
         return plan
-    early = tuple(takewhile(lambda action: action != do.WaitApplied(), actions))
-    if part is CatchUp.END or any(isinstance(action, do.EnableWrites | do.Rebuild) for action in early):
-        at = int(actions[:1] == (do.StopReceiver(),))
-        return replace(plan, actions=(*actions[:at], do.ResumeFsyncs(), *actions[at:])) if part.is_marked else plan
-    return replace(plan, actions=(*early, do.SkipFsyncs()) if part is CatchUp.BEGIN else actions[: len(early) + 1])
+    before_the_wait = tuple(takewhile(lambda action: action != do.WaitApplied(), plan.actions))
+    needs_fsyncs = any(isinstance(action, do.EnableWrites | do.Rebuild) for action in before_the_wait)
+    if part is CatchUp.END or needs_fsyncs:
+        return _resuming_fsyncs(plan) if part.is_marked else plan
+    if part is CatchUp.BEGIN:
+        return replace(plan, actions=(*before_the_wait, do.SkipFsyncs()))
+    if do.WaitApplied() in plan.actions:  # what follows would open the server, so it waits for the next plan
+        return replace(plan, actions=(*before_the_wait, do.WaitApplied()))
+    return plan
+
+
+def _standing_by(plan: LocalPlan) -> LocalPlan:
+    if do.StartReceiver() not in plan.actions:
+        return plan
+    others = tuple(action for action in plan.actions if action != do.StartReceiver())
+    return replace(plan, actions=others, note="connects when the primary has nearly applied its backlog")
+
+
+def _resuming_fsyncs(plan: LocalPlan) -> LocalPlan:
+    """The fsyncs come back before all else. Only the end of the acknowledgements cannot wait for a disk (rule R3)."""
+    match plan.actions:
+        case (do.StopReceiver() as stop, *later):
+            return replace(plan, actions=(stop, do.ResumeFsyncs(), *later))
+        case _:
+            return replace(plan, actions=(do.ResumeFsyncs(), *plan.actions))

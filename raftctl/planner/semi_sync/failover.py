@@ -29,7 +29,7 @@ from raftctl.planner.view import ANNOUNCED_SECONDS, CAUGHT_UP_SECONDS, ClusterVi
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far
-LEASE_MARGIN = 1.25  # after this many times `lease_ttl`, a controller that can restart is back
+LEASE_MARGIN = 1.25  # on the wait for another host's lease, because clocks may run at different speeds
 
 
 def consider_failover(state: ClusterState, view: ClusterView) -> BeginFailover | Refusal | None:
@@ -85,10 +85,10 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refus
     if diagnosis.stalled_seconds < HANGING_SECONDS and not can_commit(state, _could_go_on(state, view)):
         why = f"too few replicas would be left to acknowledge, so it gets {HANGING_SECONDS:g} s to recover"
         return Refusal(Reason.TOO_FEW_REPLICAS, f"{diagnosis.why}. After a failover, {why}", state.primary)
-    witnesses = hearing(state, view)
-    if diagnosis.cause is Cause.WRITES_LOST or not witnesses:
+    hearers = hearing(state, view)
+    if diagnosis.cause is Cause.WRITES_LOST or not hearers:
         return None
-    heard = _heard(diagnosis, witnesses)
+    heard = _heard(diagnosis, hearers)
     replicas = [report for m in state.sync_set if m != state.primary and (report := view.up(state, m))]
     if diagnosis.cause is Cause.HOST_SILENT and all(report.errant or report.unfit for report in replicas):
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{heard}, and no replica could be promoted", state.primary)
@@ -106,23 +106,23 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refus
 
 def await_controller(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:
     """Give the primary's silent controller time to restart, while replicas still hear its mysqld."""
-    if diagnosis.cause is not Cause.HOST_SILENT or not (witnesses := hearing(state, view)):
+    if diagnosis.cause is not Cause.HOST_SILENT or not (hearers := hearing(state, view)):
         return None
     silence = min(view.silence_seconds(state.primary), _replicas_heard_seconds(state, view))
     patience = LEASE_MARGIN * state.settings.lease_ttl
-    if state.primary in view.restarting and _failsafe_can_hold(state, witnesses):
+    if state.primary in view.restarting and _failsafe_can_hold(state, hearers):
         patience = max(patience, ANNOUNCED_SECONDS)
     if silence >= patience or _crash_loop(state, view):
         return None
-    why = f"{_heard(diagnosis, witnesses)}; failover waits up to {patience:g} s for the controller to restart"
+    why = f"{_heard(diagnosis, hearers)}; failover waits up to {patience:g} s for the controller to restart"
     return Refusal(Reason.STILL_HEARD, why, state.primary)
 
 
-def _failsafe_can_hold(state: ClusterState, witnesses: list[str]) -> bool:
+def _failsafe_can_hold(state: ClusterState, hearers: list[str]) -> bool:
     """Whether writes can go on without a lease (rule R14).
 
     If the watchdog fences after all, the replicas stop hearing mysqld, except where `offline_mode` spares them (R8)."""
-    return state.phase is Phase.STEADY and state.required_acks > 0 and len(witnesses) >= state.source_acks
+    return state.phase is Phase.STEADY and state.required_acks > 0 and len(hearers) >= state.source_acks
 
 
 def _await_planned_restart(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:
@@ -138,8 +138,8 @@ def _await_planned_restart(state: ClusterState, view: ClusterView, diagnosis: Lo
     return Refusal(Reason.RESTARTING, f"{why}. `raftctl failover` does not wait", state.primary)
 
 
-def _heard(diagnosis: Lost, witnesses: list[str]) -> str:
-    return f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(witnesses)}"
+def _heard(diagnosis: Lost, hearers: list[str]) -> str:
+    return f"{diagnosis.why}, but mysqld still sends heartbeats to {', '.join(hearers)}"
 
 
 def _replicas_heard_seconds(state: ClusterState, view: ClusterView) -> float:
@@ -377,7 +377,7 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     - The duration of that lease.
     - One more lease duration. If the previous primary's controller restarts, writes can continue that long.
     And the failsafe lasts for one lease after the replicas have stopped, plus one after a restart (rule R14).
-    Both times are multiplied by 1.25, because clocks may run at different speeds."""
+    Both times are multiplied by LEASE_MARGIN."""
     # A lease from before `raft.election_timeout` was lowered may still run.
     timeout = max(state.settings.election_timeout, view.lease_timeout)
     settings = msgspec.structs.replace(state.settings, election_timeout=timeout)
@@ -385,9 +385,9 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
     if down and down.epoch == state.epoch and down.mysql and down.mysql.state is MySQLState.DOWN:
         return True  # its controller knows the new epoch and will not enable writes again
     stopped = [view.members[m].fenced_seconds for m in view.fenced(state, state.voting_members)]
-    if min(stopped, default=float("inf")) < 1.25 * 2 * settings.lease_ttl:
+    if min(stopped, default=float("inf")) < LEASE_MARGIN * 2 * settings.lease_ttl:
         return False
-    return view.version_seconds >= 1.25 * (2 * settings.lease_ttl + settings.election_timeout)
+    return view.version_seconds >= LEASE_MARGIN * (2 * settings.lease_ttl + settings.election_timeout)
 
 
 def _ineligible(

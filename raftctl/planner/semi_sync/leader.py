@@ -31,6 +31,8 @@ APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it r
 FAILING_SECONDS: Final = 10.0  # the same for one whose controller cannot make it writable
 SLOW_SECONDS: Final = 10.0  # with so much left to apply, even a member outside the sync set may replace it
 
+_Replacement = BeginFailover | CompletePromotion | GrowSyncSet
+
 
 def decide(state: ClusterState, view: ClusterView) -> Verdict:
     """Decide what the leader does next.
@@ -88,7 +90,7 @@ def _is_writable(state: ClusterState, view: ClusterView) -> bool:
 # --- a new primary that does not get ready for writes (rule R18) --------------------------------------
 
 
-def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover | CompletePromotion | GrowSyncSet | None:
+def reconsider_target(state: ClusterState, view: ClusterView) -> _Replacement | None:
     """Return the next step to replace a new primary that is stuck, or slow while another member is ready.
 
     That is a second failover, with the usual proofs (rules R3, R4). A member outside the sync set, such as the old
@@ -97,28 +99,58 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> BeginFailover |
     seen = report.observation if report else None
     if report is None or seen is None or report.epoch != state.epoch:
         return None
-    is_promoting, stuck = state.phase is Phase.PROMOTING, _why_stuck(state, view, report, seen)
-    left = 0 if seen.writable else (seen.gtid_received - seen.gtid_executed).count()
-    is_slow = bool(left) and (work_seconds(report) or 0.0) >= SLOW_SECONDS
-    is_slow = is_slow and state.is_failover_automatic and not _rests(state, view)
-    if not (stuck or is_slow) and not (left and is_promoting and view.waited_seconds >= APPLY_SECONDS):
+    if why := _why_stuck(state, view, report, seen):
+        return _replace_stuck(state, view, seen, why)
+    if not seen.writable and (left := (seen.gtid_received - seen.gtid_executed).count()):
+        return _replace_applying(state, view, report, seen, left)
+    return None
+
+
+def _replace_stuck(state: ClusterState, view: ClusterView, seen: MySQLObservation, why: str) -> _Replacement | None:
+    """Waiting does not help, so any member that is ready will do."""
+    ready = _ready_members(state, view)
+    if not (target := _in_sync_set(state, ready)):
+        return _bring_in(state, [m for m in ready if _may_join(state, view, m, seen)])
+    refusal = infeasible(state, view)
+    lacks_only_replicas = refusal is not None and refusal.reason in (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)
+    # This primary answers, so it can prove its own end without fenced replicas.
+    return _second_failover(state, target, why) if refusal is None or lacks_only_replicas else None
+
+
+def _replace_applying(
+    state: ClusterState, view: ClusterView, report: MemberReport, seen: MySQLObservation, left: int
+) -> _Replacement | None:
+    """Waiting would do, so only a flawless member is worth a second failover."""
+    has_much_left = (work_seconds(report) or 0.0) >= SLOW_SECONDS
+    is_slow = has_much_left and state.is_failover_automatic and not _rests(state, view)
+    is_overdue = state.phase is Phase.PROMOTING and view.waited_seconds >= APPLY_SECONDS
+    if not (is_slow or is_overdue):
         return None
-    ready = [m for m in state.data_members if m != state.primary and _is_ready(state, view, m)]
-    if not stuck:  # waiting would do, so only a flawless member is worth a second failover
-        ready = [m for m in ready if _is_flawless(view, m, seen)]
-    if target := min((m for m in ready if m in state.sync_set), key=lambda m: m in state.drains, default=""):
-        refusal = infeasible(state, view)
-        proves_its_end = (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)  # so it needs no fenced replicas
-        if refusal is not None and not (stuck and refusal.reason in proves_its_end):
-            return None
-        why = stuck or f"{state.primary} still has {left} received transactions to apply"
-        why = f"{why}, but {target} has applied all"
-        return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
+    ready = [m for m in _ready_members(state, view) if _is_flawless(view, m, seen)]
+    if target := _in_sync_set(state, ready):
+        why = f"{state.primary} still has {left} received transactions to apply"
+        return None if infeasible(state, view) else _second_failover(state, target, why)
     outside = [m for m in ready if _may_join(state, view, m, seen)]
     joined = msgspec.structs.replace(state, sync_set=(*state.sync_set, *outside))
-    if not stuck and (not is_slow or infeasible(joined, view)):
-        return None
-    if outside and is_promoting:
+    return _bring_in(state, outside) if is_slow and not infeasible(joined, view) else None
+
+
+def _ready_members(state: ClusterState, view: ClusterView) -> list[str]:
+    return [m for m in state.data_members if m != state.primary and _is_ready(state, view, m)]
+
+
+def _in_sync_set(state: ClusterState, ready: list[str]) -> str:
+    return min((m for m in ready if m in state.sync_set), key=lambda m: m in state.drains, default="")
+
+
+def _second_failover(state: ClusterState, target: str, why: str) -> BeginFailover:
+    why = f"{why}, but {target} has applied all"
+    return BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why, target=target)
+
+
+def _bring_in(state: ClusterState, outside: list[str]) -> CompletePromotion | GrowSyncSet | None:
+    """Return the next step that takes one of these members into the sync set."""
+    if outside and state.phase is Phase.PROMOTING:
         return CompletePromotion(based_on=state.version)  # only then may the sync set change
     admitted = next((m for m in outside if m not in state.locked), "")
     return joins(state, admitted) if admitted and state.phase is Phase.STEADY else None
