@@ -57,10 +57,20 @@ raftctl --help lists all commands."""
 
 
 _HEADINGS = {
-    "Look": ("status", "check", "history", "logs", "explain", "web", "checksum"),
-    "Operate": ("switchover", "restart", "pause", "resume", "config", "member", "backup", "rotate", "access"),
-    "Recover": ("failover", "restore", "force-members"),
-    "Set up": ("sandbox", "doctor", "bootstrap", "source", "generate", "notify", "inventory", "playbooks"),
+    "Commands to look": ("status", "check", "history", "logs", "explain", "web", "checksum"),
+    "Commands to operate": (
+        "switchover",
+        "restart",
+        "pause",
+        "resume",
+        "config",
+        "member",
+        "backup",
+        "rotate",
+        "access",
+    ),
+    "Commands to recover": ("failover", "restore", "force-members"),
+    "Commands to set up": ("sandbox", "doctor", "bootstrap", "source", "generate", "notify", "inventory", "playbooks"),
 }
 
 
@@ -75,7 +85,7 @@ class _Program(Group):
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
         longest = max(map(len, self.commands))
-        room = formatter.width - longest - 6
+        room = formatter.width - longest - 6  # the indentation and the gap
         for heading, names in _HEADINGS.items():
             present = {name: self.commands[name] for name in names if name in self.commands}
             with formatter.section(heading):

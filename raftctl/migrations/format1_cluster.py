@@ -41,11 +41,11 @@ from raftctl.migrations import format1_files as files
 from raftctl.migrations.format1_files import MemberFiles
 from raftctl.mysql import accounts, fencing
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout
 from raftctl.mysql.replication.clone import is_cloning
 from raftctl.runner.steps import Step
 from raftctl.secret import Secret
-from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, retry
 
 GUARD_UNIT: Final = "raftctl-guard.service"
 LEADER_SECONDS: Final = 30.0
@@ -218,11 +218,15 @@ class Migration:
 
     def _convert(self, host: InventoryHost) -> None:
         machine, secrets = reach(host), self._secrets()
-        if host.has_mysql:  # before `secrets.json` loses the old password
+
+        def convert_accounts() -> None:
             with self._log_in(host) as conn:
                 accounts.create_admin(conn, secrets.password(ADMIN_USER))
             with log_in(own_endpoint(host, secrets)) as conn:
                 accounts.drop_remote_account(conn, ADMIN_USER)  # 0.1.0 let it log in from anywhere
+
+        if host.has_mysql:  # before `secrets.json` loses the old password
+            retry(convert_accounts, LockWaitTimeout, timeout=ANSWER_SECONDS)  # on a busy host, the write gate gives way
         self._files[host.name].convert(secrets)
         if platform := self._platforms.get(host.name):
             activate = [runtime.DIRECTORY, runtime.release(platform.target), runtime.COMMAND]

@@ -42,7 +42,8 @@ CHOICE_SECONDS: Final = 3.0  # how long a slow cluster may delay the choice of t
 
 # A command is pasted into a shell, and an issue can quote a table's name or an error. So it has only harmless
 # characters, and no flag that would answer its question for confirmation.
-_WORD: Final = r"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:help|authority|to|via|for|dry-run|repair))"
+_FLAGS: Final = "help|authority|to|via|for|dry-run|repair|even-if-healthy"
+_WORD: Final = rf"(?:[a-zA-Z0-9_][a-zA-Z0-9_:=-]*(?:\.[a-zA-Z0-9_:=-]+)*|--(?:{_FLAGS}))"
 _COMMAND: Final = re.compile(rf"`(raftctl(?: {_WORD})+)`|(?<=Run: )(raftctl(?: {_WORD})+)$")
 
 

@@ -65,7 +65,7 @@ def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path, ve
             half = {name: NEW if name == begun[0] else version for name in MEMBERS}
             assert (running(stage), half[primary], writer.errors) == (half, version, [])
             assert {name: hosts.sh(name, "raftctl --version").split()[1] for name in MEMBERS} == half
-            assert f"{NEW} on {begun[0]}" in hosts.raftctl("status")
+            assert f"{NEW} on {begun[0]}" in hosts.raftctl("status", "--all")
             assert json.loads(old.run("-i", str(hosts.inventory), "status", "-o", "json"))["health"] == "ok"
 
             hosts.sh(primary, f"kill -KILL {hosts.main_pid(primary, 'mysql')}")

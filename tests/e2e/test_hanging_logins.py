@@ -42,7 +42,8 @@ def no_accepting_thread(stage, primary):
 
 @contextlib.contextmanager
 def no_probe_either(stage, primary):
-    with no_accepting_thread(stage, primary):
+    listener = "SELECT THREAD_OS_ID FROM performance_schema.threads WHERE NAME = 'thread/sql/admin_interface'"
+    with frozen(sql(stage, primary, listener)[0][0]), no_accepting_thread(stage, primary):
         stage.sandbox.kill(primary, Target.CONTROLLER)
         stage.sandbox.start(primary, Target.CONTROLLER)
         yield

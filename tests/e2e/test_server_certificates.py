@@ -62,7 +62,8 @@ def test_an_impostor_at_the_primarys_address_gets_no_password(stage: Stage, tmp_
         with connect(stage.own_endpoint(replica), connect_timeout=10.0, timeout=SECONDS) as conn:
             wait_until(lambda: "certificate verify failed" in error_of(conn), what="a replica refuses the impostor")
         assert (
-            "certificate is not the one known" in stage.raftctl("status", "--via", "direct", "--timeout", "10s").stdout
+            "certificate is not the one known"
+            in stage.raftctl("status", "--all", "--via", "direct", "--timeout", "10s").stdout
         )
         assert stage.raftctl("resume", "--yes").returncode == 0
         stage.wait_new_primary(old)

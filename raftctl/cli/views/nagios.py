@@ -103,7 +103,7 @@ def judge(
 ) -> CheckResult:
     """Evaluate one Nagios check. `warning` and `critical` are limits for the lag, in seconds."""
     problems = list(_issues(status, topic))
-    told_first = 1 if problems else 0  # the cause, whatever its own level
+    cause = problems[:1]
     if topic in (*_BROAD, Topic.QUORUM):
         problems += _thin_quorum(status)
     if topic in (*_BROAD, Topic.LAG):
@@ -113,7 +113,8 @@ def judge(
             problems.append((Level.CRITICAL if critical.alerts(lag) else Level.WARNING, f"{lag:.1f} s behind {name}"))
     if topic is Topic.BACKUP and status.backup is None and status.quorum.ok:
         problems.append((Level.WARNING, "backups are off: set backup.repository, and run `raftctl bootstrap`"))
-    problems[told_first:] = sorted(problems[told_first:], key=lambda problem: -problem[0])
+    problems.sort(key=lambda problem: -problem[0])
+    problems = list(dict.fromkeys([*problems[:1], *cause, *problems]))  # as in `status`: the effect, then its cause
     level = max((found for found, _ in problems), default=Level.OK)
     texts = [text for _, text in problems[:TEXTS_MAX]]
     if len(problems) > TEXTS_MAX:

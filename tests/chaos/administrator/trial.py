@@ -129,7 +129,7 @@ class Trial:
 
     def _is_passing(self) -> bool:
         """Whether `status` says to wait, as it does while a mysqld that the action restarted joins again."""
-        return any(problem.says_wait for problem in parse_status(_Terminal.output_of(self._stage, "status")))
+        return any(problem.says_wait for problem in parse_status(_Terminal.output_of(self._stage, "status", "--all")))
 
     def _fail(self, victim: str, seconds: float) -> bool:
         """Let the primary fail. Returns whether writes resume by themselves."""
@@ -209,7 +209,7 @@ class _Terminal:
 
     def status(self) -> str:
         """Leave out the notices: they look like problems, but do not keep `check` from being OK."""
-        lines = self.output_of(self._stage, "status").splitlines()
+        lines = self.output_of(self._stage, "status", "--all").splitlines()
         notices = tuple(f"({notice.requirement})" for notice in self._stage.status().notices)
         text = "\n".join(line for line in lines if not line.rstrip().endswith(notices))
         codes = ", ".join(f"{problem.member} {problem.code}" for problem in parse_status(text))

@@ -38,7 +38,10 @@ def _freeze(thread: int, is_frozen: threading.Event, over: threading.Event) -> N
         ended, _ = os.waitpid(thread, _ALL_THREADS | os.WNOHANG)  # without this, a killed process would not end
         if ended:
             return
-    _trace(_DETACH, thread)
+    try:
+        _trace(_DETACH, thread)
+    except ProcessLookupError:  # it has just been killed
+        os.waitpid(thread, _ALL_THREADS)
 
 
 def _trace(request: int, thread: int) -> None:

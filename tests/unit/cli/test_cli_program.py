@@ -63,8 +63,8 @@ def test_every_command_has_help_and_the_usual_options(path):
     assert ". [default: " not in text.replace("...", ""), "defaults stand within the sentence, on every page"
     if path[:1] != ("controller",):
         assert_example_is_valid(text)
-    if "Commands:" in text:
-        assert "...\n" not in text.split("Commands:")[1], "a description must fit on its line"
+    if "\nCommands" in text:
+        assert "...\n" not in text.partition("\nCommands")[2], "a description must fit on its line"
     elif path[0] != "controller":
         wanted = ["--inventory", "--cluster", "--output", "--timeout", "--via", "--verbose"]
         if path[0] != "sandbox" and " ".join(path) not in READING:
@@ -291,3 +291,9 @@ main()"""
 def test_status_stays_light():
     modules = "raftctl.client.cluster, raftctl.cli.views.render, raftctl.cli.views.status"
     assert imported(f"import {modules}").isdisjoint([*HEAVY, "pymysql"])
+
+
+def test_the_groups_of_the_help_have_each_command_once():
+    listed = CliRunner().invoke(app, ["--help"]).stdout.partition("\nCommands")[2].partition("\nOptions")[0]
+    shown = [name for name, command in typer.main.get_command(app).commands.items() if not command.hidden]
+    assert sorted(line.split()[0] for line in listed.splitlines() if line.startswith("  ")) == sorted(shown)

@@ -101,7 +101,7 @@ def test_table_of_a_cluster_in_trouble(orders, raftctl):
     answers["db3"] = with_mysql(answers["db3"], broken)
     answers["db1"] = with_mysql_state(answers["db1"], MySQLState.DOWN, error="no process")
     orders.serve(answers)
-    done = raftctl("status")
+    done = raftctl("status", "--all")
     assert stripped(done.stdout) == dedent("""
         orders: critical; quorum 3/3, primary db1, can take 0 failures, transactions at risk: unknown
 

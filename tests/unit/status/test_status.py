@@ -466,7 +466,7 @@ def test_an_authority_that_expires_soon_is_one_issue_for_all():
         answers[name] = replace(answers[name], certificate=certificate)
     found = status(answers)
     assert [(i.code, i.member) for i in found.issues] == [("certificate-expires", None)]
-    assert "authority expires in 80 days. Run: raftctl rotate certificates --authority" in found.issues[0].text
+    assert "authority expires in 80 days. Run `raftctl rotate certificates --authority`" in found.issues[0].text
 
 
 def test_two_forced_memberships_of_one_number_are_critical():
