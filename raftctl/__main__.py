@@ -17,7 +17,7 @@ from raftctl.migrations.old_names import CONTROLLER_COMMANDS
 def main() -> None:
     match sys.argv[1:]:
         case ["controller", given, "--config", config] if (name := CONTROLLER_COMMANDS.get(given, given)) in PROGRAMS:
-            wait_if_looping()
+            wait_if_looping(name)
             from raftctl.cli.exit_codes import run_and_exit
 
             run_and_exit(lambda: PROGRAMS[name](Path(config)))

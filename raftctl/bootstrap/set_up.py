@@ -247,13 +247,13 @@ def start(plan: HostPlan, *, progress: Callable[[str], None]) -> None:
         start_units(plan.host)
 
 
-def uninstall(plan: HostPlan) -> None:
+def uninstall(plan: HostPlan, *, timeout: float = UNDO_SECONDS) -> None:
     """Undo `install` and `start` on a host that belongs to no working cluster. Raises HostError."""
     layout = HostLayout(plan.host.directory)
-    _remove_controller(plan.host)
+    _remove_controller(plan.host, timeout)
     files = [layout.secrets, layout.notify, layout.backup, layout.key, layout.authority]
-    reach(plan.host).run(["rm", "-f", *files], timeout=UNDO_SECONDS)
-    system.remove(plan.host, plan.system)
+    reach(plan.host).run(["rm", "-f", *files], timeout=timeout)
+    system.remove(plan.host, plan.system, timeout)
 
 
 def units_of(host: InventoryHost) -> tuple[Unit, ...]:
@@ -271,13 +271,13 @@ def start_units(host: InventoryHost, *, again: bool = False) -> None:
     reach(host).run(["rm", "-f", HostLayout(host.directory).restart_pending], timeout=COMMAND_SECONDS)
 
 
-def stop_units(host: InventoryHost) -> None:
+def stop_units(host: InventoryHost, *, timeout: float = COMMAND_SECONDS) -> None:
     """Stop the controller, the watchdog and the backup jobs; mysqld keeps running. Raises HostError.
 
     Controller and watchdog restart each other, unless the controller has got far enough to announce its stop."""
     services = services_of(host)
     for unit in (Unit.CONTROLLER, *units_of(host)):
-        services.stop(unit, timeout=UNDO_SECONDS)
+        services.stop(unit, timeout=timeout)
     stop_jobs(host)
 
 
@@ -285,23 +285,24 @@ def remove_old_controller(host: InventoryHost) -> None:
     """Stop the controller of an earlier member on this host and delete its state.
 
     Otherwise the new member could vote with the old member's Raft log, or bring back the old cluster."""
-    _remove_controller(host)
+    _remove_controller(host, COMMAND_SECONDS)
     services_of(host).unmask(Unit.CONTROLLER, timeout=COMMAND_SECONDS)  # `force-members` may have left it masked
 
 
-def _remove_controller(host: InventoryHost) -> None:
+def _remove_controller(host: InventoryHost, timeout: float) -> None:
     layout, machine = HostLayout(host.directory), reach(host)
-    stop_units(host)  # first, and also one without a process: without its files, systemd would restart it for ever
-    machine.run(["rm", "-f", layout.config, layout.certificate], timeout=UNDO_SECONDS)
+    stop_units(host, timeout=timeout)  # first: systemd would restart a unit for ever that has lost its files
+    machine.run(["rm", "-f", layout.config, layout.certificate], timeout=timeout)
+    services_of(host).stop(Unit.CONTROLLER, timeout=timeout)  # a start of mysqld may have started it meanwhile
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
     # Keep the saved transactions, because somebody may still need them. Also keep the marks of incomplete data.
     kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", clone_mark.FILE, "!", "-name", relaxed_mark.FILE.name]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
-    machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=UNDO_SECONDS)
+    machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=timeout)
     # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.
     the_mark = ["-maxdepth", "1", "-name", clone_mark.FILE]
-    machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=UNDO_SECONDS)
+    machine.run(["find", layout.state, *the_mark, "-exec", "truncate", "-s", "0", "{}", "+"], timeout=timeout)
 
 
 def hosts_to_renew(

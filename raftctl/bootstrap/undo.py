@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -30,7 +31,7 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.server_config import When
-from raftctl.waiting import poll
+from raftctl.waiting import ANSWER_SECONDS, poll
 
 T = TypeVar("T")
 
@@ -69,18 +70,22 @@ def put_back(
         each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
         each(ServerChange.put_replication_back, [primary])
 
+    # The primary may be closed now. So a slow host gets its full time only when writes go on again.
     if may_be_formed:
-        each(lambda plan: stop_units(plan.host), hosts)
+        each(lambda plan: stop_units(plan.host, timeout=ANSWER_SECONDS), hosts)
     followers = [server for server in replicas if may_be_formed or server.before.has_source]
     has_other_primary = each(lambda server: server.require_follower(primary, is_certain=may_be_formed), followers)
     if may_be_formed and problems:
         each(lambda plan: start_units(plan.host), hosts)
         advice = "the controllers stay in charge: see `raftctl status`, and run the same command again"
         return [*problems, advice, *map(_state, servers)]
-    left = [plan.host.name for plan in each(uninstall, hosts)]
+    earlier = len(problems)
+    late = each(partial(uninstall, timeout=ANSWER_SECONDS), hosts)
+    left = [plan.host.name for plan in late]
     if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
         advice = f"the controllers of {', '.join(left)} could take over again: run playbooks/uninstall.yml"
         return [*problems, advice, *map(_state, servers)]
+    del problems[earlier:]  # the second attempt tells
     if has_other_primary and primary.is_down:  # with its own options, it would start writable
         problems.append(f"{primary.host.name} stays down, and keeps raftctl's option file: it starts read-only")
         each(ServerChange.put_options_back, replicas)
@@ -95,6 +100,7 @@ def put_back(
             replication_back()  # the failed step may have left semi-sync off, and the receivers stopped
         each(ServerChange.reopen, servers)
     each(ServerChange.tidy_up, servers)
+    left = [plan.host.name for plan in each(uninstall, late)]
     states = [*map(_state, servers)]
     each(lambda plan: remove_runtime(plan.host, plan.system), [plan for plan in hosts if plan.host.name not in left])
     return [*(problems or ["bootstrap has put back what it had changed"]), *states]

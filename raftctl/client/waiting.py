@@ -19,7 +19,7 @@ CALL_SECONDS: Final = 2.0  # for one answer of a controller
 FIRST_CALL_SECONDS: Final = 15.0  # for the first answer, which may include an SSH login
 
 
-def on_all(work: Callable[[T], None], items: Sequence[T]) -> None:
+def on_all(work: Callable[[T], object], items: Sequence[T]) -> None:
     """Call `work` for all items in parallel. When all calls have ended, raise the first error, if any."""
     with ThreadPoolExecutor(max_workers=max(1, len(items))) as pool:
         futures = [pool.submit(work, item) for item in items]

@@ -76,7 +76,10 @@ class NameWatch(Periodic):
             self._asked_at = clock.now()
             for found in named:
                 found.look_up()
-        proven = addresses.ProvenAddresses({found.host: found.proven for found in named if found.proven})
+        proven = addresses.ProvenAddresses(
+            {found.host: found.proven for found in named if found.proven},
+            {found.host: sorted(found.copies) for found in named if found.copies},
+        )
         if proven == self._saved:
             return
         if await in_own_thread(partial(addresses.FILE.try_save, self._directory, proven)):

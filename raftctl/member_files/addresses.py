@@ -13,10 +13,15 @@ from raftctl.raftnode.addresses import AddressBook
 
 class ProvenAddresses(msgspec.Struct, frozen=True):
     by_name: dict[str, str] = {}
+    copies: dict[str, list[str]] = {}
 
 
 FILE: Final = StateFile("addresses.json", ProvenAddresses, names_format=False)
 
 
 def load_addresses(directory: str | Path) -> AddressBook:
-    return AddressBook((FILE.load(Path(directory)) or ProvenAddresses()).by_name)
+    saved = FILE.load(Path(directory)) or ProvenAddresses()
+    book = AddressBook(saved.by_name)
+    for host, copies in saved.copies.items():
+        book.of(host).copies.update(copies)
+    return book

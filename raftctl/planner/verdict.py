@@ -10,6 +10,7 @@ from typing import ClassVar, Final
 import msgspec
 
 from raftctl.cluster.commands import Cause
+from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
@@ -84,6 +85,12 @@ def is_slow(state: ClusterState, view: ClusterView, member: str) -> bool:
 def hands_over(state: ClusterState) -> bool:
     """Whether raftctl is to replace a slow primary."""
     return state.settings.when_slow == "switchover" and state.is_failover_automatic
+
+
+def has_successor(state: ClusterState) -> bool:
+    """Whether raftctl would replace the primary by itself, and the other members could then commit."""
+    replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
+    return state.is_failover_automatic and can_commit(state, replicas)
 
 
 def is_worth_waiting(state: ClusterState, me: str, pulse: Pulse) -> bool:

@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
-import math
 import socket
 import threading
 import time
@@ -25,7 +24,8 @@ class HostAddress:
     `answer`: what the name service said last. `error`: why its last lookup failed, "" if it did not.
     `proven`: the name's only address, once a handshake has found the member there. It outranks a later answer, because
     a copy of a machine may register the same name. A name with several addresses has none: mysqld may listen on
-    another one than the controller."""
+    another one than the controller.
+    `copies`: where another machine has called in this member's name beside it. The member never moves there."""
 
     def __init__(self, host: str, proven: str = "") -> None:
         self.host, self.error = host, ""
@@ -36,7 +36,8 @@ class HostAddress:
         self.is_name = not self.answer
         self._lookup: Future[None] | None = None
         self._unanswered_since: float | None = None
-        self._left_at = -math.inf
+        self._left_at = time.monotonic()
+        self.copies: set[str] = set()
 
     def is_usual(self, ip: str) -> bool:
         return ip == self.proven if self.proven else ip in self.answer
@@ -52,7 +53,8 @@ class HostAddress:
         if not self.proven:
             return list(self.answer[:1])
         may_have_moved = self.proven not in self.answer and time.monotonic() - self._left_at >= MOVE_SECONDS
-        return [self.proven, *self.answer[:1]] if may_have_moved else [self.proven]
+        new = [ip for ip in self.answer[:1] if ip not in self.copies]
+        return [self.proven, *new] if may_have_moved else [self.proven]
 
     def reached(self, ip: str) -> None:
         """Record that a handshake has found the member at `ip`."""

@@ -13,10 +13,14 @@ LASTING_SECONDS: Final = 5.0  # a restarted member is refused for less: until it
 GONE_SECONDS: Final = 10.0  # a caller tries at least once a second
 
 
-class Refusals(NamedTuple):
-    """A row of refusals: the other side's address, and the times of the first and the last one."""
-
+class Caller(NamedTuple):
+    instance: bytes
     host: str
+
+
+class Refusals(NamedTuple):
+    """The times of the first and the last refusal in a row."""
+
     first: float
     last: float
 
@@ -27,8 +31,8 @@ class Refusals(NamedTuple):
         return self.last - self.first >= LASTING_SECONDS and not self.is_over(now)
 
 
-def one_more(earlier: Refusals | None, host: str, now: float) -> Refusals:
-    return Refusals(host, now if earlier is None or earlier.is_over(now) else earlier.first, now)
+def one_more(earlier: Refusals | None, now: float) -> Refusals:
+    return Refusals(now if earlier is None or earlier.is_over(now) else earlier.first, now)
 
 
 class Instances:
@@ -38,26 +42,42 @@ class Instances:
 
     def __init__(self) -> None:
         self.at_address: bytes | None = None
-        self._refused: dict[bytes, Refusals] = {}
+        self._refused: dict[Caller, Refusals] = {}
+        self._duplicates: dict[Caller, Refusals] = {}  # those that were refused beside the member itself
 
-    def objection(self, instance: bytes, host: str, now: float, *, is_from_address: bool) -> PeerRefusal | None:
-        """Return why the caller is refused, None if it is the member."""
-        self._refused = {caller: row for caller, row in self._refused.items() if not row.is_over(now)}
-        earlier = self._refused.pop(instance, None)
-        if instance == self.at_address:
-            return None  # also from another interface, or through NAT
-        is_known_copy = earlier is not None and earlier.lasts(now)
-        if self.at_address is None and is_from_address and not is_known_copy:
-            return None  # it has just started, or a firewall lets only its own calls pass
-        self._refused[instance] = one_more(earlier, host, now)
+    def objection(
+        self, caller: Caller, now: float, *, is_from_address: bool, connected_from: str
+    ) -> PeerRefusal | None:
+        """Return why the caller is refused, None if it is the member.
+
+        `connected_from`: from where the member has opened the present connection, "" if it has opened none."""
+        self._refused, self._duplicates = _recent(self._refused, now), _recent(self._duplicates, now)
+        if self._is_member(caller, now, is_from_address=is_from_address, connected_from=connected_from):
+            self._refused.pop(caller, None)
+            self._duplicates.pop(caller, None)
+            return None
+        self._refused[caller] = one_more(self._refused.get(caller), now)
+        if self.at_address is not None or self.is_known_copy(caller, now):
+            self._duplicates[caller] = one_more(self._duplicates.get(caller), now)
         return PeerRefusal.NOT_AT_ADDRESS if self.at_address is None else PeerRefusal.DUPLICATE
 
-    def is_new(self, instance: bytes) -> bool:
+    def _is_member(self, caller: Caller, now: float, *, is_from_address: bool, connected_from: str) -> bool:
+        if self.at_address is None:  # it has just started, or a firewall lets only its own calls pass
+            return is_from_address and not self.is_known_copy(caller, now)
+        # It may call from another interface, or through NAT. But a copy of its memory has the same instance.
+        return caller.instance == self.at_address and (is_from_address or connected_from in ("", caller.host))
+
+    def is_known_copy(self, caller: Caller, now: float) -> bool:
+        return caller in self._duplicates and self._duplicates[caller].lasts(now)
+
+    def is_new(self, caller: Caller) -> bool:
         """Whether this caller was refused only once."""
-        row = self._refused[instance]
-        return row.first == row.last
+        return self._refused[caller].first == self._refused[caller].last
 
     def copies(self, now: float) -> tuple[str, ...]:
         """Return the addresses of the callers that keep being refused."""
-        rows = (row for caller, row in self._refused.items() if caller != self.at_address)
-        return tuple(sorted({row.host for row in rows if row.lasts(now)}))
+        return tuple(sorted({caller.host for caller, row in self._refused.items() if row.lasts(now)}))
+
+
+def _recent(rows: dict[Caller, Refusals], now: float) -> dict[Caller, Refusals]:
+    return {caller: row for caller, row in rows.items() if not row.is_over(now)}

@@ -29,7 +29,7 @@ from raftctl.listener import CLOSE_SECONDS, Listener
 from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.raftnode.connection import EOF, RESET, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
-from raftctl.raftnode.instances import Instances, Refusals, one_more
+from raftctl.raftnode.instances import Caller, Instances, Refusals, one_more
 from raftctl.raftnode.wire import (
     AcceptorHandshake,
     DiallerHandshake,
@@ -46,6 +46,7 @@ CONNECT_TIMEOUT: Final = 1.0
 BACKOFF_MIN: Final = 0.020
 BACKOFF_MAX: Final = 1.0
 BACKOFF_MIN_KNOCKING: Final = 0.100  # longer than the dialling node needs to reconnect without a knock
+CALL_BACK_SECONDS: Final = 10.0  # between the attempts to find a connected peer at its address
 RENEWAL_SECONDS_MAX: Final = 5.0  # how long `set_tls` waits for one peer to reconnect before it goes to the next
 # Why a connection ended. After RENEWED and REPLACED, the peer's process still runs.
 RENEWED: Final = "certificates-changed"  # this node closed it, to reconnect with the new certificates
@@ -80,6 +81,7 @@ class _Peer:
         self.address = address
         self.ip = ip
         self.instances = Instances()
+        self.connected_from = ""
         self.subject = Subject(node_id, uid)  # the subject that the peer's certificate must have
         self.connection: PeerConnection | None = None
         self.hung_up_at: float | None = None
@@ -305,7 +307,9 @@ class PeerTransport:
                 backoff.reset()
                 if peer.instances.at_address is None:  # it has called first
                     await self._call(peer)
-                await peer.disconnected.wait()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(None if peer.instances.at_address else CALL_BACK_SECONDS):
+                        await peer.disconnected.wait()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(backoff.failed() * self._rng.uniform(0.5, 1.0)):
                     await peer.knocked.wait()
@@ -374,11 +378,17 @@ class PeerTransport:
         handshake = AcceptorHandshake(me=self._me, is_peer=self._is_peer, later=self._later, objection=objection)
         return self._connection(handshake, self._opened, closed)
 
-    def _objection(self, host: str, caller: Identity) -> PeerRefusal | None:
-        peer, now = self._peers[caller.node_id], asyncio.get_running_loop().time()
-        reason = peer.instances.objection(caller.instance, host, now, is_from_address=peer.ip.is_usual(host))
-        if reason is not None and peer.instances.is_new(caller.instance):
+    def _objection(self, host: str, identity: Identity) -> PeerRefusal | None:
+        peer, now = self._peers[identity.node_id], asyncio.get_running_loop().time()
+        caller, is_usual = Caller(identity.instance, host), peer.ip.is_usual(host)
+        reason = peer.instances.objection(caller, now, is_from_address=is_usual, connected_from=peer.connected_from)
+        if reason is None:
+            if is_usual:
+                peer.ip.reached(host)
+        elif peer.instances.is_new(caller):
             peer.knocked.set()  # look at once who is at the address now
+        elif peer.instances.is_known_copy(caller, now):
+            peer.ip.copies.add(host)
         return reason
 
     def _not_accepted(self, host: str, error: OSError) -> None:
@@ -430,6 +440,7 @@ class PeerTransport:
             if peer.connection is not None:
                 self._lost(peer, REPLACED if peer.is_connected_to(identity.instance) else RESTARTED)
             peer.connection, peer.hung_up_at = connection, None
+            peer.connected_from = "" if connection.dialled else connection.host
             peer.disconnected.clear()
             peer.connected.set()
             self._on_connected(peer.node_id)
@@ -446,7 +457,7 @@ class PeerTransport:
         assert connection is not None
         connection.abort(reason)
         peer.hung_up_at = asyncio.get_running_loop().time() if reason in (EOF, RESET) else None
-        peer.instances.at_address = None
+        peer.instances.at_address, peer.connected_from = None, ""
         peer.ip.left()
         peer.connected.clear()
         peer.disconnected.set()
@@ -466,7 +477,7 @@ class PeerTransport:
             if isinstance(connection.failure, Refused):
                 self._heed(connection.failure)
             if by_peer and connection.failure.reason is PeerRefusal.DUPLICATE:
-                self._called_a_copy = one_more(self._called_a_copy, host, asyncio.get_running_loop().time())
+                self._called_a_copy = one_more(self._called_a_copy, asyncio.get_running_loop().time())
         peer = self._peers.get(connection.peer.node_id) if connection.peer is not None else None
         if peer is not None and peer.connection is connection:
             self._lost(peer, reason)

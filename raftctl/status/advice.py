@@ -32,6 +32,8 @@ _CAUSES_OF_A_LOSS: Final = (
     IssueCode.NO_LEADER_CONTACT,
     IssueCode.DATA_DAMAGED,
     IssueCode.REBUILDING,
+    IssueCode.WRITES_STALLED,
+    IssueCode.PRIMARY_BUSY,
 )
 _CAUSES_IN_MYSQLD: Final = (
     IssueCode.UNFIT,
@@ -75,6 +77,7 @@ HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl
 # What to expect of work that grows with the data.
 APPLYING: Final = "wait: {member} has {left}"
 LONG_STATEMENT: Final = ". If that number stays, SHOW PROCESSLIST there shows the long statement, or what blocks it"
+CONNECTING: Final = "wait some seconds: raftctl is connecting {names} to the primary"
 STARTING: Final = "let mysqld go on: crash recovery can take long, and a restart begins it again"
 START_WAITS: Final = "mysqld's start shows no progress: find out what it waits for before you restart it"
 
@@ -336,7 +339,16 @@ def _work_left(issue: Issue, status: ClusterStatus) -> str | None:
         if mysql and mysql.is_catching_up and not mysql.error and (mysql.still_seconds or 0.0) < STILL_SECONDS:
             text = APPLYING.format(member=row.name, left=backlog_text(mysql.backlog or 0, mysql.backlog_seconds))
             return text + (LONG_STATEMENT if mysql.backlog_seconds is None else "")
+    if issue.code is IssueCode.ACKS_SHORT and (names := [row.name for row in rows if _is_connecting(row)]):
+        return CONNECTING.format(names=" and ".join(names))
     return None
+
+
+def _is_connecting(row: MemberRow) -> bool:
+    mysql = row.mysql
+    if mysql is None or mysql.state != MySQLState.JOINING or mysql.error or mysql.still_seconds is None:
+        return False
+    return mysql.still_seconds < STILL_SECONDS
 
 
 def _stands_still(issue: Issue, status: ClusterStatus) -> str | None:

@@ -55,7 +55,7 @@ def endless_init_connect(stage, primary):
     yield
 
 
-@pytest.mark.parametrize("fault", [no_accepting_thread, no_probe_either, endless_init_connect])
+@pytest.mark.parametrize("fault", [endless_init_connect, no_accepting_thread, no_probe_either])
 def test_it_is_critical_and_then_replaced(either, fault):
     primary, table = either.healthy_primary(), f"{either.database}.{fault.__name__}"
     old, numbers, acknowledged = root(either, primary).cursor(), itertools.count(), set()
@@ -65,7 +65,10 @@ def test_it_is_critical_and_then_replaced(either, fault):
         old.execute(f"INSERT INTO {table} VALUES ({(number := next(numbers))})")
         acknowledged.add((number,))
 
-    with each_second(heartbeat), fault(either, primary), each_second(lambda: connect(either.endpoint(primary)).close()):
+    def request():
+        in_background(lambda: connect(either.endpoint(primary), connect_timeout=30).close())
+
+    with each_second(heartbeat), fault(either, primary), each_second(request):
         either.wait(lambda s: codes(s, primary) & {"writes-stalled", "primary-busy"}, "it is critical")
         new = either.wait_new_primary(primary).primary
     either.wait_healthy()

@@ -121,3 +121,4 @@ def test_status_warns_before_a_certificate_expires(stage: Stage, tmp_path: Path)
         stage.wait(
             lambda s, expected=expected: {one.code for one in s.issues} == expected, f"the issues are {expected}"
         )
+        assert stage.raftctl("check", "--timeout", "10s").returncode == len(expected)

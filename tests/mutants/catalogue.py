@@ -547,13 +547,15 @@ MUTANTS += [
 INSTANCES, TRANSPORT = "raftnode/instances.py", "tests/unit/raftnode/test_transport.py"
 LOGINS, HANGING = "planner/local/logins.py", "tests/unit/planner/local/test_logins.py"
 MUTANTS += [
-    Mutant("R24: accept a caller from anywhere", INSTANCES, " and is_from_address", "", TRANSPORT),
-    Mutant("R24: accept a second process", INSTANCES, "self.at_address is None and is_", "is_", TRANSPORT),
-    Mutant("R24: accept a known copy", INSTANCES, " and not is_known_copy", "", TRANSPORT),
+    Mutant("R24: accept a caller from anywhere", INSTANCES, "return is_from_address and", "return", TRANSPORT),
+    Mutant("R24: accept a second process", INSTANCES, "caller.instance == self.at_address and ", "", TRANSPORT),
+    Mutant("R24: accept a known copy", INSTANCES, " and not self.is_known_copy(caller, now)", "", TRANSPORT),
     Mutant("R24: follow DNS at once", "raftnode/addresses.py", ">= MOVE_SECONDS", ">= 0", TRANSPORT),
     Mutant("R24: replicate as a copy", "planner/local/memory.py", "if known.is_copy and", "if False and", HANGING),
     Mutant("R18: stay busy for ever", VITALS, "self._began + BUSY_SECONDS_MAX", "math.inf", VERDICTS),
     Mutant("R18: take a heartbeat for a large commit", VITALS, ">= BULK_BYTES", "> 0", HANGING),
     Mutant("R18: end a large commit for its logins", LOGINS, "max(self._excused_until, until)", "-1", HANGING),
-    Mutant("R23: flee from logins that hang everywhere", LOGINS, " and not unanswered_by(heard, name)", "", HANGING),
+    Mutant(
+        "R23: flee from logins that hang everywhere", LOGINS, "all(unanswered_by(heard, name)", "all(False", HANGING
+    ),
 ]

@@ -22,7 +22,7 @@ from raftctl.hosts.reach import reach
 from raftctl.hosts.services import CONTROLLER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
 from raftctl.member_files.layout import HostLayout
-from raftctl.waiting import COMMAND_SECONDS, UNDO_SECONDS
+from raftctl.waiting import COMMAND_SECONDS
 
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
 _READ_PLATFORM: Final = program_source("read_platform")
@@ -224,14 +224,14 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
         machine.run(["systemctl", "daemon-reload"], timeout=COMMAND_SECONDS)
 
 
-def remove(host: InventoryHost, plan: SystemPlan) -> None:
+def remove(host: InventoryHost, plan: SystemPlan, timeout: float) -> None:
     """Undo `apply`, except for the runtime, on a host whose units of raftctl are stopped. Raises HostError."""
     machine = reach(host)
     if plan.enable:  # they may not exist yet
-        machine.run(["systemctl", "disable", "--no-reload", *plan.enable], timeout=UNDO_SECONDS, check=False)
+        machine.run(["systemctl", "disable", "--no-reload", *plan.enable], timeout=timeout, check=False)
     if plan.files:
-        machine.run(["rm", "-f", *(file.path for file in plan.files)], timeout=UNDO_SECONDS)
-        machine.run(["systemctl", "daemon-reload"], timeout=UNDO_SECONDS)
+        machine.run(["rm", "-f", *(file.path for file in plan.files)], timeout=timeout)
+        machine.run(["systemctl", "daemon-reload"], timeout=timeout)
 
 
 def remove_runtime(host: InventoryHost, plan: SystemPlan) -> None:

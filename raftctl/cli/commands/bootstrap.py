@@ -142,7 +142,7 @@ def doctor(
     if options.output is Output.TABLE:
         if listed := [finding for finding in findings if everything or finding.severity != "pass"]:
             _show(listed)
-        counts = Counter(finding.severity for finding in findings)
+        counts = Counter(str(finding.severity) for finding in findings)
         rest = "; --all lists them" if len(listed) < len(findings) else ""
         line(f"{counts['fail']} failed, {counts['warn']} warned, {counts['pass']} passed{rest}")
         say_where(" ".join(finding.fix for finding in findings))

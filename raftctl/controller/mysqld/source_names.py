@@ -14,7 +14,9 @@ from raftctl.planner.local.memory import ProbeResult
 def with_source_name(context: MysqldContext, probe: ProbeResult) -> ProbeResult:
     if (seen := probe.observation) is None or (channel := seen.channel) is None:
         return probe
-    addresses = [member.mysql for member in context.members().values() if member.mysql]
+    wanted = context.log.state.source_of(context.me)  # first, because it may have got a lost member's address
+    members = sorted(context.members().values(), key=lambda member: member.name != wanted)
+    addresses = [member.mysql for member in members if member.mysql]
     if channel.source in addresses:
         return probe
     for address in addresses:

@@ -18,16 +18,18 @@ STARTS_VARIABLE: Final = "RAFTCTL_STARTS"  # the unit names a file in /run, wher
 PROMPT_STARTS: Final = 5  # the cluster has recognized a crash loop by then
 STABLE_SECONDS: Final = 60.0  # a process that has lived for so long was not part of a loop
 PAUSE_SECONDS_MAX: Final = 20.0  # less than the time after which a silent process is killed
+WATCHDOG_PAUSE_SECONDS_MAX: Final = 2.0  # its start costs little, and a fence may wait for it
 
 
-def wait_if_looping() -> None:
+def wait_if_looping(program: str) -> None:
     if not (name := os.environ.pop(STARTS_VARIABLE, "")):
         return
     record, now, starts = Path(name), time.monotonic(), 0
     with contextlib.suppress(OSError, ValueError):
         count, began = record.read_text().split()
         starts = int(count) if now - float(began) < STABLE_SECONDS else 0
-    pause = doubled(1.0, starts - PROMPT_STARTS, most=PAUSE_SECONDS_MAX) if starts >= PROMPT_STARTS else 0.0
+    longest = WATCHDOG_PAUSE_SECONDS_MAX if program == "watchdog" else PAUSE_SECONDS_MAX
+    pause = doubled(1.0, starts - PROMPT_STARTS, most=longest) if starts >= PROMPT_STARTS else 0.0
     with contextlib.suppress(OSError):
         record.write_text(f"{starts + 1} {now + pause}")
     if pause:

@@ -9,18 +9,17 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, Stall
+from raftctl.cluster.facts import MemberReport, MySQLState, Stall
 from raftctl.cluster.names import READER_USER
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, connect, connect_aside
-from raftctl.mysql.connection.errors import ConnectTimeout
+from raftctl.mysql.connection.errors import ConnectTimeout, TooManyConnections
 from raftctl.mysql.observe.progress import stuck_in_init_connect
-from raftctl.planner.local.logins import HangingLogins
+from raftctl.planner.local.logins import HangingLogins, are_suspect
 from raftctl.planner.local.memory import Circumstances, ProbeResult
-from raftctl.planner.rehearsal import unanswered_by
 
 LOOK_SECONDS: Final = 2.0
 LOGIN_SECONDS: Final = 10.0
@@ -55,12 +54,14 @@ class LoginWatch(Watcher):
 
     async def check(self) -> None:
         began, is_primary = self._context.clock(), self._is_primary
-        is_suspect = is_primary and bool(unanswered_by(self._heard, self._context.me))
-        if is_suspect and await in_own_thread(self._login_hangs):
+        is_suspect = is_primary and are_suspect(self._context.log.state, self._heard)
+        if self._report.mysql and self._report.mysql.state is MySQLState.REPLICA:
+            self.logins.was_replica(began)
+        elif is_suspect and await in_own_thread(self._login_hangs):
             self.logins.hang(began)
             self.poke()  # a login is always under way, so the end of the hang shows at once
         else:
-            self.logins.answered(await self._in_thread(self._in_init_connect) if is_primary else set(), began)
+            self.logins.answered(await self._in_thread(self._in_init_connect) if is_primary else 0, began)
 
     def _login_hangs(self) -> bool:
         """An error is an answer. It has a cause that a person has chosen, or an issue of its own."""
@@ -71,14 +72,17 @@ class LoginWatch(Watcher):
         password, tls = self._context.password(READER_USER, ""), expect(state.certificates[me])
         endpoint = Endpoint(user=READER_USER, password=password, host=host, port=port, tls=tls)
         try:
-            connect(endpoint, connect_timeout=LOGIN_SECONDS).close()
+            try:
+                connect(endpoint, connect_timeout=LOGIN_SECONDS).close()
+            except TooManyConnections:  # the administrative port shows whether hanging logins are the cause
+                connect_aside(self._context.endpoint, connect_timeout=LOGIN_SECONDS).close()
         except MySQLError as error:
             return isinstance(error, ConnectTimeout)
         return False
 
-    def _in_init_connect(self) -> set[int]:
+    def _in_init_connect(self) -> int:
         """raftctl's accounts skip `init_connect`, so only the applications' sessions show whether it ends."""
         try:
             return stuck_in_init_connect(self._looking.open())
         except MySQLError:
-            return set()
+            return 0

@@ -26,7 +26,7 @@ from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.observe.files import redo_files
 from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
-from raftctl.planner.verdict import BUSY_SECONDS, is_worth_waiting
+from raftctl.planner.verdict import BUSY_SECONDS, has_successor, is_worth_waiting
 
 LOOK_SECONDS: Final = 0.1
 _SIGNS_SECONDS: Final = 0.5
@@ -51,7 +51,9 @@ class PulseWatch(Watcher):
             return None
         now, pid = self._context.clock(), self._mysqld.observer.pid
         self._wait.note_cpu(cpu_ns(pid) if pid else None, now)
-        return self._with_logins(self._wait.pulse(now))
+        state = self._context.log.state
+        is_replaceable = state.primary == self._context.me and has_successor(state)
+        return self._with_logins(self._wait.pulse(now, is_replaceable=is_replaceable))
 
     def _with_logins(self, pulse: Pulse) -> Pulse:
         """While the probe waits, no report tells of hanging logins. So other work stops counting instead."""

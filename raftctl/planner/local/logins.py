@@ -9,33 +9,40 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftctl.cluster.facts import MemberReport, MySQLState, Stall
+from raftctl.cluster.observation import NO_ANSWER, TOO_MANY_CONNECTIONS
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.rehearsal import unanswered_by
 
 STUCK_SESSIONS_MIN: Final = 3  # one session may hang for a reason of its own
+INHERITED_SECONDS: Final = 30.0  # an init_connect that hangs so soon after a promotion would hang on the next host too
+
+
+def are_suspect(state: ClusterState, heard: Mapping[str, MemberReport]) -> bool:
+    """Whether no replica's rehearsal can log in to the primary. Hanging logins soon use up `max_connections`."""
+    paths = [heard[name].failed_paths.get(state.primary) for name in _replicas(state, heard)]
+    return bool(paths) and all(path and path.code in (*NO_ANSWER, TOO_MANY_CONNECTIONS) for path in paths)
 
 
 class HangingLogins:
     def __init__(self) -> None:
         self._since: float | None = None
-        self._why = ""
-        self._stuck: set[int] = set()
-        self._excused_until = -math.inf
+        self._is_init_connect = False
+        self._excused_until = self._replica_at = -math.inf
 
-    def hang(self, began: float) -> None:
-        """Record a test login that got no answer."""
-        self._note("mysqld does not answer new connections", began)
+    def was_replica(self, now: float) -> None:
+        self._since, self._replica_at = None, now
 
-    def answered(self, stuck: set[int], now: float) -> None:
-        """Record that raftctl's logins work. `stuck`: the applications' sessions that hang in `init_connect`."""
-        self._stuck = set(sorted(self._stuck | stuck)[-STUCK_SESSIONS_MIN:]) if stuck else set()
-        if len(self._stuck) >= STUCK_SESSIONS_MIN:
-            self._note("new sessions hang in init_connect", now)
+    def hang(self, began: float, *, is_init_connect: bool = False) -> None:
+        """Record a login that has not finished."""
+        self._since = began if self._since is None else self._since
+        self._is_init_connect = is_init_connect
+
+    def answered(self, stuck: int, now: float) -> None:
+        """Record that raftctl's logins work. `stuck`: how many of the applications' hang in `init_connect`."""
+        if stuck >= STUCK_SESSIONS_MIN:
+            self.hang(now, is_init_connect=True)
         else:
             self._since = None
-
-    def _note(self, why: str, since: float) -> None:
-        self._since, self._why = since if self._since is None else self._since, why
 
     def excuse(self, until: float) -> None:
         """Do not count the time of a large commit: an account change behind it blocks all logins."""
@@ -45,11 +52,13 @@ class HangingLogins:
         if self._since is None or now <= self._excused_until:
             return None
         seconds = round(now - max(self._since, self._excused_until))
-        if any(_takes_logins(heard, name) for name in state.sync_set if name != state.primary):
-            return Stall("login", seconds, self._why, of_logins=True)
-        return Stall("refused", seconds, f"{self._why}, and no replica would do better", of_logins=True)
+        why = "new sessions hang in init_connect" if self._is_init_connect else "mysqld does not answer new connections"
+        is_inherited = self._is_init_connect and self._since - self._replica_at < INHERITED_SECONDS
+        if is_inherited or all(unanswered_by(heard, name) for name in _replicas(state, heard)):
+            return Stall("refused", seconds, f"{why}, and no replica would do better", of_logins=True)
+        return Stall("login", seconds, why, of_logins=True)
 
 
-def _takes_logins(heard: Mapping[str, MemberReport], name: str) -> bool:
-    mysql = heard[name].mysql if name in heard else None
-    return mysql is not None and mysql.state is MySQLState.REPLICA and not unanswered_by(heard, name)
+def _replicas(state: ClusterState, heard: Mapping[str, MemberReport]) -> list[str]:
+    servers = {name: heard[name].mysql for name in state.sync_set if name in heard and name != state.primary}
+    return [name for name, mysql in servers.items() if mysql and mysql.state is MySQLState.REPLICA]

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.durability import can_commit, may_lower_acks
+from raftctl.cluster.durability import may_lower_acks
 from raftctl.cluster.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
@@ -57,7 +57,7 @@ from raftctl.planner.plans import (
     Suitability,
 )
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
-from raftctl.planner.verdict import is_slow
+from raftctl.planner.verdict import has_successor, is_slow
 from raftctl.planner.view import ClusterView, receives, version_of
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
@@ -317,9 +317,7 @@ class Memory:
             # Fencing may kill mysqld, and recovery is slow. So wait HANGING_SECONDS, unless others can commit.
             # Never fence mysqld while it starts, because a long relay log can make every start slow.
             is_old = self._me == state.previous_primary and (not state.primary or self._may_commit)
-            replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
-            has_successor = state.is_failover_automatic and can_commit(state, replicas)
-            is_failed = self._me == state.primary and (has_successor or hangs)
+            is_failed = self._me == state.primary and (has_successor(state) or hangs)
             must_fence = (is_old or is_failed) and not known.started_read_only
             return (do.Fence("mysqld does not answer"),) if must_fence else ()
         must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)

@@ -72,8 +72,9 @@ class ProbeWait:
         if self._bulk_bytes >= BULK_BYTES:
             self.bulk_until, self._bulk_bytes = self._moved_at, 0
 
-    def pulse(self, now: float) -> Pulse:
-        moved_at = min(self._moved_at, self._began + BUSY_SECONDS_MAX)
+    def pulse(self, now: float, *, is_replaceable: bool = True) -> Pulse:
+        """A server that nobody would replace may be busy for any time: a restart would only lose its work."""
+        moved_at = min(self._moved_at, self._began + BUSY_SECONDS_MAX) if is_replaceable else self._moved_at
         return Pulse(now - self._ran_at, max(0.0, now - moved_at), self._work)
 
 

@@ -28,6 +28,7 @@ PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules 
 ReadOnlyPaths ReadWritePaths Restart RestartPreventExitStatus RestartSec RestrictAddressFamilies RestrictNamespaces
 RestrictRealtime RestrictSUIDSGID StartLimitIntervalSec SystemCallArchitectures SystemCallErrorNumber SystemCallFilter
 TimeoutStartSec TimeoutStopSec Type UMask User WantedBy Wants WatchdogSec Before Conflicts Requires
+RuntimeDirectory RuntimeDirectoryPreserve
 """
 
 

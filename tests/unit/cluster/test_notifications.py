@@ -288,7 +288,9 @@ def test_a_server_s_text_adds_no_line_or_markup_and_leaves_room_for_the_id() -> 
     many = Message(one.events * 40, one.situation)
     body = model.body(many)
     assert (len(body) < 1800, body.endswith(many.id), "<!" in body, "\x1b" in body) == (True, True, False, False)
-    assert len(model.body(one).splitlines()) == 5
+    plain = Story()
+    plain.show(with_db3(disk_full="/x"), 10)
+    assert len(model.body(one).splitlines()) == len(model.body(plain.messages[0]).splitlines())
 
 
 def test_a_lost_member_has_its_consequences_below_it_and_its_advice_once() -> None:

@@ -13,7 +13,7 @@ def test_only_a_loop_is_slowed_down(tmp_path, monkeypatch):
         passed.append(life_seconds)
         before = sum(passed)
         monkeypatch.setenv(crash_loop.STARTS_VARIABLE, str(tmp_path / "starts"))
-        crash_loop.wait_if_looping()
+        crash_loop.wait_if_looping("run")
         return sum(passed) - before
 
     (tmp_path / "starts").write_text("torn")

@@ -56,5 +56,5 @@ def test_an_undo_stops_a_unit_between_two_processes_before_its_files_go(tmp_path
     unmasked = replace_services(monkeypatch)
     set_up.services_of(None).stop = lambda unit, **_: stops.append((unit, config.exists()))
     set_up.uninstall(SimpleNamespace(host=SimpleNamespace(directory=str(tmp_path), has_mysql=True), system=None))
-    assert stops[-2:] == [(Unit.WATCHDOG, True), (Unit.CONTROLLER, True)]
+    assert stops[1:3] == [(Unit.WATCHDOG, True), (Unit.CONTROLLER, True)]
     assert (config.exists(), unmasked) == (False, [])

@@ -21,6 +21,7 @@ ALLOWED = {
     "controller/watchers/kept_data.py": "a copy that is only a precaution is kept for some days, also across restarts",
     "controller/watchers/backups.py": "backups are due and dated by the wall clock; no failover depends on them",
     "controller/credentials.py": "certificates expire by the wall clock; it only warns",
+    "controller/watchers/server_certificates.py": "the same for mysqld's certificate",
     "controller/api/metrics.py": "exports timestamps, which Prometheus compares with its own clock",
     "controller/notifications/notifier.py": "dates messages; no change of primary depends on it",
     "controller/notifications/receivers.py": "dates the test message",

@@ -608,5 +608,20 @@ async def test_a_name_leads_to_a_new_address_only_when_the_old_one_has_long_been
     await until(lambda: book.of("db2.test").answer == ("127.0.0.9",))
     assert await book.of("db2.test").candidates() == [peers["db2"].host]
     monkeypatch.setattr(host_addresses, "MOVE_SECONDS", 0)
+    book.of("db2.test").copies.add("127.0.0.9")
+    assert await book.of("db2.test").candidates() == [peers["db2"].host]
+    book.of("db2.test").copies.clear()
     await until(lambda: connected(peer, new))
     assert book.locate("db2.test:3306") == ("127.0.0.9", 3306)
+
+
+def test_a_copy_of_the_members_memory_does_not_replace_its_connection():
+    known, clone = instances.Instances(), instances.Caller(b"same", "192.0.2.9")
+    known.at_address = b"same"
+    assert known.objection(clone, 0, is_from_address=False, connected_from="192.0.2.1") == "duplicate-member"
+
+
+def test_a_member_that_was_refused_for_want_of_dns_gets_in_over_a_one_way_link():
+    known, real = instances.Instances(), instances.Caller(b"real", "192.0.2.1")
+    answers = [known.objection(real, now, is_from_address=now == 20, connected_from="") for now in range(21)]
+    assert answers == ["not-at-its-address"] * 20 + [None]

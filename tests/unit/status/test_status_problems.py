@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import io
 import re
 
 import pytest
 
-from raftctl.cluster.facts import MySQLState
+from raftctl.cli.views import advised, nagios, render
+from raftctl.cli.views.status import draw
+from raftctl.cluster.facts import Kept, MySQLState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
 from raftctl.status.advice import advice, problems
+from raftctl.status.catalogue import Topic
 from raftctl.status.evidence import DirectAnswer
 from raftctl.status.model import Health
 from tests.support.builders import member_facts as f
@@ -111,3 +115,37 @@ def test_a_drained_member_is_no_part_of_another_loss():
     status = status_of(without(in_state(WITNESSED, "db3"), "w1"))
     rows = tuple(f.replace(row, drained_until="9999" if row.name == "db3" else None) for row in status.members)
     assert [problem.members for problem in problems(f.replace(status, members=rows))][:2] == ["w1", "db3"]
+
+
+LONG = "to skip the wait, create skip-pre-start; " * 30
+KEPT = (Kept("/var/lib/mysql-kept", 1, "the data from before a rebuild", "rm -r /var/lib/mysql-kept", is_missed=True),)
+FULL = in_state(mysqlds(SHRUNK, db3=f.replace(BROKEN, disk_full="/var")), "db3")
+WAITING = f.with_mysql(SHRUNK["db3"], f.replace(BROKEN, state=MySQLState.DOWN, starting=True), note=LONG)
+DEEPER_CAUSE = {
+    "full disk": (FULL, "disk-full"),
+    "full disk of the primary": (in_state(mysqlds(ORPHANED, db1=f.replace(WAITS, disk_full="/")), "db1"), "disk-full"),
+    "full disk of a controller": (SHRUNK | {"db3": f.replace(WAITING, own_disk="/var: full")}, "disk-full"),
+    "reboot in a partition": (f.cut_off(SHRUNK | {"db3": f.replace(WAITING, kept=KEPT)}, "db3"), "no-leader-contact"),
+    "rebuild": (in_state(SHRUNK, "db3", MySQLState.REBUILDING), "rebuilding"),
+    "applier": (mysqlds(SHRUNK, db3=f.replica_mysqld(name="db3", applier_error=LONG)), "replica-not-replicating"),
+}
+
+
+@pytest.mark.parametrize(("answers", "code"), DEEPER_CAUSE.values(), ids=DEEPER_CAUSE)
+def test_the_cause_comes_first_with_its_symptoms_and_without_risky_advice(answers, code):
+    status = status_of(answers)
+    first, *others = problems(status)
+    assert ([issue.code for issue in first.causes], [one for one in others if not one.is_housekeeping]) == ([code], [])
+    assert not re.search("rebuild|remove |bootstrap|force", " ".join(commands(first)))
+    assert first.causes[0].text in nagios.judge(status, Topic.ALL).text
+
+
+@pytest.mark.parametrize("incident", ONE_CAUSE | DEEPER_CAUSE)
+def test_an_incident_fits_one_screen_with_its_whole_next_step(incident, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(advised, "_selection", ["-i", "/etc/ansible/orders.yaml"])
+    status, screen = status_of((ONE_CAUSE | DEEPER_CAUSE)[incident][0]), io.StringIO()
+    render.console(screen).print(draw([status], 80, brief=True), crop=False)
+    lines = screen.getvalue().splitlines()
+    assert sum(1 + (len(line.rstrip()) > 80) for line in lines) < 24
+    assert advised.with_selection(problems(status)[0].step) in " ".join(screen.getvalue().split())

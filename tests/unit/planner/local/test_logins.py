@@ -8,7 +8,7 @@ from raftctl.cluster.commands import BeginFailover
 from raftctl.cluster.facts import MySQLState, PathFailure
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.logins import HangingLogins
+from raftctl.planner.local.logins import HangingLogins, are_suspect
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
@@ -49,7 +49,7 @@ def test_only_a_large_commit_excuses_them(signs, seconds):
 
 
 def test_a_slow_login_is_an_answer():
-    assert replaced_after(lambda logins, now: logins.hang(now) if now % 25 else logins.answered(set(), now)) is None
+    assert replaced_after(lambda logins, now: logins.hang(now) if now % 25 else logins.answered(0, now)) is None
 
 
 def test_the_primary_stays_if_logins_hang_everywhere():
@@ -57,8 +57,27 @@ def test_the_primary_stays_if_logins_hang_everywhere():
 
 
 def test_one_session_in_init_connect_proves_nothing():
-    assert replaced_after(lambda logins, now: logins.answered({7}, now)) is None
-    assert replaced_after(lambda logins, now: logins.answered({now}, now)) == 32
+    assert replaced_after(lambda logins, now: logins.answered(1, now)) is None
+    assert replaced_after(lambda logins, now: logins.answered(3, now)) == 30
+
+
+def test_an_init_connect_that_hangs_on_the_next_primary_too_causes_no_further_failover():
+    assert replaced_after(lambda logins, now: logins.answered(now // 4, now) if now else logins.was_replica(0)) is None
+
+
+def test_one_replicas_broken_path_is_no_suspicion():
+    def suspects(**codes):
+        paths = {name: {"db1": PathFailure(code, "")} for name, code in codes.items()}
+        return are_suspect(STATE, {m: a_report(m, state=STATE, failed_paths=paths.get(m, {})) for m in STATE.members})
+
+    assert [suspects(db2=2013), suspects(db2=2013, db3=1045), suspects(db2=2013, db3=1040)] == [False, False, True]
+
+
+def test_a_server_that_nobody_would_replace_may_stay_busy():
+    wait = ProbeWait(0)
+    for now in range(1000):
+        wait.note_signs(Signs("b.1", now), now)
+    assert wait.pulse(999, is_replaceable=False).still_seconds == 0
 
 
 def test_the_flag_overrules_only_healthy():
