@@ -1,4 +1,4 @@
-"""The names that raftctl 0.1.0 offered to programs, and what they are today. docs/operate/upgrade.md lists them.
+"""The names that raftctl 0.1.0 offered to programs, and what they are today: docs/reference/compatibility.md.
 
 `raftctl --version` and systemd's commands import this module, so it imports libraries only when it needs them."""
 

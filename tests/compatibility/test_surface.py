@@ -21,7 +21,8 @@ from tests.support.releases import RELEASES
 today = functools.cache(describe.surface)
 each_release = pytest.mark.parametrize("version", VERSIONS)
 
-# 1.0.0 put another value into the same field, so no later release can satisfy both. docs/operate/upgrade.md says so.
+# 1.0.0 put another value into the same field, so no later release can satisfy both.
+# docs/reference/compatibility.md says so.
 REPLACED = {"0.1.0": {"reason below-floor", "answer explain.refusals[].reason = below-floor"}}
 # 0.1.0 had one body for all changes of members. test_old_names.py sends what it accepted.
 _TRANSLATED = re.compile(

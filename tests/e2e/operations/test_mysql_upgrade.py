@@ -1,4 +1,4 @@
-"""From MySQL 8.0 to 8.4 under a writer, by the steps of docs/operate/upgrade.md, with a failover in the middle."""
+"""From MySQL 8.0 to 8.4 under a writer, as in docs/operate/upgrade-mysql.md, with a failover in the middle."""
 
 from __future__ import annotations
 
