@@ -1,6 +1,6 @@
 """One verdict on a member, with its evidence: well, busy, slow or lost (rule R18).
 
-Failovers, the handover from a slow primary and `status` all ask `judge`. docs/understand/failures.md has the table."""
+Failovers, the handover from a slow primary and `status` all ask `judge`. docs/reference/timeouts.md has the table."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """A DBA changes settings that acknowledgements depend on, on the primary under load.
 
 raftctl restores them at its next observation. Writes acknowledged until then may be lost
-(docs/understand/failures.md, "Known gaps").
+(docs/reference/known-gaps.md).
 So this measures the time from outside, and excuses only acknowledgements of that time."""
 
 from __future__ import annotations
