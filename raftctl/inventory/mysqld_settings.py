@@ -8,7 +8,7 @@ from typing import Any
 from raftctl.cluster.variables import COUNT_MAX, PREFIX, UNSET, canonical, why_refused
 from raftctl.inventory.fields import Fields, fault, mapping
 
-_HINT = "docs/operate/operations.md says which variables the members can share"
+_HINT = "docs/reference/refusals.md says which variables the members can share"
 
 
 def mysqld_settings(top: Fields) -> dict[str, str]:
