@@ -21,7 +21,7 @@ all:
           # event: much slower). The default is for new clusters; a running one keeps its value. See docs/understand/failures.md
           acknowledge_from: memory
 
-          # group:                             # only with `engine: group`; docs/understand/group-replication.md explains the settings
+          # group:                             # only with `engine: group`; docs/reference/group.md explains the settings
           #   group_name: 8a94f357-aab4-11f0-9a3c-02fc00000001   # example; default: raftctl chooses one
           #   single_primary_mode: true
           #   member_expel_timeout: 0          # seconds
@@ -75,7 +75,7 @@ all:
             # after_promote: /etc/raftctl/hooks/after_promote          # on the new primary, once it accepts writes
             # fence: /etc/raftctl/hooks/fence  # runs where the Raft leader is, when neither controller nor mysqld of a
                                                # lost primary answers: $RAFTCTL_FENCE_MEMBER, $RAFTCTL_FENCE_ADDRESS
-            # on_event: /etc/raftctl/hooks/on_event                    # gets each event as JSON: docs/operate/notifications.md
+            # on_event: /etc/raftctl/hooks/on_event                    # gets each event as JSON: docs/reference/hooks.md
 
           notify:                              # messages by chat, mail or webhook: docs/operate/notifications.md
             level: warning                     # the least severe events to send: info | warning | critical
@@ -117,7 +117,7 @@ all:
 #   raftctl_mysql_port, raftctl_mysql_socket, raftctl_mysql_service   if not the cluster's
 #   raftctl_vip_interface                      if not the cluster's vip.interface
 #   ansible_become: true                       sudo, without a password, when the user is not root
-#   ansible_ssh_common_args: -J bastion        example; docs/start/install.md lists all connection variables
+#   ansible_ssh_common_args: -J bastion        example; docs/reference/inventory.md lists all connection variables
 #   ansible_python_interpreter: python3        if it is older than 3.11, raftctl looks for a newer one beside it
 #   raftctl_raft_port: 8007
 #   raftctl_api_port: 8008
