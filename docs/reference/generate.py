@@ -267,11 +267,11 @@ The metrics `raftctl_group_...` exist only with `engine: group`.
 def problems() -> str:
     text = """# Problems
 
-Each problem in `raftctl status` ends with a code in parentheses. The most urgent ones come first. Members that are lost
-are one problem: its consequences stand below it, and it is as severe as the worst of them. `status -o json`,
-`GET /v1/status`, `raftctl check` and the metrics list every code by itself.
+Each problem has a code. `raftctl status` explains the most urgent cause and its next step, and gives only the codes of
+its effects and of other problems. A cause is as severe as the worst of its effects. `status --all` explains them all.
+`status -o json`, `GET /v1/status` and the metrics list every code by itself.
 
-Lines below the problems that end with the name of a [requirement](requirements.md) are *notices*. They do not change
+Lines of `status --all` that end with the name of a [requirement](requirements.md) are *notices*. They do not change
 the cluster's health. In JSON they are in `notices`.
 """
     for title, critical in (("Writes do not work, or are not safe", True), ("Something needs attention", False)):

@@ -95,7 +95,8 @@ ROWS.row(
     compares=True,
     violated_if="`character_set_server`, `collation_server` or `character_set_filesystem` differs",
     why="CLONE refuses to copy between the two",
-    fix="set the same values with SET PERSIST. Existing tables do not change",
+    fix="set the same values: with `raftctl config set mysqld.NAME=VALUE` in a cluster, with SET PERSIST on a server "
+    "that is no member yet. Existing tables do not change",
 )(_equal("character_set_server", "collation_server", "character_set_filesystem"))
 
 ROWS.row(

@@ -108,7 +108,7 @@ def test_there_and_back(stage, page):
         assert not any(only_home & stage.executed(name) for name in (*home, *FAR))
         rows = {row.name: row for row in stage.status().members}
         saved = [kept.path for kept in rows[old].mysql.kept if kept.until is None]
-        assert saved[0] in page.run_until("raftctl status")
+        assert saved[0] in page.run_until("raftctl status --all")
         assert "(members-differ)" in stage.raftctl("bootstrap", "--dry-run").stderr
 
         # As if an earlier move had been interrupted after its first step.
