@@ -3,25 +3,34 @@
 The server reads the files (SHOW BINLOG EVENTS), so they may be encrypted and the transactions compressed. The search
 goes backwards, because the wanted transactions are usually recent. The server can only read forwards, but it skips
 events much faster than a client receives them. So a file is first divided into pages, and these are read last to
-first."""
+first.
+
+The server refuses to read an event above `max_allowed_packet`, and a compressed transaction is one event. A page ends
+before such an event, and the next one begins after its transaction."""
 
 from __future__ import annotations
 
+import bisect
+import contextlib
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.binlog.events import EventType, MalformedEvent, parse_gtid
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import NotVerified
+from raftctl.mysql.replication.dump_request import binary_log
 from raftctl.waiting import Deadline
 
 PAGE_EVENTS: Final = 2000
 _OVERLAP_EVENTS: Final = 50  # a transaction of up to this many events is whole in one of the pages
 _FIRST_POSITION: Final = 4
+_HEADER_BYTES: Final = 19
 _PARSE_ERROR: Final = 1064
-_NO_SUCH_LOG: Final = 1220  # ER_ERROR_WHEN_EXECUTING_COMMAND
+_CANNOT_READ: Final = 1220  # ER_ERROR_WHEN_EXECUTING_COMMAND: no such file, or an event that is too large
 _GTID: Final = re.compile(r"SET @@SESSION\.GTID_NEXT= '([0-9a-f-]{36})(?::(\w+))?:([0-9]+)'")
 _BETWEEN_TRANSACTIONS: Final = frozenset({"Rotate", "Stop"})
 
@@ -90,7 +99,7 @@ def _files_backwards(conn: Connection, deadline: Deadline) -> Iterator[str]:
         try:
             _rows(conn, Position(before, _FIRST_POSITION), 0, 1, deadline)
         except MySQLError as error:
-            if error.code != _NO_SUCH_LOG:
+            if error.code != _CANNOT_READ:
                 raise
             break
         file = before
@@ -107,8 +116,8 @@ def _in_file(
         return
     for start in starts:
         for page in reversed(_pages(conn, start, deadline)):
-            events = [row.event for row in _rows(conn, page, 0, limit, deadline)]
-            for transaction in reversed(split(events, ends_file=len(events) < limit)):
+            rows, ends_file = _readable_rows(conn, page, limit, deadline)
+            for transaction in reversed(split([row.event for row in rows], ends_file=ends_file)):
                 gtid = transaction.gtid
                 if gtid not in found and wanted.has(gtid.uuid, gtid.first, gtid.tag):
                     found.add(gtid)
@@ -119,13 +128,60 @@ def _in_file(
 
 def _pages(conn: Connection, start: Position, deadline: Deadline) -> list[Position]:
     pages = [start]
-    while rows := _rows(conn, pages[-1], PAGE_EVENTS, 1, deadline):
-        # All events of a compressed transaction have the same position.
-        offset = rows[0].offset if rows[0].offset > pages[-1].offset else rows[0].end
-        if offset <= pages[-1].offset:
-            break
+    while (offset := _next_page(conn, pages, deadline)) > pages[-1].offset:
         pages.append(Position(start.file, offset))
     return pages
+
+
+def _next_page(conn: Connection, pages: list[Position], deadline: Deadline) -> int:
+    """Return its offset, 0 at the end of the file."""
+    try:
+        rows = _rows(conn, pages[-1], PAGE_EVENTS, 1, deadline)
+    except MySQLError as error:
+        if error.code == _CANNOT_READ and (offset := _after_unreadable(conn, pages, deadline)) > pages[-1].offset:
+            return offset
+        raise
+    if not rows:
+        return 0
+    # All events of a compressed transaction have the same position.
+    return rows[0].offset if rows[0].offset > pages[-1].offset else rows[0].end
+
+
+def _readable_rows(conn: Connection, page: Position, limit: int, deadline: Deadline) -> tuple[list[_Row], bool]:
+    """Return the rows before the first event that the server cannot read, and whether they end the file."""
+
+    def attempt(skip: int, count: int) -> list[_Row] | None:
+        try:
+            return _rows(conn, page, skip, count, deadline)
+        except MySQLError as error:
+            if error.code != _CANNOT_READ:
+                raise
+            return None
+
+    if (rows := attempt(0, limit)) is not None:
+        return rows, len(rows) < limit
+    readable = bisect.bisect_left(range(limit), True, key=lambda skip: attempt(skip, 1) is None)
+    return _rows(conn, page, 0, readable, deadline) if readable else [], False
+
+
+def _after_unreadable(conn: Connection, pages: list[Position], deadline: Deadline) -> int:
+    """Return the end of the transaction at which the last page breaks off, 0 if that is unknown."""
+    for page in reversed(pages):
+        rows, _ = _readable_rows(conn, page, PAGE_EVENTS, deadline)
+        if starts := [row.offset for row in rows if row.event.kind.startswith("Gtid")]:
+            return _end_of_transaction(conn, Position(page.file, starts[-1]), deadline)
+    return 0
+
+
+def _end_of_transaction(conn: Connection, start: Position, deadline: Deadline) -> int:
+    """Its GTID event has its length, but SHOW BINLOG EVENTS does not show that. So fetch it as a replica would."""
+    with connect(conn.endpoint, connect_timeout=deadline.left, timeout=deadline.left) as other:
+        for event in binary_log(other, variables.gtid_purged(other), start):
+            if event[4] in (EventType.GTID, EventType.GTID_TAGGED):
+                with contextlib.suppress(MalformedEvent):
+                    return start.offset + parse_gtid(event[4], event[_HEADER_BYTES:])[1]
+                break
+    return 0
 
 
 def split(events: list[LoggedEvent], *, ends_file: bool) -> list[LoggedTransaction]:

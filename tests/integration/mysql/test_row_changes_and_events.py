@@ -8,6 +8,7 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList, EventStatus
+from raftctl.errors import MySQLError
 from raftctl.mysql import accounts
 from raftctl.mysql import scheduled_events as events
 from raftctl.mysql.binlog import search
@@ -184,3 +185,27 @@ def test_a_session_from_before_the_grant_knows_that_it_sees_no_events(server):
                 seen = [(events.can_see_events(one), bool(events.read_events(one))) for one in (early, late)]
         root.execute("DROP DATABASE hidden")
     assert seen == [(False, False), (True, True)]
+
+
+@pytest.mark.parametrize("page_events", [1, 3, 2000])
+def test_a_compressed_transaction_above_the_packet_limit_hides_no_other(
+    server: MySQLMember, monkeypatch: pytest.MonkeyPatch, page_events: int
+) -> None:
+    monkeypatch.setattr(search, "PAGE_EVENTS", page_events)
+    large = (
+        "INSERT INTO large (b) WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60)"
+        " SELECT RANDOM_BYTES(1024) FROM n, n AS m"
+    )
+    run(server, "CREATE TABLE IF NOT EXISTS large (id SERIAL PRIMARY KEY, b BLOB)", "FLUSH BINARY LOGS")
+    harmless = writes = GTIDSet()
+    for count in (2, 1):
+        harmless |= run(server, "FLUSH SLOW LOGS")
+        writes |= run(server, COMPRESS, *[large] * count)
+    run(server, "SET GLOBAL max_allowed_packet = 2097152")
+    try:
+        with server.admin() as conn:
+            with pytest.raises(MySQLError):
+                conn.query("SHOW BINLOG EVENTS IN %s", (search.end_of_log(conn).file,))
+            assert prove(conn, harmless | writes, timeout=DEADLINE_S).gtids == harmless
+    finally:
+        run(server, "SET GLOBAL max_allowed_packet = DEFAULT")
