@@ -21,7 +21,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Collection, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftctl.backoff import Backoff
 from raftctl.client.cluster import requester
@@ -48,6 +48,17 @@ class _Hold(enum.Enum):
     OURS = enum.auto()
     UNREACHABLE = enum.auto()
     TAKEN = enum.auto()  # another command has it, or may have had it in between
+
+
+class _Sent(NamedTuple):
+    """Both clocks of this machine: the monotonic one stands still while a laptop sleeps, and the other can be set."""
+
+    monotonic: float
+    wall: float
+
+    @property
+    def age_seconds(self) -> float:
+        return max(time.monotonic() - self.monotonic, abs(time.time() - self.wall))
 
 
 def lock_hosts(cluster: ClusterInventory, command: str) -> contextlib.closing[Lock]:
@@ -94,7 +105,7 @@ class Lock:
         self._other = ""  # the holder that a host has named
         self._is_used = False  # a step has begun
         self._holds: dict[str, _Hold] = {}
-        self._confirmed: dict[str, float] = {}  # by host: when its last answered heartbeat was sent
+        self._confirmed: dict[str, _Sent] = {}  # by host: when its last answered heartbeat was sent
         self._changed = threading.Condition()
         self._closed = threading.Event()
 
@@ -132,8 +143,8 @@ class Lock:
             self._changed.wait_for(lambda: _Hold.OURS not in self._holds.values(), _RELEASE_SECONDS)
 
     def _known(self, *, only_voters: bool = False) -> Counter[_Hold]:
-        """Leave out old confirmations, by the wall clock: the monotonic one stands still while a laptop sleeps."""
-        recent = {name for name, sent in self._confirmed.items() if abs(time.time() - sent) < SILENCE_SECONDS / 2}
+        """Leave out old confirmations."""
+        recent = {name for name, sent in self._confirmed.items() if sent.age_seconds < SILENCE_SECONDS / 2}
         holds = {name: hold for name, hold in self._holds.items() if name in self._voters or not only_voters}
         return Counter(hold for name, hold in holds.items() if hold is not _Hold.OURS or name in recent)
 
@@ -143,14 +154,16 @@ class Lock:
 
     def _has_majority(self) -> bool:
         """Whether a majority of the voters answers a heartbeat from now on."""
-        with self._changed:
-            asked = time.time()
-            return self._changed.wait_for(
-                lambda: sum(self._confirmed.get(name, 0.0) >= asked for name in self._voters) > len(self._voters) / 2,
-                _RELEASE_SECONDS,
-            )
+        asked = time.monotonic()
 
-    def _note(self, machine: Host, hold: _Hold, *, sent: float | None = None) -> None:
+        def has_answered() -> bool:
+            answered = {name for name, sent in self._confirmed.items() if sent.monotonic >= asked}
+            return len(answered & self._voters) > len(self._voters) / 2
+
+        with self._changed:
+            return self._changed.wait_for(has_answered, _RELEASE_SECONDS)
+
+    def _note(self, machine: Host, hold: _Hold, *, sent: _Sent | None = None) -> None:
         with self._changed:
             self._holds[machine.name] = hold
             if sent is not None:
@@ -188,7 +201,7 @@ class Lock:
             # A reboot empties /run. That is no sign of another command while the other hosts are ours.
             is_taken = was_ours and named != self._holder and not self._has_majority()
             while not is_taken and not self._closed.is_set():
-                sent = time.time()
+                sent = _Sent(time.monotonic(), time.time())
                 script.sendall(b".")
                 if not answers.read(1):
                     return _Hold.UNREACHABLE

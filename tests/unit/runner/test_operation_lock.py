@@ -165,7 +165,7 @@ def test_a_reboot_of_one_host_does_not_stop_the_holder(ann, tmp_path, monkeypatc
         wait_until(lambda: held._known()[lock._Hold.OURS] == 3, what="all are locked")
         (tmp_path / "db1" / "operation.lock").unlink()
         rebooted = time.time()
-        wait_until(lambda: held._confirmed["db1"] > rebooted + 0.5, what="it is locked again")
+        wait_until(lambda: held._confirmed["db1"].wall > rebooted + 0.5, what="it is locked again")
         assert not held.is_lost()
 
 
