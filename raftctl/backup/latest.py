@@ -18,12 +18,22 @@ def candidates(catalog: Catalog, own: str = "") -> list[str]:
     lives = {one.history: catalog.life(one.history) for one in filter(None, map(catalog.current, clusters))}
     mine = lives.keys() & catalog.of_same_cluster(own)
 
+    def replaces(other: str, name: str) -> bool:
+        """Whether the cluster of the history `other` shows that the cluster of `name` is no longer in use."""
+        (other_began, other_ended), (_, ended) = lives[other], lives[name]
+        is_successor = other_began > ended
+        if is_successor:
+            return True
+        has_archived = any(map(catalog.segments, catalog.of_same_cluster(name)))
+        if not has_archived:  # a restore that was given up
+            return other_ended > ended
+        may_be_its_drill = name in catalog.sources(other) and other not in mine
+        if may_be_its_drill:  # a drill that nobody took down is not production, however long it runs
+            return False
+        return other_ended > ended + USUAL_KEEP_SECONDS  # it went on alone for as long as backups are kept
+
     def is_over(name: str) -> bool:
-        """Long silence ends a copy. It ends the original only for the cluster that has taken its place."""
-        ended, has_data = lives[name][1], any(map(catalog.segments, catalog.of_same_cluster(name)))
-        outliving = [other for other, (_, last) in lives.items() if last > ended + USUAL_KEEP_SECONDS * has_data]
-        is_outlived = any(other in mine or name not in catalog.sources(other) or not has_data for other in outliving)
-        return is_outlived or any(first > ended for first, _ in lives.values())
+        return any(replaces(other, name) for other in lives)
 
     related = catalog.sources(own) if mine else lives.keys()
     return sorted((it for it in lives if it in mine or (it in related and not is_over(it))), key=lives.__getitem__)
