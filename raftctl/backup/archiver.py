@@ -18,7 +18,9 @@ from msgspec.structs import replace
 from raftctl.backoff import Backoff
 from raftctl.backup import server_settings
 from raftctl.backup.catalog import Catalog, ForeignRepository
+from raftctl.backup.commit_times import NOTICE_SECONDS
 from raftctl.backup.expiry import is_overdue
+from raftctl.backup.job_clock import cluster_time
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
@@ -64,6 +66,7 @@ class Archiver:
         self.history: BackupHistory | None = None
         self._segment: Segment | None = None
         self._file: IO[bytes] = tempfile.TemporaryFile(dir=site.scratch, buffering=1 << 20)  # noqa: SIM115
+        self._opened_at = 0.0  # how far the archive had come before `_segment`
         self._closes = Deadline(0.0)
         self._may_forget = Deadline(0.0)
         self._position: tuple[object, Position | None] = None, None  # valid for one mysqld process
@@ -86,7 +89,7 @@ class Archiver:
 
         `at`: a time before which nothing else was committed. `skips`: leave a gap for all that is purged here, instead
         of raising LacksLogs. Raises RaftctlError and OSError."""
-        history = self.history = self._history_for(order, at or time.time())
+        history = self.history = self._history_for(order, at or cluster_time(order.booted))
         archived = self.catalog.archived(history.history)
         settings = server_settings.record(self._site, self.catalog).name
         with self._site.connect() as conn:
@@ -101,14 +104,19 @@ class Archiver:
                 break
             lacks |= wanted - copied.gtids  # MySQL does not know of this hole in its log
         is_complete = at is not None and not copied.is_full and order.kept <= executed
+        now = cluster_time(order.booted)
+        errors = tuple(error for error in order.clock_errors if error.until >= self._opened_at - NOTICE_SECONDS)
+        offsets = [0.0, *(error.ahead_seconds for error in errors if error.until >= segment.to - NOTICE_SECONDS)]
+        earliest, latest = (copied.time - max(offsets), copied.time - min(offsets)) if copied.gtids else (0.0, 0.0)
         segment = replace(
             segment,
             snapshot="",
             serial=segment.serial + 1,
             epoch=order.epoch,
             gtids=segment.gtids | copied.gtids,
-            to=round(at if at and is_complete else max(min(copied.time, time.time()), segment.to), 6),
-            last=min(copied.time, time.time() + _KEPT_SECONDS) or segment.last,
+            to=round(at if at and is_complete else max(min(earliest, now), segment.to), 6),
+            last=max(min(latest, now + _KEPT_SECONDS), segment.last),
+            clock_errors=errors,
             bytes=self._file.tell(),
             statements=segment.statements + copied.statements,
             rebuilt=order.rebuilt or segment.rebuilt,
@@ -136,6 +144,7 @@ class Archiver:
         self._file.truncate()
         self._closes.restart(SEGMENT_SECONDS)
         name, to = secrets.token_hex(8), self.catalog.complete_to(history.history)
+        self._opened_at = to
         return Segment(
             history=history.history,
             name=name,
@@ -217,10 +226,10 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
             continue
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
-        summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule)
+        summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule, now=link.now())
         if archiver.catalog is not judged:  # it was loaded anew
             judged = archiver.catalog
-            overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, time.time())
+            overdue = is_overdue(archiver.catalog, archiver.history.history, site.settings, link.now())
         link.summary = replace(summary, is_expiry_overdue=overdue)
         link.tell(error="", lacks=GTIDSet(), is_foreign=False)
         yield
@@ -242,7 +251,7 @@ def _on_duty(link: Link, due: Deadline, last: Order | None = None) -> Order | No
 
 def _sample(site: Site, link: Link) -> tuple[Order | None, float | None]:
     """Return an order, and a time before which only its transactions were committed. The reports are a little late."""
-    at = time.time()
+    at = link.now()
     with site.connect() as conn:
         executed = variables.gtid_executed(conn)
     for _ in Deadline(_KEPT_SECONDS).tries():

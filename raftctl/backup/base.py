@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from typing import Final
@@ -85,7 +84,7 @@ def make_base(
         with aside.running([*options, "--server-id=0"]) as conn:  # without an id, it opens no replication channel
             gtids = variables.gtid_executed(conn)
             kept_in = _require_kept(link, gtids, since=order)
-            at = round(time.time(), 6)
+            at = link.now()
             copies.forget_source(conn)
             base = Base(
                 history=history if kept_in.epoch == order.epoch else own_history(site, link)[1],
@@ -116,7 +115,7 @@ def make_base(
     finally:
         aside.remove()
     serial = 0 if digests is None else site.repository.catalog().verified(base.history).serial + 1
-    base = site.repository.put(replace(base, verification=serial, finished=round(time.time(), 6)))
+    base = site.repository.put(replace(base, verification=serial, finished=link.now()))
     progress("waiting for the archive", None)
     link.tell(changed_at=base.finished)
     wait_until(lambda: _is_known(link.ask(), base), timeout=_SEEN_SECONDS)
@@ -129,7 +128,7 @@ def _store_or_repair(
     """After damage, repair the repository, and store the copy again while it still exists."""
 
     def report(outcome: Outcome, error: RepositoryError, *, compared_at: float = 0.0) -> None:
-        found = Verification(history=base.history, at=time.time(), outcome=outcome, member=base.member)
+        found = Verification(history=base.history, at=link.now(), outcome=outcome, member=base.member)
         verification.publish(site, link, replace(found, why=verification.reason_of(error), compared_at=compared_at))
 
     try:

@@ -28,6 +28,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 
 _ABANDONED_SECONDS: Final = 600.0
+_FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wrong clock
 _UNCLAIMED_SECONDS: Final = 3 * 86400.0
 
 
@@ -71,6 +72,29 @@ class ForeignRepository(RefusedError):
             reason="foreign-repository",
             hint="run `raftctl restore --latest`, or choose another backup.repository",
         )
+
+
+def _open_troubles(done: list[Verification]) -> list[Verification]:
+    """Return those that did not pass, since the last one that compared rows and passed."""
+    troubles: list[Verification] = []
+    for verification in done:
+        if verification.outcome is not Outcome.PASSED:
+            troubles.append(verification)
+        elif verification.compared_at:
+            troubles.clear()
+    return troubles
+
+
+def _is_retried_at_once(troubles: list[Verification]) -> bool:
+    """Whether a base backup starts now because of them. If not, the next scheduled one tries again."""
+    if not troubles:
+        return False
+    *earlier, last = troubles
+    if last.outcome is Outcome.SKIPPED:  # it could not run, and would not now
+        return False
+    is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
+    came_with_a_new_base = bool(last.compared_at)
+    return is_first_failure or not came_with_a_new_base
 
 
 class Catalog:
@@ -120,6 +144,13 @@ class Catalog:
 
     def start_of(self, segment: Segment) -> GTIDSet:
         return (self.histories[segment.history].gtids - segment.gtids) | segment.before
+
+    def began(self, segment: Segment) -> float:
+        """Return the time up to which the archive was complete without this segment."""
+        count = segment.before.count()
+        others = (one for one in self._segments.values() if one.history == segment.history and one.name != segment.name)
+        ends = [one.to for one in others if one.before.count() + one.gtids.count() <= count]
+        return max((at for at in (self.histories[segment.history].began, *ends) if at <= segment.to), default=0.0)
 
     def archived(self, history: str) -> GTIDSet:
         """Return the transactions up to the archive's end, with those in its gaps."""
@@ -174,10 +205,11 @@ class Catalog:
         start, segments = self.histories[history], self.segments(history)
         starts = [(base.at, base.gtids) for base in self.bases(history)]
         if start.parent and self.route(history, start.gtids):
-            starts.insert(0, (start.began, start.gtids))
+            # A wrong clock may have dated its start. It must not leave the time until then to its parent alone.
+            starts.insert(0, (min([start.began, *(one.to for one in segments)]), start.gtids))
         found: list[Window] = []
         for first, gtids in starts:
-            if found and gtids <= found[-1].gtids and first <= found[-1].last:
+            if found and gtids <= found[-1].gtids and found[-1].first <= first <= found[-1].last:
                 continue
             last, have = first, gtids
             for segment in segments:
@@ -187,22 +219,25 @@ class Catalog:
             found.append(Window(history, first, last, have))
         return found
 
-    def summary(self, history: str, verify_schedule: Schedule | None = None) -> Summary:
+    def summary(self, history: str, verify_schedule: Schedule | None = None, *, now: float = math.inf) -> Summary:
+        """A base backup that is dated after `now` is not the newest: it would put off all others until that date."""
         archived, bases = self.archived(history), self.usable_bases(history)
         reach = min((window.first for window in self.windows(history) if archived <= window.gtids), default=None)
         if reach == (start := self.histories[history]).began and start.parent in self.histories:
             reach = self.summary(start.parent).reaches_back or reach
+        past = [base for base in bases if base.finished <= now + _FUTURE_SECONDS]
+        own = [base for base in past if base.history == history]
         return Summary(
             archived=archived,
             complete_to=self.complete_to(history),
-            last_backup=max((base.finished for base in bases), default=None),
+            last_backup=max((base.finished for base in past), default=None),
             reaches_back=reach,
             has_gap=bool(bases) and reach is None,
             needs_base=reach is None or not self.bases(history),
             history=history,
-            rebuilt=own[-1].rebuilt if (own := self.bases(history)) else None,
-            verified=self.verified(history, verify_schedule),
-            origin=bases[-1].origin if bases else None,
+            rebuilt=own[-1].rebuilt if own else None,
+            verified=self.verified(history, verify_schedule, now=now),
+            origin=past[-1].origin if past else None,
         )
 
     # --- verifications ---------------------------------------------------------------------------------
@@ -222,25 +257,19 @@ class Catalog:
         outcome = self.last_outcome(base)
         return outcome is Outcome.PASSED if outcome else base.is_read_back
 
-    def verified(self, history: str, schedule: Schedule | None = None) -> Verified:
-        """A failure starts one base backup at once. After a second one, only scheduled base backups try again."""
+    def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
         bases, serial = [one for one in self.bases() if one.history in own], done[-1].serial if done else 0
         passed = next((one for one in reversed(done) if one.outcome is Outcome.PASSED), None)
-        troubles: list[Verification] = []
-        for one in done:
-            if one.outcome is not Outcome.PASSED:
-                troubles.append(one)
-            elif one.compared_at:
-                troubles.clear()
+        troubles = _open_troubles(done)
         is_unfinished = any(one.verification > serial for one in bases)
         tried = [one.at for one in bases if one.verification] + [one.compared_at for one in done if one.compared_at]
+        tried = [at for at in tried if at <= now + _FUTURE_SECONDS]
         since = max(tried, default=min(self.histories[name].began for name in own))
         due_at = schedule.next_after(since) if schedule else None
         failures = [one for one in troubles if one.outcome.is_failure]
         last = (failures or troubles)[-1] if troubles else None
-        is_retried = is_unfinished or failures[-1:] != troubles[-1:]
-        if failures and not is_retried and (len(failures) == 1 or not failures[-1].compared_at):
+        if _is_retried_at_once(troubles) and not is_unfinished:
             due_at = 0.0
         return Verified(
             serial=serial,

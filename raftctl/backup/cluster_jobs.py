@@ -23,6 +23,7 @@ from raftctl.backup.archiver import Archiver
 from raftctl.backup.aside import SERVER_STALL_SECONDS, Aside, Progress
 from raftctl.backup.catalog import ForeignRepository, Route
 from raftctl.backup.event_statuses import Events, events_at
+from raftctl.backup.job_clock import cluster_time, remembered_boot
 from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
@@ -236,9 +237,12 @@ class Archive(Job[None], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> None:
         progress("archiving the last writes", None)
         with Link(site.member.directory, None) as link:
-            order, now = self.order or link.ask(), time.time()
+            order = self.order or link.ask()
         if order is None or order.executed is None:
             return
+        if order.booted is None:
+            order = msgspec.structs.replace(order, booted=remembered_boot(Path(site.member.directory)))
+        now = cluster_time(order.booted)
         with contextlib.closing(Archiver(site)) as archiver:
             if self.is_salvage and not archiver.catalog.history_for(order, now).snapshot:
                 return
@@ -259,7 +263,8 @@ class BeginHistory(Job[None], frozen=True, kw_only=True):
         progress("beginning a new history in the repository", None)
         catalog = site.repository.catalog()
         # Another host's clock may have dated the others, and no time may belong to two histories.
-        began = round(max([time.time(), *map(catalog.complete_to, catalog.histories)]) + 0.001, 6)
+        now = cluster_time(remembered_boot(Path(site.member.directory)))
+        began = round(max([now, *map(catalog.complete_to, catalog.histories)]) + 0.001, 6)
         parent = self.route.history if self.route.history in catalog.histories else ""  # else another cluster has it
         history = BackupHistory.new(self.lineage, 0, self.route.gtids, began=began, parent=parent)
         if history.history not in catalog.histories:

@@ -30,7 +30,7 @@ def removable(
     """Return what is old by its own date, and the segments that may go if their newest snapshot `contains` them.
 
     Without the margin, a forged base just before the oldest point would displace the real one that it needs."""
-    keep = settings.keep_seconds
+    keep, now = settings.keep_seconds, min(now, catalog.complete_to(history))  # this machine's clock may be ahead
     cutoff = now - keep - min(1.5 * settings.schedule.period_seconds, keep)
     expired = catalog.expired(history, now=now, keep_seconds=keep)
     young = (one for one in expired if isinstance(one, Segment) and date_of(one) >= cutoff)

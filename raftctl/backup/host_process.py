@@ -10,7 +10,6 @@ import select
 import signal
 import sys
 import threading
-import time
 import traceback
 from pathlib import Path
 from typing import Any, Final
@@ -88,10 +87,10 @@ def do_duty(config_file: Path, duty: Duty) -> None:
             return
         os.nice(_NICE)
         catalog, history = maintenance.own_history(site, link)
-        summary, order = catalog.summary(history, settings.verify_schedule), link.ask()
+        summary, order = catalog.summary(history, settings.verify_schedule, now=link.now()), link.ask()
         made = result = None
-        if summary.is_base_due(settings.schedule, time.time()) or (order and order.owes_base(summary)):
-            made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(time.time()))
+        if summary.is_base_due(settings.schedule, link.now()) or (order and order.owes_base(summary)):
+            made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(link.now()))
             logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
             if result:
                 logger.info("the verification has ended after %.0f s: %s", result.seconds, result.why or result.outcome)
@@ -100,7 +99,7 @@ def do_duty(config_file: Path, duty: Duty) -> None:
                 maintenance.maintain(site, link, lambda *_: None)
         except RefusedError as error:
             if error.reason == "damaged" and made and not result:  # so at most one repair follows each scheduled backup
-                found = Verification(history=history, at=time.time(), outcome=Outcome.DAMAGED, why=reason_of(error))
+                found = Verification(history=history, at=link.now(), outcome=Outcome.DAMAGED, why=reason_of(error))
                 publish(site, link, found)
             raise
 

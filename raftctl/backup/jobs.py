@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
@@ -72,7 +71,7 @@ class StoreVerification(Job[Verification], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> Verification:
         progress("waiting: the cluster learns the result", None)
         with Link(site.member.directory, None) as link:
-            return verification.publish(site, link, msgspec.structs.replace(self.result, at=round(time.time(), 6)))
+            return verification.publish(site, link, msgspec.structs.replace(self.result, at=link.now()))
 
 
 class Hurry(Job[None], frozen=True, kw_only=True):
@@ -81,7 +80,7 @@ class Hurry(Job[None], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> None:
         progress("waiting: for the archive", None)
         with Link(site.member.directory, None) as link:
-            link.tell(changed_at=time.time())
+            link.tell(changed_at=link.now())
 
 
 class PlanRestore(Job[Plan], frozen=True, kw_only=True):

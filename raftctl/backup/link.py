@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftctl.backup.job_clock import cluster_time
 from raftctl.cluster.backups import Duty, JobStatus, Order, Summary
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
@@ -35,6 +36,7 @@ class Link:
     def __init__(self, directory: str, duty: Duty | None) -> None:
         self.summary: Summary | None = None
         self.status = JobStatus(runs=True)
+        self._booted: float | None = None
         self.has_lost_controller = False  # at any time. The next one may be of another release
         self._path, self._duty = str(Path(directory, SOCKET)), duty
         self._socket: socket.socket | None = None
@@ -69,10 +71,18 @@ class Link:
                     self._socket.connect(self._path)
                 self._socket.sendall(to_json(Message(self._duty, self.status, self.summary)) + b"\n")
                 with self._socket.makefile("rb") as answers:
-                    return from_json(answers.readline(LINE_BYTES_MAX), Order)
+                    order: Order = from_json(answers.readline(LINE_BYTES_MAX), Order)
+                if order.booted is not None:
+                    self._booted = order.booted
+                return order
             self._close()
             self.has_lost_controller = True
             return None
+
+    def now(self) -> float:
+        """Return the cluster's time, also while the controller restarts."""
+        self.ask()
+        return cluster_time(self._booted)
 
     def with_primary(self, seconds: float) -> Order:
         """Wait until a primary takes writes. Raises RefusedError."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from typing import Final
 
 from raftctl.backup.aside import Progress
@@ -19,13 +18,14 @@ logger = logging.getLogger(__name__)
 
 PRIMARY_SECONDS: Final = 60.0
 LOCK_SECONDS: Final = 60.0
+PRUNE_CLOCK_SECONDS: Final = 300.0  # restic gives up a lock after 22 minutes, and takes it for stale after 30
 
 
 def own_history(site: Site, link: Link) -> tuple[Catalog, str]:
     """Wait until the archiver has begun the cluster's history. Raises RaftctlError."""
     for _ in Deadline(PRIMARY_SECONDS).tries(1.0):
         catalog = site.repository.catalog()
-        history = catalog.history_for(link.with_primary(PRIMARY_SECONDS), time.time())
+        history = catalog.history_for(link.with_primary(PRIMARY_SECONDS), link.now())
         if history.snapshot:
             return catalog, history.history
     raise RefusedError("the archive has not begun yet", reason="no-archive", hint="see `raftctl status`")
@@ -37,13 +37,13 @@ def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: boo
     `only_for_a_base`: do nothing unless a base backup has expired."""
     progress("maintaining the repository", None)
     catalog, history = own_history(site, link)
-    expired = catalog.expired(history, now=time.time(), keep_seconds=site.settings.keep_seconds)
+    expired = catalog.expired(history, now=link.now(), keep_seconds=site.settings.keep_seconds)
     if only_for_a_base and not any(isinstance(one, Base) for one in expired):
         return
     link.tell(is_maintaining=True)
     try:
         site.repository.forget(expired, patience_seconds=LOCK_SECONDS)
-        site.repository.prune(patience_seconds=LOCK_SECONDS)
+        _prune(site, link)
     except RepositoryError as error:
         if error.reason == "locked":  # `is_maintaining` stays, so the controller starts the job again after a pause
             logger.warning("the repository's maintenance is put off: %s", error)
@@ -51,4 +51,13 @@ def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: boo
         if error.reason != "append-only":
             raise
         logger.info("the repository forbids deleting, so its maintenance is left to `raftctl backup expire`")
-    link.tell(is_maintaining=False, changed_at=time.time())
+    link.tell(is_maintaining=False, changed_at=link.now())
+
+
+def _prune(site: Site, link: Link) -> None:
+    """restic dates its locks by each host's clock. Without its lock, a prune can delete what a backup is storing."""
+    wrong = order.wrong_clocks if (order := link.ask()) else {}
+    if names := sorted(name for name, ahead in wrong.items() if abs(ahead) > PRUNE_CLOCK_SECONDS):
+        logger.warning("the repository is not pruned while the clock of %s is wrong", ", ".join(names))
+    else:
+        site.repository.prune(patience_seconds=LOCK_SECONDS)

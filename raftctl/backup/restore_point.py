@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
 from raftctl.backup import latest
 from raftctl.backup.catalog import Catalog, Route, timestamp
+from raftctl.backup.commit_times import corrections, dated, state_at
 from raftctl.backup.doubts import doubts
 from raftctl.backup.repository import Repository
 from raftctl.backup.stored import Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has
-from raftctl.mysql.binlog.segments import GTIDCollector, Logged, transactions
+from raftctl.mysql.binlog.segments import GTIDCollector, transactions
 
 _LIST: Final = "`raftctl backup list` shows what can be restored"
 
@@ -86,7 +88,8 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
             better = "run `raftctl backup create` first. " * can_do_better
             raise doubtful(route, [one.text for one in found], better)
         left_out = catalog.newest(history) - gtids
-        return Plan(route=route, time=time, left_out=left_out, doubts=tuple(one.text for one in found))
+        texts = [one.text for one in found] + ([] if target.time is None else corrections(catalog, history, time))
+        return Plan(route=route, time=time, left_out=left_out, doubts=tuple(texts))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
         text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
     else:
@@ -115,14 +118,18 @@ def _at(repository: Repository, catalog: Catalog, histories: Sequence[str], time
             text, reason="outside-window", causes=_reach(catalog), hint="choose another time, or --latest"
         )
     if len(windows) > 1:
-        text = f"at {timestamp(time)} the cluster had several histories: {', '.join(windows)}"
+        text = (
+            f"at {timestamp(time)} the cluster had several histories, or a wrong clock dated one: {', '.join(windows)}"
+        )
         raise RefusedError(text, reason="ambiguous", causes=_reach(catalog), hint="choose one with --history")
     ((history, window),) = windows.items()
     # Go on until a later commit shows: a primary that was being replaced may have called its segment complete too soon.
     reachable = [one for one in catalog.segments(history) if one.gtids and catalog.start_of(one) <= window.gtids]
     later = [one for one in reachable if max(one.to, one.last) >= time]
-    found = _up_to(repository, catalog, later, lambda one: one.time > time)
-    return history, found[0] if found else window.gtids
+    read = ((segment, transactions(file)) for segment in later for file in repository.fetch([segment]))
+    with contextlib.closing(read):
+        found = state_at(catalog, read, time)
+    return history, window.gtids if found is None else found
 
 
 def _before(
@@ -130,22 +137,19 @@ def _before(
 ) -> tuple[str, GTIDSet, float]:
     """If histories have used the same GTID, it means the transaction of the newest."""
     for history in histories:
-        segments = [piece.segment for piece in catalog.pieces(history) if gtid <= piece.gtids][:1]
-        if found := _up_to(repository, catalog, segments, lambda one: has(gtid, one.gtid)):
-            return history, found[0], found[1].time
+        segments = [piece.segment for piece in catalog.pieces(history) if gtid <= piece.gtids]
+        if segments and (found := _up_to(repository, catalog, segments[0], gtid)):
+            return history, *found
     hint = "`raftctl backup find` shows what it has; a transaction needs up to backup.archive_interval to get there"
     raise RefusedError(f"the archive has no transaction {gtid}", reason="unknown-gtid", hint=hint)
 
 
-def _up_to(
-    repository: Repository, catalog: Catalog, segments: Sequence[Segment], is_end: Callable[[Logged], bool]
-) -> tuple[GTIDSet, Logged] | None:
-    """Return the state before the first transaction that `is_end`, and that transaction."""
-    for segment in segments:
-        passed = GTIDCollector()
-        for file in repository.fetch([segment]):
-            for one in transactions(file):
-                if is_end(one):
-                    return catalog.start_of(segment) | (passed.gtids & segment.gtids), one
-                passed.add(one.gtid)
+def _up_to(repository: Repository, catalog: Catalog, segment: Segment, gtid: GTIDSet) -> tuple[GTIDSet, float] | None:
+    """Return the state before this transaction, and the time of its commit."""
+    passed = GTIDCollector()
+    for file in repository.fetch([segment]):
+        for commit in dated(catalog, segment, transactions(file)):
+            if has(gtid, commit.logged.gtid):
+                return catalog.start_of(segment) | (passed.gtids & segment.gtids), commit.earliest
+            passed.add(commit.logged.gtid)
     return None

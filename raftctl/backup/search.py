@@ -11,6 +11,7 @@ import msgspec
 from raftctl.backup import latest
 from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import Catalog, Piece, Window
+from raftctl.backup.commit_times import dated
 from raftctl.backup.jobs import Job
 from raftctl.backup.restic import Restic
 from raftctl.backup.site import Site
@@ -185,7 +186,7 @@ class Find(Job[Found], frozen=True, kw_only=True):
         progress("searching the archive", 0.0)
         for piece, file in zip(pieces, site.repository.fetch([piece.segment for piece in pieces]), strict=True):
             room = self.limit - len(matches)
-            found = collections.deque(self._search(file, piece, folds, partly_read), maxlen=room + 1)
+            found = collections.deque(self._search(catalog, file, piece, folds, partly_read), maxlen=room + 1)
             if has_more := len(found) > room:
                 found.popleft()
             matches[:0] = [self._counted(file, one, match, folds) for one, match in found]
@@ -230,13 +231,14 @@ class Find(Job[Found], frozen=True, kw_only=True):
         return tuple(dict.fromkeys(one.history for one in segments if one.gtids and self._may_match(one)))
 
     def _search(
-        self, file: IO[bytes], piece: Piece, folds: bool, partly_read: GTIDCollector
+        self, catalog: Catalog, file: IO[bytes], piece: Piece, folds: bool, partly_read: GTIDCollector
     ) -> Iterator[tuple[Logged, Match]]:
         """`folds`: the server turns the names of tables to lower case. Adds to `partly_read`."""
-        for one in transactions(file):
-            is_late = self.until is not None and one.time > self.until
-            if one.time < self.since or is_late or not has(piece.gtids, one.gtid):
+        for commit in dated(catalog, piece.segment, transactions(file)):
+            is_late = self.until is not None and commit.earliest > self.until
+            if commit.latest < self.since or is_late or not has(piece.gtids, commit.logged.gtid):
                 continue
+            one = commit.logged._replace(time=commit.earliest)
             effect = effect_of_transaction(file, one)
             if effect.is_partial and not (self.only_ddl and effect.mentioned):  # with `mentioned`, it is no DDL
                 partly_read.add(one.gtid)

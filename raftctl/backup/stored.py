@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.backups import BaseOrigin, Lineage, Outcome
+from raftctl.cluster.clocks import ClockError
 from raftctl.cluster.gtid import GTIDSet
 
 USUAL_KEEP_SECONDS: Final = 14 * 86400.0
@@ -117,6 +118,7 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     rebuilt: float = 0.0
     keep: float = USUAL_KEEP_SECONDS
     sha256: str = ""  # of its content, for `expiry.py`. Releases up to 1.2.0 stored none
+    clock_errors: tuple[ClockError, ...] = ()  # for `commit_times.py`. Releases up to 1.3.0 stored none
 
 
 class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):

@@ -130,7 +130,7 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
         result = replace(result, outcome=outcome_of(error), why=reason_of(error))
     finally:
         aside.remove()
-    result = publish(site, link, replace(result, at=round(time.time(), 6), seconds=round(time.monotonic() - began, 3)))
+    result = publish(site, link, replace(result, at=link.now(), seconds=round(time.monotonic() - began, 3)))
     link.tell(is_verifying=False)
     return result
 
@@ -178,6 +178,6 @@ def publish(site: Site, link: Link, result: Verification) -> Verification:
         return order is not None and order.summary is not None and order.summary.verified.serial >= stored.serial
 
     stored = store(site.repository, result)
-    link.tell(changed_at=time.time())
+    link.tell(changed_at=link.now())
     wait_until(is_known, timeout=SEEN_SECONDS)
     return stored

@@ -6,6 +6,7 @@ import contextlib
 import getpass
 import os
 import socket
+import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
@@ -32,6 +33,7 @@ from raftctl.cluster.state import AccessRole, HistoryEntry, Member, MemberRole, 
 from raftctl.errors import NoQuorumError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 from raftctl.status.build import build_status
+from raftctl.status.clocks import best_informed
 from raftctl.status.evidence import RESTORING, Answer, DirectAnswer
 from raftctl.status.issues import contact_remark
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
@@ -126,6 +128,13 @@ class Cluster:
                 "cannot read the history from any controller", causes=causes, hint="see `raftctl status`"
             )
         return max(found, key=lambda entries: entries[-1].index if entries else 0)
+
+    def now(self, timeout: float | None = None) -> float:
+        """Return the cluster's time, or this machine's if no controller tells it."""
+        asked = time.time()
+        answers = self.fetch_all("/v1/member", timeout, MemberFacts).values()
+        clocks = best_informed(answer for answer in answers if not isinstance(answer, str))
+        return clocks.now if clocks else asked
 
     def _ways(self, timeout: float | None) -> list[ApiClient]:
         """Return the clients in the order in which to try them."""

@@ -51,7 +51,8 @@ class Grant(msgspec.Struct, frozen=True):
     def require_unexpired(self) -> None:
         mine = self.credential
         if time.time() * 1000 >= mine.expires_ms:
-            raise CredentialError(f"the credential of {mine.name} expired at {utc(mine.expires_ms)}", hint=ASK_AGAIN)
+            text = f"the credential of {mine.name} expired at {utc(mine.expires_ms)}, by this machine's clock"
+            raise CredentialError(text, hint=ASK_AGAIN)
 
     def require(self, role: AccessRole | None, what: str) -> None:
         """Raise RefusedError unless this credential has `role`. None stands for the administrator."""

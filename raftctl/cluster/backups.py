@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.clocks import ClockError
 from raftctl.cluster.gtid import GTIDSet
 
 
@@ -154,7 +155,7 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
 class BackupReport(msgspec.Struct, frozen=True, kw_only=True):
     """The part of a member's report about backups. Each member passes on the last `summary` that it has heard of.
 
-    `now`: its clock. `since`: when its controller began to look after backups.
+    `now`: the cluster's time. `since`: when its controller began to look after backups.
     `caught_up_at`: when it last saw that all of the primary's transactions were archived.
     `failed`: how its last base jobs ended, at most two, unless one has succeeded since.
     `rebuilt_member`, `rebuilt_at`: of the last `member rebuild`."""
@@ -182,7 +183,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     `rebuilt`: when the last `member rebuild` ended, 0 if there was none. It may have spread rows that are in no binary
     log. `covers_rebuild`: a base backup of this member counts as having them.
     `unrestorable`: the origin of the newest base backup, if today's members cannot restore it.
-    `primary_mysql`: the primary's version, "" if it is unknown."""
+    `primary_mysql`: the primary's version, "" if it is unknown.
+    `booted`: the cluster's time at this host's uptime 0. `wrong_clocks`: the seconds by which each is ahead now.
+    `clock_errors`: the primary's, since this controller's start."""
 
     lineage: Lineage
     epoch: int
@@ -200,6 +203,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     unrestorable: BaseOrigin | None = None
     primary_mysql: str = ""
     summary: Summary | None = None
+    booted: float | None = None
+    wrong_clocks: dict[str, float] = {}
+    clock_errors: tuple[ClockError, ...] = ()
 
     def owes_base(self, summary: Summary) -> bool:
         """Whether a base backup of this member is due whatever the schedule says. `summary` may be newer than this."""

@@ -7,6 +7,7 @@ import enum
 import msgspec
 
 from raftctl.cluster.backups import BackupReport
+from raftctl.cluster.clocks import ClockFacts, ClockStamp
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
@@ -245,6 +246,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
     leaving: bool | None = None  # its controller stops on purpose now. None if its release does not tell
+    clock: ClockStamp | None = None  # only between controllers
 
     @property
     def frozen_seconds(self) -> float:
@@ -371,4 +373,5 @@ class MemberFacts(msgspec.Struct, frozen=True):
     primary_long_ago: GTIDSet = GTIDSet()
     kept: tuple[Kept, ...] = ()
     still_seconds: float | None = None
+    clocks: ClockFacts | None = None  # None just after its start, and if its release compares none
     source_errors: dict[str, str] = {}  # by channel: why this member could not follow that source, "" if it could

@@ -1,6 +1,6 @@
 """Maintenance in the cluster state: a pause of automatic failover, and drained members.
 
-Both may have an end. That is a time on the leader's wall clock, because it must outlast leaders and reboots. No safety
+Both may have an end. That is a point in the cluster's time, because it must outlast leaders and reboots. No safety
 rule depends on either."""
 
 from __future__ import annotations

@@ -29,6 +29,7 @@ from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import ANSWER_SECONDS, Dispatcher, LeaderRequests, MemberQuestions
+from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.grace import Grace
 from raftctl.controller.coordination.history import History
@@ -91,7 +92,7 @@ class Node:
         self.certificates = Certificates(self.name, config.api)
         self._secrets_file = SecretsFile(config.secrets_file, secrets) if secrets is not None else None
 
-        self.log = ClusterLog(config.engine, clock=clock.now)
+        self.log = ClusterLog(config.engine, clock=clock.now, wall=ClusterClock(self.name, lambda: self.members))
         self.known = KnownMembers(self._directory, config.peers, self._current.incarnation, self.log)
         self.raft = self._make_raft()
         self.log.attach(self.raft)
@@ -112,6 +113,7 @@ class Node:
             extended=self._lease_extended,
             missed=self._poke,  # check whether this replica still hears the primary's mysqld
             clock=clock.now,
+            wall=self.log.wall,
         )
         self._dispatcher: Dispatcher = Dispatcher(
             me=self.name,
@@ -504,6 +506,7 @@ class Node:
             executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
             primary_long_ago=self.leader.book.executed_long_ago(state.primary),
             source_errors=self.reconciler.watcher(SourceWatch).errors if self.reconciler else {},
+            clocks=self.log.wall.facts(),
             kept=self.reconciler.keeper.kept if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
         )

@@ -121,7 +121,8 @@ class Granting:
         self._cluster, self._out, self._timeout = cluster, out, timeout
         self._authority = _signing_authority(cluster.inventory.credentials)
         self._now = now = cluster.require_quorum(timeout)
-        state = cluster.api.fetch(cluster.in_order(now), "/v1/member", timeout or DECISION_SECONDS, MemberFacts).state
+        facts = cluster.api.fetch(cluster.in_order(now), "/v1/member", timeout or DECISION_SECONDS, MemberFacts)
+        state, self._time = facts.state, facts.clocks.now if facts.clocks else time.time()
         if wrong := what_is_wrong(name, state.members):
             raise UsageError(wrong, hint="choose another name, such as alice or nagios")
         known = listed(cluster, now, timeout)
@@ -135,7 +136,7 @@ class Granting:
         if files and not self.is_done and not (is_ours and files <= _UNFINISHED):
             raise UsageError(f"{out} is not empty", hint="name a new directory with --out: no file is overwritten")
         serial = cluster_ca.serials(self._authority.certificate)[0]
-        new = Credential(name, secrets.token_hex(16), role, 1000 * round(time.time() + seconds), serial)
+        new = Credential(name, secrets.token_hex(16), role, 1000 * round(self._time + seconds), serial)
         self.grant = Grant(cluster.name, valid or new, state.members)
         replaces = earlier.uid if earlier else ""
         self._request = None if valid else GrantRequest(by=requester(), credential=new, replaces=replaces)
@@ -165,7 +166,7 @@ class Granting:
                     os.unlink(FILE, dir_fd=directory)
                     self._out.rmdir()
                 raise
-            now, until = dt.datetime.now(dt.UTC), dt.datetime.fromtimestamp(one.expires_ms / 1000, dt.UTC)
+            now, until = (dt.datetime.fromtimestamp(at, dt.UTC) for at in (self._time, one.expires_ms / 1000))
             pair = cluster_ca.issue_credential(self._authority, one.name, one.uid, now=now, until=until)
             _write(directory, "ca.crt", self._authority.certificate)
             _write(directory, "client.key", pair.key)

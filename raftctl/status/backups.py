@@ -1,7 +1,7 @@
 """Describe the backups from the members' reports, and find their problems. Points in time are Unix seconds.
 
 The archiver stores a snapshot in each interval, even without commits. So the age of the last one shows every way in
-which it can fail, also a repository that hangs without an error. The clock is the archiver's, never this machine's."""
+which it can fail, also a repository that hangs without an error. The time is the cluster's, never this machine's."""
 
 from __future__ import annotations
 

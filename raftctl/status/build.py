@@ -17,6 +17,7 @@ from raftctl.cluster.observation import MySQLObservation, ReceiverState, outside
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.cluster.zones import by_zone
 from raftctl.status.backups import judge_backups
+from raftctl.status.clocks import clock_issues
 from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
 from raftctl.status.issues import find_issues, needed_zones, single_points, slow_failover, vip_reports
 from raftctl.status.model import (
@@ -79,6 +80,7 @@ def build_status(
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
     issues += slow_failover(state, tolerance.forecast) + tuple(variable_issues(evidence)) + of_sources
+    issues += tuple(clock_issues(evidence))
     return ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,

@@ -9,6 +9,7 @@ import dataclasses
 import enum
 from typing import Final
 
+from raftctl.cluster.clocks import CLOCK_FIX, CLOCKS_APART_SECONDS
 from raftctl.cluster.events import Severity
 
 
@@ -510,6 +511,15 @@ class IssueCode(enum.StrEnum):
         "failed there, or a schema is `READ ONLY` there and not on the primary. A failover promotes it last",
         topics=(Topic.REPLICATION,),
         manual="open the port, or remove the cause that the line names. raftctl repairs its own accounts",
+    )
+    CLOCK_WRONG = Entry(
+        "clock-wrong",
+        meaning=f"this host's clock is {CLOCKS_APART_SECONDS:g} s or more from the median of the members' clocks. "
+        "raftctl goes by that median, but MySQL's `NOW()`, its scheduled events and the host's logs do not",
+        topics=(Topic.CONTROLLERS,),
+        is_advisory=True,
+        advice=f"on {{member}}, {CLOCK_FIX}",
+        alert_after="5m",
     )
     DATA_KEPT = Entry(
         "data-kept",

@@ -165,6 +165,9 @@ class BackedUp:
             rebuilt=self.rebuilt,
         )
 
+    def now(self) -> float:
+        return round(time.time(), 6)
+
     def with_primary(self, _seconds) -> Order:
         return self.ask()
 

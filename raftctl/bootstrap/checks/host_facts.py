@@ -20,6 +20,7 @@ from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.runtime import PREPARE_SECONDS
 from raftctl.bootstrap.install.system import Platform, read_platform, try_runtime
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, log_in, own_endpoint
+from raftctl.cluster.clocks import ClockOffset
 from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.locate import NotLocated, locate
@@ -57,17 +58,8 @@ class FreeSpace(msgspec.Struct, frozen=True):
     total_bytes: int
 
 
-class ClockOffset(msgspec.Struct, frozen=True):
-    """How many seconds a host's clock is ahead of this machine's.
-
-    The true offset is between `least` and `most`, because the answer takes some time to arrive."""
-
-    least: float
-    most: float
-
-
 class Measures(msgspec.Struct, frozen=True):
-    clock: ClockOffset
+    clock: ClockOffset  # against this machine's
     spaces: tuple[FreeSpace, ...]
     has_tcp_diag: bool = True
     updates_mysql: bool = False

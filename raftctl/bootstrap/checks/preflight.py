@@ -8,10 +8,11 @@ from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed, warning
 from raftctl.bootstrap.checks.hook_programs import check_hooks
-from raftctl.bootstrap.checks.host_facts import ClockOffset, FreeSpace, HostFacts, as_found
+from raftctl.bootstrap.checks.host_facts import FreeSpace, HostFacts, as_found
 from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.install import system
 from raftctl.bootstrap.primary import find_group
+from raftctl.cluster.clocks import CLOCK_FIX, ClockOffset
 from raftctl.cluster.state import ClusterState, Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -27,13 +28,11 @@ from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.planner.engines import rules_for
 from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
-CLOCKS_APART_SECONDS: Final = 1.0
 CLOCK_BEHIND_SECONDS_MAX: Final = 12 * 3600.0
 FREE_BYTES_MIN: Final = 64 << 20  # for raftctl, its log, and mysqld's own files at the start
 FREE_BYTES_ADVISED: Final = 1 << 30
 FREE_SHARE_ADVISED: Final = 0.05
 _CONTROLLERS_STAY: Final = 3  # voters enough for a majority: an update of MySQL stops no controller
-_CLOCK_FIX: Final = "synchronise the clock with chrony or systemd-timesyncd"
 _DISK_FIX: Final = "free some space there, or use a larger disk"
 
 # Bootstrap itself cannot work on a server that violates one of these rows. The others must not keep it from repairing
@@ -205,8 +204,7 @@ def _address(host: InventoryHost, found: HostFacts, mysql: ServerFacts) -> Itera
 def check_hosts(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
     """Check the clock and the disks of each host that could be measured.
 
-    raftctl's decisions do not depend on wall-clock time. But wrong clocks make history, logs and replication lag
-    misleading. A host also rejects new certificates if it is over a day behind the operator's machine."""
+    A host rejects new certificates if it is over a day behind the operator's machine."""
     clocks = {name: found.measures.clock for name, found in facts.items() if found.measures is not None}
     largest = max(((_data_bytes(found), name) for name, found in facts.items()), default=(0, ""))
     for name, found in facts.items():
@@ -244,13 +242,13 @@ def check_updates(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> 
 def _clock(host: str, clock: ClockOffset, median: ClockOffset) -> Finding:
     if clock.most < -CLOCK_BEHIND_SECONDS_MAX:
         what = f"its clock is {-clock.most / 3600:.0f} hours behind this machine's"
-        return failure(host, "clock", f"{what}: certificates created here are not valid there yet", _CLOCK_FIX)
-    ahead, behind = clock.least - median.most, median.least - clock.most
-    if max(ahead, behind) >= CLOCKS_APART_SECONDS:
+        return failure(host, "clock", f"{what}: certificates created here are not valid there yet", CLOCK_FIX)
+    if (offset := clock - median).is_wrong:
+        ahead, behind = offset.least, -offset.most
         what = f"at least {ahead:.1f} s ahead of" if ahead > 0 else f"at least {behind:.1f} s behind"
-        why = "history, logs and lag will be misleading"
-        return warning(host, "clock", f"its clock is {what} the other hosts' clocks, so {why}", _CLOCK_FIX)
-    apart = max(clock.most - median.least, median.most - clock.least)
+        why = "its logs and MySQL's NOW() will be misleading"
+        return warning(host, "clock", f"its clock is {what} the other hosts' clocks, so {why}", CLOCK_FIX)
+    apart = max(offset.most, -offset.least)
     return passed(host, "clock", f"at most {apart:.1f} s from the other hosts' clocks")
 
 

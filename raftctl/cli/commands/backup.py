@@ -195,17 +195,22 @@ def find(
     from raftctl.cli.views import backups as views
     from raftctl.mysql.binlog.statement_effects import parse_table
 
-    now = time.time()
+    def timed(job: Find, now: float) -> Find:
+        return replace(
+            job,
+            since=parse_time(since, "--since", now=now) if since else 0.0,
+            until=parse_time(until, "--until", now=now) if until else None,
+        )
+
     job = Find(
         limit=min(last or (LAST_IN_A_TABLE if options.output is Output.TABLE else LAST_AS_DATA), 1 << 31),
         table=parse_table(table or ""),
-        since=parse_time(since, "--since", now=now) if since else 0.0,
-        until=parse_time(until, "--until", now=now) if until else None,
         only_ddl=ddl,
         only_removals=removes,
         min_rows=min(min_rows or 0, 1 << 62),
         history=history or "",
     )
+    job = timed(job, now := time.time())  # a mistake shows before any host is asked
     if table and job.table is None:
         hint = "write for example shop.orders; put a name that has a dot in backticks"
         raise UsageError(f"--table {table} does not have the form DB.TABLE", hint=hint)
@@ -213,6 +218,8 @@ def find(
         raise UsageError("--since is later than --until", hint="swap them")
     places = places_for(options, on, source)
     with shown() as progress:
+        if since or until:
+            job = timed(job, now := places.now())
         places.first(Open(), progress)
         is_complete = places.wait_for_archive(Target(time=job.until if (job.until or now) < now else None), progress)
         place, found = places.first(replace(job, history=job.history or places.own_history()), progress)

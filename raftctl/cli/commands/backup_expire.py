@@ -18,7 +18,8 @@ def expire_from_here(places: Places, output: Output, *, repair: bool, dry_run: b
         expiry = places.run(None, PlanExpiry(), progress)
     if expiry.suspects:
         names = ", ".join(one[:8] for one in expiry.suspects[:10])
-        warn(f"these snapshots are dated in the future or lack data, so they may be forged or damaged: {names}")
+        why = "are dated in the future, by this machine's clock, or lack data"
+        warn(f"these snapshots {why}, so they may be forged or damaged: {names}")
     bases, count = [one for one in expiry.unwanted if isinstance(one, Base)], len(expiry.unwanted)
     plan = [f"remove the base backup {id_of(base)} of {timestamp(max(base.at, 0.0))}" for base in bases]
     plan.append(f"remove {count} snapshots in all")

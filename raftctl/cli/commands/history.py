@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
@@ -55,9 +54,11 @@ def history(
     from raftctl.client.cluster import open_cluster
     from raftctl.status.history import timed
 
-    entries = timed(open_cluster(options).history(options.timeout))
+    cluster = open_cluster(options)
+    entries = timed(cluster.history(options.timeout))
     if since is not None:
-        entries = [entry for entry in entries if entry.at_ms / 1000 >= time.time() - since]
+        earliest = cluster.now(options.timeout) - since
+        entries = [entry for entry in entries if entry.at_ms / 1000 >= earliest]
     entries = entries[-(last if last is not None else 0 if since else LAST) :]
     if options.output is Output.TABLE:
         screen = render.console(wide=options.wide)

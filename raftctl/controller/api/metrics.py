@@ -22,6 +22,7 @@ from raftctl.cluster.state import HistoryEntry
 from raftctl.cluster.vitals import Gauge, Part
 from raftctl.controller.credentials import DAY_SECONDS
 from raftctl.controller.node import Node
+from raftctl.controller.process import clock
 from raftctl.controller.watchers.gauges import GaugeWatch
 from raftctl.status.history import Failover, failovers_in
 from raftctl.status.model import ClusterStatus, Health
@@ -114,8 +115,17 @@ class Exporter:
         self._building = asyncio.Lock()
         self._status: ClusterStatus | None = None
         self._status_until = -math.inf
-        self._counter = FailoverCounter(since_ms=int(time.time() * 1000))
+        self._started = clock.now()
+        self._counter: FailoverCounter | None = None
         self._failovers = Failovers()
+
+    def _count_failovers(self) -> Failovers:
+        """The history has the cluster's time, which this controller does not know at its start."""
+        wall = self._node.log.wall
+        counter = self._counter or FailoverCounter(since_ms=int(1000 * (wall.now() - (clock.now() - self._started))))
+        if wall.is_settled():
+            self._counter = counter
+        return counter.update(self._node.state.history)
 
     async def scrape(self) -> bytes:
         async with self._building:
@@ -129,7 +139,7 @@ class Exporter:
         except Exception:  # the other metrics must still be served
             logger.exception("cannot work out the cluster's status for /metrics")
             self._status = None
-        self._failovers = self._counter.update(self._node.state.history)
+        self._failovers = self._count_failovers()
         self._status_until = time.monotonic() + REUSE_SECONDS
 
 

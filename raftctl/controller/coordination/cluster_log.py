@@ -10,11 +10,14 @@ import msgspec
 
 from raftctl.cluster import maintenance
 from raftctl.cluster.apply import Outcome, apply, apply_entry
-from raftctl.cluster.commands import AnyCommand
+from raftctl.cluster.commands import AnyCommand, DrainMember, PauseFailover
 from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Phase, Timers
 from raftctl.cluster.timers import timers_of
 from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import Entry
+from raftctl.controller.coordination.cluster_clock import ClusterClock
+from raftctl.controller.process.tasks import until
+from raftctl.planner.cluster_time import SETTLE_SECONDS
 from raftctl.raftnode.raft_node import RaftNode
 
 PROPOSE_TIMEOUT = 5.0
@@ -24,12 +27,19 @@ class ClusterLog:
     """Applies the commands in the Raft log. `state` is the result.
 
     `version_since`: when `state.version` last changed. `failover_since`: when the last failover began.
-    A restart resets both times, which only makes waits longer."""
+    A restart resets both times, which only makes waits longer. `wall` dates the commands."""
 
-    def __init__(self, engine: Engine = DEFAULT_ENGINE, *, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        engine: Engine = DEFAULT_ENGINE,
+        *,
+        clock: Callable[[], float] = time.monotonic,
+        wall: ClusterClock | None = None,
+    ) -> None:
         # Start with the configured engine. Otherwise a Group Replication primary, which has no lease, would be fenced.
         self.state = ClusterState(engine=engine)
         self.applied_index = 0
+        self.wall = wall or ClusterClock()
         self._clock = clock
         self.version_since = self.failover_since = clock()
         self._listeners: list[Callable[[ClusterState, ClusterState], None]] = []
@@ -88,14 +98,13 @@ class ClusterLog:
         """Call `listener(before, after)` on the event loop after every change."""
         self._listeners.append(listener)
 
-    @staticmethod
-    def now_ms() -> int:
-        """Return the wall clock, by which a pause, a drain and a credential end."""
-        return int(time.time() * 1000)
+    def now_ms(self) -> int:
+        """Return the cluster's time, by which a pause, a drain and a credential end."""
+        return int(self.wall.now() * 1000)
 
     def expired(self) -> AnyCommand | None:
         """Return the command that ends a pause or a drain whose time is up."""
-        return maintenance.expired(self.state, self.now_ms())
+        return maintenance.expired(self.state, self.now_ms()) if self.wall.is_settled() else None
 
     async def propose(self, command: AnyCommand) -> Outcome:
         """Write `command` with the current time to the log. Return when it is applied.
@@ -108,6 +117,8 @@ class ClusterLog:
             and not (trial := apply(self.state, command, 0)[1]).applied
         ):
             return trial
+        if isinstance(command, PauseFailover | DrainMember) and command.seconds:  # its date decides when it ends
+            await until(self.wall.is_settled, timeout=SETTLE_SECONDS, every=0.05)
         stamped = msgspec.structs.replace(command, at_ms=self.now_ms())
         outcome: Outcome = await self._raft.propose(wrap(stamped, command.needs_version), PROPOSE_TIMEOUT)
         return outcome

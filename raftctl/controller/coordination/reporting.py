@@ -13,6 +13,7 @@ import msgspec
 from raftctl.cluster.facts import MemberReport, MySQLFacts
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.controller.coordination import messages
+from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.process.tasks import wait_for
@@ -40,6 +41,7 @@ class Reporter:
     extended: Callable[[bool], None]
     missed: Callable[[], None]
     clock: Callable[[], float]
+    wall: ClusterClock = dataclasses.field(default_factory=ClusterClock)
 
     def __post_init__(self) -> None:
         self._due = asyncio.Event()
@@ -83,7 +85,8 @@ class Reporter:
             return
         self.lease.asked(report.seq, now)
         if receivers := self._receivers(report, now):
-            body = messages.encode(messages.ReportMessage(_for_peers(report), self.known.newest.number))
+            stamped = msgspec.structs.replace(_for_peers(report), clock=self.wall.stamp())
+            body = messages.encode(messages.ReportMessage(stamped, self.known.newest.number))
             for peer in receivers:
                 self.raft.send_app(peer, body)
         self.heard(self.me, report)
@@ -121,6 +124,8 @@ class Reporter:
         if report.member != peer:
             logger.warning("ignored a report from %s: it claims to come from %s", peer, report.member)
             return
+        if peer != self.me:
+            self.wall.heard(peer, report.clock)
         grant = self.leader.heard(report)
         if grant is not None and peer == self.me:
             self.granted(grant)

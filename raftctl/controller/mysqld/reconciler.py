@@ -63,6 +63,7 @@ from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.lag import LagMeter
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
@@ -132,6 +133,7 @@ class MysqldReconciler:
             prepare=lambda conn: self._clone_watch.clean_copy(conn, has_sources=bool(log.state.sources)),
             clock=context.clock,
         )
+        self._lag = LagMeter()
         self._holdings_lock = asyncio.Lock()
         self._death = DeathWatch(context.endpoint, died=self.poke)
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
@@ -325,6 +327,8 @@ class MysqldReconciler:
     def heard(self, report: MemberReport) -> None:
         if awaits_last_writes(self._log.state, self.memory.report, report):
             self.poke()
+        if report.member == self._log.state.primary:
+            self._lag.heard(report)
         for watcher in self.watchers.values():
             watcher.heard(report)
 
@@ -347,9 +351,22 @@ class MysqldReconciler:
         loop = asyncio.get_running_loop()
         late = loop.call_later(pulse.LOOK_SECONDS, self.watcher(pulse.PulseWatch).poke)
         try:
-            return await loop.run_in_executor(self._probing, probe)
+            found, clone = await loop.run_in_executor(self._probing, probe)
         finally:
             late.cancel()
+        return self._with_true_lag(found), clone
+
+    def _with_true_lag(self, probe: ProbeResult) -> ProbeResult:
+        if probe.observation is None:
+            return probe
+        wrong, primary = self._log.wall.compare().wrong, self._lag.primary
+        seen = self._lag.corrected(
+            probe.observation,
+            uptime=self._context.clock(),
+            primary_uptime=self._log.wall.uptime_of(primary),
+            ahead_seconds=wrong.get(self._context.me, 0.0) - wrong.get(primary, 0.0),
+        )
+        return msgspec.structs.replace(probe, observation=seen)
 
     def _add_facts(
         self, known: Circumstances, probe: ProbeResult, copy: Copy, clone: CloneProgress | None

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import time
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -125,8 +124,10 @@ class Notifier:
 
     async def _tell_as_the_leader(self) -> None:
         node, now = self._node, clock.now()
+        if not node.log.wall.is_settled():
+            return
         if not self._schedulers:
-            stored = occurrences.stored_marks(node.state.history, self._outboxes, _wall_ms())
+            stored = occurrences.stored_marks(node.state.history, self._outboxes, node.log.now_ms())
             self._schedulers = {
                 name: Scheduler(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()
             }
@@ -187,7 +188,7 @@ class Notifier:
         return Look(
             me=node.name,
             now=now,
-            at_ms=_wall_ms(),
+            at_ms=node.log.now_ms(),
             status=status,
             history=node.state.history,
             silent=silent,
@@ -223,10 +224,6 @@ class Notifier:
         record = Record(kind=Event.NOTIFIED, member=node.name, epoch=epoch, why=why, detail=detail)
         if (await node.commit(record)).applied:
             self._unstored = {name: one for name, one in self._unstored.items() if sent.get(name) is not one}
-
-
-def _wall_ms() -> int:
-    return int(time.time() * 1000)
 
 
 class Outages:

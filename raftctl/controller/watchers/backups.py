@@ -11,7 +11,6 @@ import logging
 import os
 import sys
 import threading
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -20,6 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
+from raftctl.backup.job_clock import BOOTED, Booted
 from raftctl.backup.link import LINE_BYTES_MAX, SOCKET, Message
 from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Order, Schedule, Summary
 from raftctl.cluster.codec import from_json, to_json
@@ -27,11 +27,13 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import HostError, UsageError
+from raftctl.hosts.boot import kernel_boot_id
 from raftctl.hosts.job_launcher import launch
 from raftctl.hosts.services import SystemdServices
 from raftctl.member_files.backup import BackupSettings, former_copies, load_settings
 from raftctl.member_files.layout import HostLayout
 from raftctl.planner.backup_duties import last_rebuild, lineage_of, order_for
+from raftctl.planner.cluster_time import SAME_ERROR_SECONDS, PrimaryClockLog
 
 logger = logging.getLogger(__name__)
 
@@ -61,7 +63,10 @@ class BackupWatch(Watcher):
 
     def set_up(self) -> None:
         self._layout = HostLayout(str(self._context.directory.parent))
-        self._since, self._problem = time.time(), ""
+        self._started, self._problem = self._context.clock(), ""
+        self._wall, self._primary_clock = self._context.log.wall, PrimaryClockLog()
+        self._booted = BOOTED.load(self._context.directory)
+        self._boot = kernel_boot_id()
         self._jobs = {duty: _Job(Backoff(*_PAUSES[duty]), heard_at=self._context.clock()) for duty in Duty}
         self._told: Summary | None = None  # by this host's archiver
         self._caught_up_at = self._asked_at = 0.0
@@ -80,9 +85,10 @@ class BackupWatch(Watcher):
             return None
         broken = JobStatus(error=self._problem) if self._problem else None
         rebuilt, rebuilt_at = last_rebuild(self._context.log.state, {})
+        now = self._wall.now()
         return BackupReport(
-            now=time.time(),
-            since=self._since,
+            now=now,
+            since=now - (self._context.clock() - self._started),
             schedule=self.settings.schedule if self.settings else Schedule(),
             interval_seconds=self.settings.archive_interval_seconds if self.settings else 60.0,
             summary=self.summary,
@@ -116,7 +122,7 @@ class BackupWatch(Watcher):
         elif now - self._restorable_at < self._return_seconds:
             order = replace(order, unrestorable=None)
         if self.summary and order.executed is not None and order.executed <= self.summary.archived:
-            self._caught_up_at = time.time()
+            self._caught_up_at = self._wall.now()
         if self._jobs[Duty.BASE].status.runs:
             self._tidying.reset()
         elif self.settings and self._tidying.is_due(now):
@@ -135,6 +141,21 @@ class BackupWatch(Watcher):
             job.wanted_since = job.wanted_since or now
             if now - job.wanted_since >= SETTLE_SECONDS and job.pauses.is_due(now):
                 await self._start(duty, job)
+        await self._remember_time(order)
+
+    async def _remember_time(self, order: Order) -> None:
+        """The jobs of a cluster's restore cannot ask this controller."""
+        if order.booted is None:
+            return
+        saved = self._booted
+        if self._context.me in order.wrong_clocks:
+            if saved is None or saved.boot != self._boot or abs(saved.at - order.booted) >= SAME_ERROR_SECONDS:
+                self._booted = Booted(self._boot, order.booted)
+                await self._save(BOOTED, self._booted)
+        elif saved is not None:
+            self._booted = None
+            with contextlib.suppress(OSError):
+                await self._in_thread(BOOTED.remove, self._context.directory)
 
     @property
     def _return_seconds(self) -> float:
@@ -148,7 +169,7 @@ class BackupWatch(Watcher):
             return False
         job = self._jobs[duty]
         needs_maintenance = now - job.heard_at > MAINTENANCE_SECONDS or job.status.is_maintaining
-        is_due = self.summary.is_base_due(self.settings.schedule, time.time()) or order.owes_base(self.summary)
+        is_due = self.summary.is_base_due(self.settings.schedule, self._wall.now()) or order.owes_base(self.summary)
         return needs_maintenance or is_due
 
     async def _start(self, duty: Duty, job: _Job) -> None:
@@ -169,7 +190,7 @@ class BackupWatch(Watcher):
                 self._launch("tidy")
 
     def _ended(self, job: _Job, error: str) -> None:
-        job.status = replace(job.status, runs=False, error=error, ended_at=time.time())
+        job.status = replace(job.status, runs=False, error=error, ended_at=self._wall.now())
         job.failed = (*job.failed[-1:], job.status) if error else ()
         job.wanted_since = None
         job.pauses.failed(self._context.clock())  # also without an error: only a new result ends the pause
@@ -177,11 +198,19 @@ class BackupWatch(Watcher):
     def _order(self) -> Order:
         context, state = self._context, self._context.log.state
         reports: Mapping[str, MemberReport] = {}
-        if self._mysqld.confirmed:  # else the state may name a primary of long ago
+        knows_time = self._wall.is_settled()
+        if self._mysqld.confirmed and knows_time:  # an unconfirmed state may name a primary of long ago
             reports = {name: one for name, one in context.reports().items() if context.hears(name)}
             reports = {**reports, context.me: replace(self._report, backup=self.report)}
         order = order_for(context.me, state, reports, lineage_of(state, context.cluster_id))
-        return replace(order, changes=order.changes + self._asked_at)
+        order = replace(order, changes=order.changes + self._asked_at)
+        return self._with_time(order, state.last_primary) if knows_time else order
+
+    def _with_time(self, order: Order, primary: str) -> Order:
+        clocks = self._wall.compare()
+        self._primary_clock.note(primary, clocks.wrong.get(primary, 0.0), self._wall.now())
+        errors = tuple(self._primary_clock.errors)
+        return replace(order, booted=clocks.booted, wrong_clocks=clocks.wrong, clock_errors=errors)
 
     def _learn(self, summary: Summary | None) -> None:
         before, self.summary, base = self.summary, summary or self.summary, self._jobs[Duty.BASE]

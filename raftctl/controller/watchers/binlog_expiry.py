@@ -64,6 +64,7 @@ class BinlogExpiryWatch(Watcher):
         self._session, self._directory = Session(self._context, timeout=10.0), self._context.directory
         self._hold, self._reached = HOLD.load(self._directory), REACHED.load(self._directory)
         self._verdict = Verdict.HOLD if self._hold else Verdict.NOT_NEEDED
+        self._ahead_seconds = 0.0  # of this host's clock, by which mysqld dates and purges its files
         self._seen_on: Connection | None = None  # the last connection on which the switch was read
 
     def decided(self) -> None:
@@ -79,9 +80,11 @@ class BinlogExpiryWatch(Watcher):
             return
         if state.leaving == self._context.me or (state.members and self._context.me not in state.members):
             told = None  # it will not hear of the archive again
+        wall = self._context.log.wall
+        self._ahead_seconds = wall.compare().wrong.get(self._context.me, 0.0)
         try:
             self._tell(await self._in_thread(self._settle, told, files))
-            if told and self._verdict is Verdict.HOLD and self._is_calm:
+            if told and self._verdict is Verdict.HOLD and self._is_calm and wall.is_settled():
                 has_purged = await self._in_thread(self._purge, told, files)
                 self.pause_seconds = NEXT_FILE_SECONDS if has_purged else CHECK_SECONDS
         except StatementTimeout:
@@ -105,7 +108,7 @@ class BinlogExpiryWatch(Watcher):
         conn = self._session.open()
         is_wanted = told is not None and is_near(
             expiry.expiry_seconds(conn),
-            behind_seconds=told.now - self._complete_to(told),
+            behind_seconds=told.now - self._complete_to(told) + abs(self._ahead_seconds),
             interval_seconds=told.interval_seconds,
             last=self._verdict,
         )
@@ -141,7 +144,8 @@ class BinlogExpiryWatch(Watcher):
 
     def _purge(self, told: BackupReport, files: ServerFiles) -> bool:
         conn, summary = self._session.open(), told.summary
-        return summary is not None and expiry.purge_oldest(conn, files, archived=summary.archived, now=told.now)
+        now = told.now + min(self._ahead_seconds, 0.0)  # a file must be old by both clocks
+        return summary is not None and expiry.purge_oldest(conn, files, archived=summary.archived, now=now)
 
 
 def _means(conn: Connection, files: ServerFiles, switch: expiry.Switch | None) -> Means:

@@ -41,15 +41,26 @@ class KeptDataWatch(Watcher):
     def set_up(self) -> None:
         self._directory = self._context.directory
         self._session = 0
+        self._read_clock()
         self._is_uncovered = False  # the file COVERED is known to be gone
         self.kept: tuple[Kept, ...] = ()
         self.note = ""  # what the pre-start check does now
+
+    def _read_clock(self) -> None:
+        """Only the event loop may ask for the cluster's time. The threads count on from here."""
+        wall = self._context.log.wall
+        self._booted, self._knows_time = wall.now() - self._context.clock(), wall.is_settled()
+
+    def _now(self) -> float:
+        return self._booted + self._context.clock()
 
     # --- before a CLONE --------------------------------------------------------------------------------
 
     def decided(self) -> None:
         """Notice when somebody could write to mysqld: a write with `sql_log_bin = 0` leaves no other trace."""
         seen, session = self._mysqld.last_probe.observation, self._mysqld.last_probe.session
+        if not self._knows_time:
+            self._read_clock()
         if seen is None:
             return
         if session != self._session:
@@ -84,8 +95,8 @@ class KeptDataWatch(Watcher):
         place = kept_files.choose_place(self._directory, Path(files.datadir), size)
         if place is None:
             raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
-        until = int(time.time()) + KEEP_SECONDS if is_precaution else 0
-        copy = Copy(str(place / _name("data")), size, why, until, is_missed)
+        until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
+        copy = Copy(str(place / _name("data", self._now())), size, why, until, is_missed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
         REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured))
         self.note = _copies(copy)
@@ -123,7 +134,12 @@ class KeptDataWatch(Watcher):
         size = kept_files.size_of(files)
         if kept_files.spare_bytes(self._directory, size) < size:
             raise OSError(f"{self._directory} has no room for {size >> 20} MiB of relay log and a reserve")
-        copy = Copy(str(self._directory / kept_files.DIRECTORY / _name("relay-log")), size, why, is_missed=is_missed)
+        copy = Copy(
+            str(self._directory / kept_files.DIRECTORY / _name("relay-log", self._now())),
+            size,
+            why,
+            is_missed=is_missed,
+        )
         kept_files.copy_logs(files, Path(copy.path), owner=logs.owner)
         kept_files.record(self._directory, copy)
 
@@ -131,6 +147,7 @@ class KeptDataWatch(Watcher):
 
     async def check(self) -> None:
         self._loop = asyncio.get_running_loop()
+        self._read_clock()
         self.kept = await asyncio.to_thread(self._review)
         if self.note and self._mysqld.last_probe.state is MySQLState.DOWN:
             note = await asyncio.to_thread(self._progress)
@@ -150,7 +167,7 @@ class KeptDataWatch(Watcher):
             path = Path(copy.path)
             if not path.exists():
                 kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
-            elif copy.until and time.time() >= copy.until:
+            elif copy.until and self._knows_time and self._now() >= copy.until:
                 self._remove(copy, "its time is over")
             elif copy.until and kept_files.is_crowded(path, copy.bytes):
                 self._remove(copy, "the disk is getting full")
@@ -172,8 +189,7 @@ def _copies(copy: Copy) -> str:
     return f"copies its data directory ({copy.bytes >> 20} MiB) to {copy.path} before the rebuild"
 
 
-def _name(what: str) -> str:
-    now = time.time()
+def _name(what: str, now: float) -> str:
     return f"{time.strftime('%Y%m%d-%H%M%S', time.gmtime(now))}.{int(now % 1 * 1000):03d}-{what}"
 
 

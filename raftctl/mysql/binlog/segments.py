@@ -31,13 +31,16 @@ _TICK_BYTES: Final = 16 << 20
 
 
 class Logged(NamedTuple):
-    """A transaction of a segment. `time`: its commit on the primary. `description`: the event that gives its format."""
+    """A transaction of a segment. `time`: its commit on the primary. `description`: the event that gives its format.
+
+    `is_local`: the server that wrote this log has also dated it."""
 
     gtid: Interval
     time: float
     offset: int
     end: int
     description: bytes
+    is_local: bool = True
 
 
 class GTIDCollector:
@@ -57,7 +60,7 @@ class GTIDCollector:
 
 @dataclasses.dataclass
 class Copied:
-    """`time`: the last commit. `position`: all before it is copied or known. `is_full`: the limit ended the copy."""
+    """`time`: the latest stamp. `position`: all before it is copied or known. `is_full`: the limit ended the copy."""
 
     gtids: GTIDSet = dataclasses.field(default_factory=GTIDSet)
     time: float = 0.0
@@ -70,9 +73,13 @@ def has_checksums(description: bytes) -> bool:
     return description[-5] == 1
 
 
+def _is_local(header: bytes, description: bytes) -> bool:
+    return header[_SERVER_ID] == description[_SERVER_ID]
+
+
 def _time(header: bytes, description: bytes, microseconds: tuple[int, ...]) -> float:
     """Return when the primary committed it. What `mysqlbinlog | mysql` brings in has an older original time."""
-    return microseconds[0 if header[_SERVER_ID] == description[_SERVER_ID] else -1] / 1e6
+    return microseconds[0 if _is_local(header, description) else -1] / 1e6
 
 
 def copy_from_server(
@@ -109,7 +116,8 @@ def copy_from_server(
                 is_described = True
             statements, end = _copy_transaction(event, events, length, out, has_checksums(description), tick)
             collected.add(gtid)
-            copied.time, copied.statements = _time(event, description, microseconds), copied.statements + statements
+            copied.time = max(copied.time, _time(event, description, microseconds))
+            copied.statements += statements
             if not has_skipped:
                 copied.position = Position(file, end) if length < 1 << 30 else None  # a position has only 32 bits
             left, size = left - 1, size + length
@@ -184,7 +192,8 @@ def transactions(segment: IO[bytes]) -> Iterator[Logged]:
             if not size <= length <= end - offset:
                 raise MalformedEvent(f"the transaction at offset {offset} is incomplete")
             size = length
-            yield Logged(gtid, _time(header, description, microseconds), offset, offset + size, description)
+            time = _time(header, description, microseconds)
+            yield Logged(gtid, time, offset, offset + size, description, _is_local(header, description))
         offset += size
 
 

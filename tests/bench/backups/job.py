@@ -77,7 +77,7 @@ def _serve() -> dict[str, float]:
     site.connect = lambda: connect(Endpoint(user="root", password=Secret(""), unix_socket=str(socket)), timeout=60.0)
     meter = _Meter(site)
     if isinstance(task, Order):
-        link = SimpleNamespace(ask=lambda: task, with_primary=lambda _: task, tell=lambda **_: None)
+        link = SimpleNamespace(ask=lambda: task, with_primary=lambda _: task, tell=lambda **_: None, now=time.time)
         base.make_base(site, link, maintenance.own_history(site, link)[1], meter.progress)
         return meter.result()
     aside = site.aside("bench")

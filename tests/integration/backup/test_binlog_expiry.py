@@ -16,6 +16,7 @@ from raftctl.cluster.backups import BackupReport, Schedule, Summary
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Phase
+from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.watchers.binlog_expiry import HOLD, BinlogExpiryWatch, release
 from raftctl.mysql.binlog.expiry import SWITCH, read_switch
 from raftctl.mysql.observe.files import server_files
@@ -34,7 +35,8 @@ class Guarded:
 
     def __init__(self, member, directory):
         self.member, self.events, self.backups = member, [], SimpleNamespace(report=None)
-        self.log, self.report = SimpleNamespace(state=cluster_state()), SimpleNamespace(mysql=primary_mysqld())
+        self.log = SimpleNamespace(state=cluster_state(), wall=ClusterClock())
+        self.report = SimpleNamespace(mysql=primary_mysqld())
         with member.admin() as conn:
             self.files = server_files(conn, timeout=60)
         history = SimpleNamespace(add=lambda event, _: self.events.append(event))

@@ -89,6 +89,16 @@ def test_a_time_in_two_histories_needs_a_choice(site, life):
     assert reason_of(plan_restore, site.repository, Target(time=moment)) == "ambiguous"
 
 
+def test_a_restore_that_was_dated_in_the_future_does_not_hide_its_history(site, life):
+    now = life.now
+    life.write(seconds=86400)
+    life.restore(life.name, life.rows[:10])
+    life.now = now
+    life.write()
+    life.write()
+    assert reason_of(plan_restore, site.repository, Target(time=life.now - 1)) == "ambiguous"
+
+
 def test_a_cluster_whose_present_history_is_not_archived_has_a_gap(site, life):
     order = Order(lineage=OURS, epoch=1, executed=gtids(20), kept=gtids(20))
     assert jobs.JudgeArchive(order=order).run(site, silent) == jobs.ArchiveVerdict(history=life.name)

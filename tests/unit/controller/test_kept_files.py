@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.controller import kept_files
+from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Request
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.mysql.observe.files import ServerFiles
@@ -54,13 +55,26 @@ def test_removing_a_copy_follows_no_link(tmp_path):
     assert (tmp_path / "precious" / "1-data").exists()
 
 
+def a_keeper(directory, wall):
+    history, log = SimpleNamespace(add=lambda *_: None), SimpleNamespace(wall=wall)
+    return KeptDataWatch(SimpleNamespace(directory=directory, history=history, log=log, clock=time.monotonic), None)
+
+
+async def test_no_copy_expires_before_the_clock_was_compared(tmp_path, monkeypatch):
+    monkeypatch.setattr(kept_files, "is_crowded", lambda *_: False)
+    (path := tmp_path / "kept" / "old").mkdir(parents=True)
+    kept_files.record(tmp_path, Copy(str(path), 1, "old", 1))
+    await a_keeper(tmp_path, ClusterClock("db1", lambda: ("db1", "db2"))).check()
+    assert path.exists()
+
+
 @pytest.mark.parametrize(("is_crowded", "left"), [(False, ["only", "recent"]), (True, ["only"])])
 async def test_only_a_precaution_gives_way_to_time_or_a_full_disk(tmp_path, monkeypatch, is_crowded, left):
     monkeypatch.setattr(kept_files, "is_crowded", lambda *_: is_crowded)
     for name, until in {"old": 1, "only": 0, "recent": int(time.time()) + 3600}.items():
         (tmp_path / "kept" / name).mkdir(parents=True)
         kept_files.record(tmp_path, Copy(str(tmp_path / "kept" / name), 1, name, until))
-    keeper = KeptDataWatch(SimpleNamespace(directory=tmp_path, history=SimpleNamespace(add=lambda *_: None)), None)
+    keeper = a_keeper(tmp_path, ClusterClock())
     running = asyncio.create_task(keeper.run())
     async with asyncio.timeout(30):
         while not keeper.kept:  # noqa: ASYNC110

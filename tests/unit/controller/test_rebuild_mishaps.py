@@ -8,6 +8,7 @@ import errno
 import json
 import os
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -223,7 +224,8 @@ def test_prepared_transactions_that_cannot_be_listed_name_the_missing_privilege(
 
 @pytest.fixture
 def keeper(tmp_path):
-    made = KeptDataWatch(SimpleNamespace(directory=tmp_path, history=mock.Mock()), None)
+    context = SimpleNamespace(directory=tmp_path, history=mock.Mock(), log=ClusterLog(), clock=time.monotonic)
+    made = KeptDataWatch(context, None)
     made._loop = SimpleNamespace(call_soon_threadsafe=lambda call, *arguments: call(*arguments))
     return made
 

@@ -14,15 +14,12 @@ from raftctl.controller.process import clock
 ROOT = Path(raftctl.__file__).parent
 DECIDING = ("consensus", "cluster", "planner", "raftnode", "controller", "mysql")
 ALLOWED = {
-    "controller/coordination/cluster_log.py": "stamps history entries, and ends a pause or a drain",
+    "controller/coordination/cluster_clock.py": "compares it with the other members', which gives the cluster's time",
     "controller/process/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
     "controller/watchers/scheduled_events.py": "MySQL runs events by the wall clock; no failover depends on it",
     "controller/mysqld/group_actions.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",
-    "controller/watchers/kept_data.py": "a copy that is only a precaution is kept for some days, also across restarts",
-    "controller/watchers/backups.py": "backups are due and dated by the wall clock; no failover depends on them",
     "controller/credentials.py": "certificates expire by the wall clock; it only warns",
     "controller/api/metrics.py": "exports timestamps, which Prometheus compares with its own clock",
-    "controller/notifications/notifier.py": "dates messages; no change of primary depends on it",
     "controller/notifications/receivers.py": "dates the test message",
 }
 WALL_CLOCK = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("date", "today")}

@@ -1,0 +1,98 @@
+"""One host's clock is wrong: `status` names it, and lag and pauses stay right. One cluster for each engine."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+import pytest
+
+from raftctl.status.model import IssueCode
+from tests.support.backups import answer, as_root, write
+from tests.support.faults.wrong_clock import Clocks
+from tests.support.stage import CALM, start_stage
+
+pytestmark = pytest.mark.mysql
+
+DAY = 86400
+STANDS_SECONDS = 6.0
+
+
+@pytest.fixture(scope="module")
+def clocks(tmp_path_factory):
+    return Clocks(tmp_path_factory.mktemp("clocks"))
+
+
+@pytest.fixture(scope="module", params=["semi-sync", "group"])
+def stage(request, distribution, clocks):
+    with clocks.installed(), start_stage(namespaces=False, settings=(f"engine={request.param}", *CALM)) as made:
+        write(made, "CREATE TABLE app.t (id SERIAL PRIMARY KEY)")
+        yield made
+
+
+def named(status):
+    return [issue.member for issue in status.issues if issue.code is IssueCode.CLOCK_WRONG]
+
+
+@contextlib.contextmanager
+def wrong(stage, clocks, member, seconds):
+    with clocks.ahead(member, seconds):
+        stage.wait(lambda now: named(now) == [member], f"the clock of {member} is named")
+        yield
+    stage.wait(lambda now: not named(now), "no clock is named")
+
+
+def primary_and_replica(stage):
+    primary = stage.healthy_primary()
+    stage.wait_equal(primary)
+    return primary, min(set(stage.sandbox.layout.names) - {primary})
+
+
+def assert_true_lag(stage, replica, commit):
+    def lag(status):
+        return next(row.mysql.lag_seconds or 0.0 for row in status.members if row.name == replica)
+
+    with as_root(stage, replica) as blocker:
+        blocker.execute("LOCK TABLES app.t READ")
+        began = time.monotonic()
+        commit()
+        shown = stage.wait(lambda now: lag(now) >= STANDS_SECONDS, "the lag shows", timeout=60)
+        assert lag(shown) <= time.monotonic() - began + 3
+
+
+@pytest.mark.parametrize("seconds", [-90, 90])
+def test_the_lag_of_a_replica_with_a_wrong_clock_is_true(stage, clocks, seconds):
+    _, replica = primary_and_replica(stage)
+    with wrong(stage, clocks, replica, seconds):
+        assert_true_lag(stage, replica, lambda: write(stage, "INSERT INTO app.t VALUES ()"))
+
+
+def test_the_lag_is_true_after_the_primarys_clock_was_wrong(stage, clocks):
+    primary, replica = primary_and_replica(stage)
+
+    def commit():
+        with wrong(stage, clocks, primary, -90):
+            write(stage, "INSERT INTO app.t VALUES ()")
+
+    assert_true_lag(stage, replica, commit)
+
+
+def test_a_current_replica_whose_clock_is_ahead_can_take_over(stage, clocks):
+    _, replica = primary_and_replica(stage)
+    with wrong(stage, clocks, replica, 90):
+        stage.wait(lambda now: len(now.issues) == 1, "only the clock is wrong")
+        with stage.writing() as writer:
+            assert stage.raftctl("check", "lag").returncode == 0
+            answer(stage, "switchover", "--to", replica, "--yes")
+            assert stage.status().primary == replica
+    stage.verify(writer)
+
+
+def test_a_pause_lasts_as_long_as_it_was_meant_to(stage, clocks):
+    leader = stage.wait_healthy().leader
+    answer(stage, "pause", "--for", "1h", "--yes")
+    with wrong(stage, clocks, leader, 7200):
+        assert clocks.answer_from_ahead(DAY, stage.sandbox.inventory, "history", "--since", "1h")
+        assert stage.status().paused
+        answer(stage, "pause", "--for", "5s", "--yes")
+    stage.wait(lambda now: now.paused is False, "the pause ends")
