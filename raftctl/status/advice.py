@@ -12,12 +12,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import MemberRole
+from raftctl.cluster.state import MemberRole, Phase
 from raftctl.planner.estimates import backlog_text
 from raftctl.status.catalogue import Loss, Topic, Wait
-from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
+from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
 
 STILL_SECONDS: Final = 15.0
+RECONNECT_SECONDS: Final = 4.0
 _LOGS: Final = "see `raftctl logs {member}`"
 _END_WITH_THE_BACKLOG: Final = (
     IssueCode.PRIMARY_NOT_WRITABLE,
@@ -70,7 +71,7 @@ FAILING: Final = (
     "says what else to do. If a plugin is missing, restart its mysqld"
 )
 FAILING_PRIMARY: Final = f"this does not end by waiting: remove the cause of the error; {_LOGS}"
-IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` says why"
+IDLE: Final = "it receives nothing now. If this lasts, `raftctl member rejoin {member}` retries, and says why"
 STILL: Final = "nothing has moved for {seconds:.0f} s, so do not wait: see `raftctl logs {member}`"
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
 
@@ -78,6 +79,8 @@ HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl
 APPLYING: Final = "wait: {member} has {left}"
 LONG_STATEMENT: Final = ". If that number stays, SHOW PROCESSLIST there shows the long statement, or what blocks it"
 CONNECTING: Final = "wait some seconds: raftctl is connecting {names} to the primary"
+JUST_BEGUN: Final = "look again in 5 s: this has only just begun, and replicas need a moment after a change of primary"
+FAILING_OVER: Final = "let the failover finish; `raftctl explain` says what it waits for"
 STARTING: Final = "let mysqld go on: crash recovery can take long, and a restart begins it again"
 START_WAITS: Final = "mysqld's start shows no progress: find out what it waits for before you restart it"
 
@@ -219,10 +222,19 @@ def _lost_members(issues: list[Issue], status: ClusterStatus) -> Problem | None:
         name = str(issue.member)
         steps.setdefault(_while_starting(lost[name]) or issue.code.entry.revive, []).append(name)
     revive = "; ".join(f"on {' and '.join(names)}, {step}" for step, names in steps.items())
+    if _fails_over_unaided(losses, status):
+        return Problem(causes, tuple(filter(follows, issues)), f"{FAILING_OVER}. Then, {revive}")
     silent = [zone.name for zone in status.zones if all(m in lost and not lost[m].via for m in zone.members)]
     if silent and any(row.via for row in status.members):
         revive = f"nothing answers in zone {' and '.join(silent)}, so check the power and network there. Then, {revive}"
     return Problem(causes, tuple(filter(follows, issues)), revive, _way_out(lost, losses, status))
+
+
+def _fails_over_unaided(losses: set[Loss], status: ClusterStatus) -> bool:
+    needs_help = losses & {Loss.QUORUM, Loss.SPARE_REPLICAS} or any(
+        issue.code in (IssueCode.HELD_BACK, IssueCode.DURABILITY_LOWERED) for issue in status.issues
+    )
+    return status.phase == Phase.FAILOVER and status.quorum.ok and not needs_help
 
 
 def _signs_of_loss(issues: list[Issue], status: ClusterStatus) -> tuple[Issue, ...]:
@@ -288,15 +300,21 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
             f"good, see `raftctl force-members {' '.join(row.name for row in answering)} --dry-run`"
         )
     if Loss.QUORUM in losses:
-        return "If the majority is lost for good, see `raftctl force-members --help`"
+        return (
+            "If they are only cut off, they may have a primary. If the majority is lost for good, see "
+            "`raftctl force-members --help`"
+        )
     if Loss.PRIMARY in losses and (Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes):
         return "If no failover follows and the primary is lost for good, see `raftctl force-members --help`"
     if Loss.PRIMARY in losses and status.primary and (status.pause or status.failover_automatic is False):
         return "No failover follows by itself: to promote a replica now, run `raftctl failover`"
     if Loss.PRIMARY in losses:
-        return "If no failover follows, run `raftctl failover`" if status.primary else logs
+        return "If no failover follows within a minute, run `raftctl failover`" if status.primary else logs
     if Loss.REQUIRED_REPLICAS in losses and IssueCode.ACKS_SHORT in codes:
-        return "To write with fewer copies until then, run `raftctl config set durability_policy=available`"
+        return (
+            "To write with fewer copies until then, and lose those writes if the primary is lost, run "
+            "`raftctl config set durability_policy=available`"
+        )
     if row := next((row for row in lost.values() if row.raft.state is None), None):
         remove = f"If {row.name} or its Raft log is lost for good, run `raftctl member remove {row.name}`"
         has_logs = any(one.via for one in lost.values())  # something on that host answers
@@ -314,8 +332,22 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
     quorum, entry = status.quorum, issue.code.entry
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
+    if issue.code is IssueCode.TWO_WRITABLE and (step := _fence_by_hand(status)):
+        return step
     instead = entry.waits_for and (_without_progress(issue, status) or _stands_still(issue, status))
     return (instead or _work_left(issue, status) or entry.advice).format(member=issue.member or "")
+
+
+def _fence_by_hand(status: ClusterStatus) -> str | None:
+    """Name the server that must become read-only, if a quorum says which one is the primary."""
+    writable = [row.name for row in status.members if row.mysql and row.mysql.writable]
+    if not status.quorum.ok or status.primary not in writable or status.group_mode == MULTI_PRIMARY:
+        return None
+    others = " and ".join(name for name in writable if name != status.primary)
+    return (
+        f"leave the primary {status.primary} alone. If raftctl has not made {others} read-only within 15 s, run "
+        f"SET GLOBAL super_read_only = ON on {others}, or stop mysqld there"
+    )
 
 
 def _while_starting(row: MemberRow) -> str | None:
@@ -341,7 +373,13 @@ def _work_left(issue: Issue, status: ClusterStatus) -> str | None:
             return text + (LONG_STATEMENT if mysql.backlog_seconds is None else "")
     if issue.code is IssueCode.ACKS_SHORT and (names := [row.name for row in rows if _is_connecting(row)]):
         return CONNECTING.format(names=" and ".join(names))
-    return None
+    return JUST_BEGUN if issue.code is IssueCode.ACKS_SHORT and _has_just_moved(status) else None
+
+
+def _has_just_moved(status: ClusterStatus) -> bool:
+    """Whether the primary was promoted, or has committed, within the last seconds."""
+    mysql = next((row.mysql for row in status.members if row.name == status.primary), None)
+    return mysql is not None and mysql.still_seconds is not None and mysql.still_seconds < RECONNECT_SECONDS
 
 
 def _is_connecting(row: MemberRow) -> bool:

@@ -187,8 +187,8 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.REPLICATION,),
         stops_writes=True,
         advice="start the missing replicas, and check the disks of the others. If they run but cannot connect to "
-        "{member}, run `raftctl failover`. To write without them, run `raftctl config set "
-        "durability_policy=available`",
+        "{member}, run `raftctl failover`. To write without them, at the risk of losing those writes, run "
+        "`raftctl config set durability_policy=available`",
         manual="A firewall may block the primary's MySQL port",
         follows=(Loss.REQUIRED_REPLICAS,),
         begun="writes wait for replicas",
@@ -201,8 +201,8 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         stops_writes=True,
-        advice="look at SHOW PROCESSLIST on {member}, and end what holds the writes up. Unless that is a lock or a "
-        "setting, raftctl replaces the primary within a minute, if automatic failover is on",
+        advice="look at SHOW PROCESSLIST on {member} (through its admin_port if logins hang), and end what holds the "
+        "writes up. Unless that is a lock or a setting, automatic failover begins within a minute",
         begun="no write finishes on the primary {member}",
         ended="writes finish again",
     )
@@ -213,8 +213,8 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         hinders_writes=True,
-        advice="look for a large commit on {member}, and an account change behind it. If you cannot wait, run "
-        "`raftctl failover --even-if-healthy`",
+        advice="let a large commit on {member} finish: a GRANT or ALTER USER that waits for it blocks all logins. If "
+        "you cannot wait, `raftctl failover --even-if-healthy` ends its sessions and promotes a replica",
         begun="the primary {member} is too busy to answer",
         ended="the primary answers again",
     )
@@ -651,7 +651,7 @@ class IssueCode(enum.StrEnum):
         meaning="mysqld has not answered raftctl for 5 s, but it works. raftctl waits while the work advances, and "
         "shows what it saw last",
         topics=(Topic.REPLICATION,),
-        advice="look for a large commit, an account change behind one, or too many running queries on {member}",
+        advice="look for a large commit, a GRANT that waits for one, or too many running queries on {member}",
         begun="{member} is too busy to answer",
         ended="{member} answers again",
     )

@@ -71,7 +71,7 @@ def _without_writable(status: ClusterStatus) -> Headline:
         return Headline(Writes.STOPPED, "The cluster is not bootstrapped")
     if status.quorum.ok and status.primary is None:
         return Headline(Writes.STOPPED, f"Writes have stopped: a {status.phase} is in progress")
-    if status.primary in silent:
+    if status.primary in silent or any(issue.code is IssueCode.PRIMARY_BUSY for issue in status.issues):
         return Headline(Writes.UNKNOWN, f"The primary {status.primary} does not answer")
     if silent and not status.quorum.ok:  # the primary that a minority names may have been replaced
         return Headline(Writes.UNKNOWN, "No member that answers is writable")
@@ -95,4 +95,6 @@ def cluster_activity(status: ClusterStatus) -> str:
         return _PHASES[status.phase]
     if status.pause or status.failover_automatic is False:
         return f"Watching {status.primary}. Automatic failover is {'paused' if status.pause else 'off'}."
-    return f"Watching {status.primary}. No change of primary is in progress."
+    if any(issue.member == status.primary and issue.code.entry.revive for issue in status.issues):
+        return f"Automatic failover is on. It begins once the members agree that {status.primary} has failed."
+    return f"Watching {status.primary}. Automatic failover is on; none is in progress."

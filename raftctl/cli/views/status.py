@@ -15,7 +15,7 @@ from raftctl.cli.views.render import Cell, Column, table
 from raftctl.client import wording
 from raftctl.client.wording import count
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.status.advice import problems
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Health, IssueCode, MemberRow, MySQLRow
 
@@ -265,6 +265,8 @@ def _state(row: MemberRow, status: ClusterStatus) -> Cell:
     state = wording.member_state(row, status)
     if state and row.mysql and row.mysql.relaxed:
         return Cell(f"{state} (no fsync)", "yellow")
+    if state is None and row.role == MemberRole.WITNESS:  # a narrow table has no column for the role
+        return Cell("witness")
     return _ABSENT if state is None else Cell(state, _STATE_STYLE.get(state, ""))
 
 

@@ -48,7 +48,7 @@ ONE_CAUSE = {
     "still connected": (SHRUNK | {"db3": "timed out"}, "member remove db3"),
     "witness": (without(healthy(data=("db1", "db2"), witnesses=("w1",)), "w1"), "member remove w1"),
     "primary": (without(ORPHANED, "db1"), "failover"),
-    "in a failover": (without(f.with_state(ORPHANED, primary="", phase=Phase.FAILOVER), "db1"), "logs db1"),
+    "in a failover": (without(f.with_state(ORPHANED, primary="", phase=Phase.FAILOVER), "db1"), "explain"),
     "last replica": (without(mysqlds(WITNESSED, db1=WAITS), "db3"), "config set durability_policy=available"),
     "lowered": (without(f.with_state(WITNESSED, required_acks=0, source_acks=0), "db3"), "member remove db3"),
     "primary and a mysqld": (without(in_state(WELL, "db3"), "db1"), FORCE),
@@ -115,6 +115,18 @@ def test_a_drained_member_is_no_part_of_another_loss():
     status = status_of(without(in_state(WITNESSED, "db3"), "w1"))
     rows = tuple(f.replace(row, drained_until="9999" if row.name == "db3" else None) for row in status.members)
     assert [problem.members for problem in problems(f.replace(status, members=rows))][:2] == ["w1", "db3"]
+
+
+@pytest.mark.parametrize(("still_seconds", "is_offered"), [(0.5, False), (20.0, True)])
+def test_less_durability_is_not_offered_in_the_first_seconds_after_a_promotion(still_seconds, is_offered):
+    answers = mysqlds(WELL, db1=WAITS)
+    first, *_ = problems(status_of(answers | {"db1": f.replace(answers["db1"], still_seconds=still_seconds)}))
+    assert (first.causes[0].code, bool(commands(first))) == ("acks-short", is_offered)
+
+
+def test_of_two_writable_members_the_one_to_fence_is_named():
+    first, *_ = problems(status_of(mysqlds(WELL, db3=f.primary_mysqld())))
+    assert re.findall(r"super_read_only = ON on (\w+)", first.step) == ["db3"]
 
 
 LONG = "to skip the wait, create skip-pre-start; " * 30
