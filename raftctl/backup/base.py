@@ -16,12 +16,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backup import server_settings, verification
-from raftctl.backup.aside import Aside, Progress
 from raftctl.backup.event_statuses import keep_list
 from raftctl.backup.link import Link
 from raftctl.backup.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
+from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Copy, Verification
 from raftctl.cluster.backups import Order, Outcome
@@ -123,7 +123,7 @@ def make_base(
 
 
 def _store_or_repair(
-    site: Site, link: Link, aside: Aside, base: Base, progress: Progress, *, is_repaired: bool
+    site: Site, link: Link, aside: ScratchServer, base: Base, progress: Progress, *, is_repaired: bool
 ) -> Base:
     """After damage, repair the repository, and store the copy again while it still exists."""
 
@@ -154,7 +154,7 @@ def _repair(site: Site, progress: Progress) -> None:
     site.repository.repair()
 
 
-def _store(site: Site, aside: Aside, base: Base, progress: Progress) -> Base:
+def _store(site: Site, aside: ScratchServer, base: Base, progress: Progress) -> Base:
     size = aside.size()
     progress("storing the copy", 0.0)
     with aside.tar(packs=True) as (tar, pipe):
@@ -181,7 +181,7 @@ def _is_known(order: Order | None, base: Base) -> bool:
     return summary is not None and (summary.last_backup or 0.0) >= base.finished and summary.complete_to >= base.at
 
 
-def _copy(site: Site, link: Link, aside: Aside, progress: Progress) -> tuple[str, ...]:
+def _copy(site: Site, link: Link, aside: ScratchServer, progress: Progress) -> tuple[str, ...]:
     """Return the options that the copy needs. Give up at once if the CLONE could harm the cluster."""
     with site.connect() as conn, ThreadPoolExecutor(1) as thread:
         committed = link.with_primary(PRIMARY_SECONDS).kept

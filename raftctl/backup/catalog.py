@@ -108,35 +108,35 @@ class Catalog:
         self._segments: dict[str, Segment] = {}
         self._bases: list[Base] = []
         self._copies: set[str] = set()
-        for one in stored:
-            self.add(one)
+        for item in stored:
+            self.add(item)
 
-    def add(self, one: AnyStored) -> None:
-        self.stored.append(one)
-        if isinstance(one, BackupHistory):
+    def add(self, item: AnyStored) -> None:
+        self.stored.append(item)
+        if isinstance(item, BackupHistory):
             # Of two members that began it at once, each has described its segments relative to its own start.
-            twin = self.histories.get(one.history, one)
-            self.histories[one.history] = max(twin, one, key=lambda it: (it.gtids.count(), it.began))
-        elif isinstance(one, Segment) and one.serial >= self._segments.get(one.name, one).serial:
-            self._segments[one.name] = one
-        elif isinstance(one, ServerSettings):
-            self.settings[one.name] = one
-        elif isinstance(one, Base):
-            self._bases.append(one)
-        elif isinstance(one, Copy):
-            self._copies.add(one.snapshot)
+            twin = self.histories.get(item.history, item)
+            self.histories[item.history] = max(twin, item, key=lambda it: (it.gtids.count(), it.began))
+        elif isinstance(item, Segment) and item.serial >= self._segments.get(item.name, item).serial:
+            self._segments[item.name] = item
+        elif isinstance(item, ServerSettings):
+            self.settings[item.name] = item
+        elif isinstance(item, Base):
+            self._bases.append(item)
+        elif isinstance(item, Copy):
+            self._copies.add(item.snapshot)
 
     # --- one history -----------------------------------------------------------------------------------
 
     def bases(self, history: str | None = None) -> list[Base]:
         """Return the base backups that were made in this history, or in any. The oldest comes first."""
-        found = (one for one in self._bases if history in (None, one.history) and one.copy in self._copies)
-        return sorted(found, key=lambda one: one.at)
+        found = (backup for backup in self._bases if history in (None, backup.history) and backup.copy in self._copies)
+        return sorted(found, key=lambda backup: backup.at)
 
     def segments(self, history: str) -> list[Segment]:
         """Return the history's own segments, in the order in which to replay them. Clocks do not decide that."""
-        found = [one for one in self._segments.values() if one.history == history]
-        return sorted(found, key=lambda one: (self.start_of(one).count(), one.to))
+        found = [segment for segment in self._segments.values() if segment.history == history]
+        return sorted(found, key=lambda segment: (self.start_of(segment).count(), segment.to))
 
     def grown(self, segment: Segment) -> Segment:
         """Return the newest snapshot of this segment. It begins with the same bytes."""
@@ -148,13 +148,17 @@ class Catalog:
     def began(self, segment: Segment) -> float:
         """Return the time up to which the archive was complete without this segment."""
         count = segment.before.count()
-        others = (one for one in self._segments.values() if one.history == segment.history and one.name != segment.name)
-        ends = [one.to for one in others if one.before.count() + one.gtids.count() <= count]
+        others = (
+            other
+            for other in self._segments.values()
+            if other.history == segment.history and other.name != segment.name
+        )
+        ends = [other.to for other in others if other.before.count() + other.gtids.count() <= count]
         return max((at for at in (self.histories[segment.history].began, *ends) if at <= segment.to), default=0.0)
 
     def archived(self, history: str) -> GTIDSet:
         """Return the transactions up to the archive's end, with those in its gaps."""
-        parts = (one.before | one.gtids for one in self._segments.values() if one.history == history)
+        parts = (segment.before | segment.gtids for segment in self._segments.values() if segment.history == history)
         return self.histories[history].gtids | GTIDSet.union_of(parts)
 
     def newest(self, history: str) -> GTIDSet:
@@ -162,17 +166,17 @@ class Catalog:
         return self.archived(history) | GTIDSet.union_of(base.gtids for base in self.bases(history))
 
     def complete_to(self, history: str) -> float:
-        ends = [one for one in self._segments.values() if one.history == history]
-        last = max(ends, key=lambda one: ((one.before | one.gtids).count(), one.to), default=None)
+        ends = [segment for segment in self._segments.values() if segment.history == history]
+        last = max(ends, key=lambda segment: ((segment.before | segment.gtids).count(), segment.to), default=None)
         return last.to if last else self.histories[history].began
 
     def pieces(self, history: str) -> list[Piece]:
         """Return all that this history may replay, in order. Pieces may overlap."""
         start = self.histories[history]
         inherited = self.pieces(start.parent) if start.parent in self.histories else []
-        found = [Piece(one.segment, one.gtids & start.gtids) for one in inherited]
+        found = [Piece(part.segment, part.gtids & start.gtids) for part in inherited]
         found += [Piece(segment, segment.gtids) for segment in self.segments(history)]
-        return [one for one in found if one.gtids]
+        return [part for part in found if part.gtids]
 
     def usable_bases(self, history: str) -> list[Base]:
         start = self.histories[history]
@@ -181,10 +185,12 @@ class Catalog:
 
     def route(self, history: str, gtids: GTIDSet, *, base_id: str = "") -> Route | None:
         """Return the shortest way to the state `gtids`, None if there is none. `base_id`: begin with this backup."""
-        bases = [one for one in self.usable_bases(history) if one.gtids <= gtids and one.copy.startswith(base_id)]
+        bases = [
+            backup for backup in self.usable_bases(history) if backup.gtids <= gtids and backup.copy.startswith(base_id)
+        ]
         if not bases:
             return None
-        base = max(reversed(bases), key=lambda one: one.gtids.count())
+        base = max(reversed(bases), key=lambda backup: backup.gtids.count())
         missing, pieces = gtids - base.gtids, []
         for piece in self.pieces(history):
             if needed := piece.gtids & missing:
@@ -196,7 +202,7 @@ class Catalog:
     def _settings_named(self, names: Collection[str], base: Base) -> dict[str, ServerSettings]:
         """Release 1.2.0 stored none. Its backups get the first time zone that their cluster has recorded since."""
         found = {name: self.settings[name] for name in names if name in self.settings}
-        later = (one.settings for name in self.of_same_cluster(base.history) for one in self.segments(name))
+        later = (segment.settings for name in self.of_same_cluster(base.history) for segment in self.segments(name))
         if "" in names and (first := next(filter(None, map(self.settings.get, later)), None)):
             found[""] = msgspec.structs.replace(first, options=())
         return found
@@ -206,7 +212,7 @@ class Catalog:
         starts = [(base.at, base.gtids) for base in self.bases(history)]
         if start.parent and self.route(history, start.gtids):
             # A wrong clock may have dated its start. It must not leave the time until then to its parent alone.
-            starts.insert(0, (min([start.began, *(one.to for one in segments)]), start.gtids))
+            starts.insert(0, (min([start.began, *(segment.to for segment in segments)]), start.gtids))
         found: list[Window] = []
         for first, gtids in starts:
             if found and gtids <= found[-1].gtids and found[-1].first <= first <= found[-1].last:
@@ -245,13 +251,17 @@ class Catalog:
     def verifications(self, history: str) -> list[Verification]:
         """Return those of the cluster that has this history. The oldest comes first."""
         own = self.of_same_cluster(history)
-        found = [one for one in self.stored if isinstance(one, Verification) and one.history in own]
-        return sorted(found, key=lambda one: (one.serial, one.at))
+        found = [item for item in self.stored if isinstance(item, Verification) and item.history in own]
+        return sorted(found, key=lambda verification: (verification.serial, verification.at))
 
     def last_outcome(self, base: Base) -> Outcome | None:
         """Return how the last restore from this base backup has ended, None if there was none."""
-        outcomes = (one.outcome for one in reversed(self.verifications(base.history)) if one.base == base.copy)
-        return next((one for one in outcomes if one is not Outcome.SKIPPED), None)
+        outcomes = (
+            verification.outcome
+            for verification in reversed(self.verifications(base.history))
+            if verification.base == base.copy
+        )
+        return next((outcome for outcome in outcomes if outcome is not Outcome.SKIPPED), None)
 
     def is_verified(self, base: Base) -> bool:
         outcome = self.last_outcome(base)
@@ -259,15 +269,17 @@ class Catalog:
 
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
-        bases, serial = [one for one in self.bases() if one.history in own], done[-1].serial if done else 0
-        passed = next((one for one in reversed(done) if one.outcome is Outcome.PASSED), None)
+        bases, serial = [backup for backup in self.bases() if backup.history in own], done[-1].serial if done else 0
+        passed = next((verification for verification in reversed(done) if verification.outcome is Outcome.PASSED), None)
         troubles = _open_troubles(done)
-        is_unfinished = any(one.verification > serial for one in bases)
-        tried = [one.at for one in bases if one.verification] + [one.compared_at for one in done if one.compared_at]
+        is_unfinished = any(backup.verification > serial for backup in bases)
+        tried = [backup.at for backup in bases if backup.verification] + [
+            verification.compared_at for verification in done if verification.compared_at
+        ]
         tried = [at for at in tried if at <= now + _FUTURE_SECONDS]
         since = max(tried, default=min(self.histories[name].began for name in own))
         due_at = schedule.next_after(since) if schedule else None
-        failures = [one for one in troubles if one.outcome.is_failure]
+        failures = [verification for verification in troubles if verification.outcome.is_failure]
         last = (failures or troubles)[-1] if troubles else None
         if _is_retried_at_once(troubles) and not is_unfinished:
             due_at = 0.0
@@ -286,15 +298,21 @@ class Catalog:
     def of_same_cluster(self, history: str) -> list[str]:
         """Return the histories of the cluster that has this one, the oldest first. Several clusters can have one name:
         a lost one and its successor, or production and a drill."""
-        ordered = sorted(self.histories.values(), key=lambda one: one.began)
+        ordered = sorted(self.histories.values(), key=lambda record: record.began)
 
-        def cluster_of(one: BackupHistory) -> tuple[str, int]:
-            if not one.founded and (parent := self.histories.get(one.parent)) and parent.cluster_id == one.cluster_id:
+        def cluster_of(record: BackupHistory) -> tuple[str, int]:
+            if (
+                not record.founded
+                and (parent := self.histories.get(record.parent))
+                and parent.cluster_id == record.cluster_id
+            ):
                 return cluster_of(parent)
-            return one.cluster_id, one.founded or next(it.founded for it in ordered if it.cluster_id == one.cluster_id)
+            return record.cluster_id, record.founded or next(
+                it.founded for it in ordered if it.cluster_id == record.cluster_id
+            )
 
         own = cluster_of(self.histories[history]) if history in self.histories else None
-        return [one.history for one in ordered if cluster_of(one) == own]
+        return [record.history for record in ordered if cluster_of(record) == own]
 
     def life(self, history: str) -> tuple[float, float]:
         """Return when the cluster with this history first and last wrote to the repository."""
@@ -317,9 +335,9 @@ class Catalog:
         One that another has outlived does not count: it was a restore that was cancelled. Between several clusters,
         this is only a guess: see `latest.py`."""
 
-        def rank(one: BackupHistory) -> tuple[float, int]:
-            began, depth = rank(self.histories[one.parent]) if one.parent in self.histories else (one.began, 0)
-            return max(began, one.began), depth + 1
+        def rank(record: BackupHistory) -> tuple[float, int]:
+            began, depth = rank(self.histories[record.parent]) if record.parent in self.histories else (record.began, 0)
+            return max(began, record.began), depth + 1
 
         names = self.histories if among is None else among
         ends = {name: max(self.histories[name].began, self.complete_to(name)) for name in names}
@@ -332,14 +350,14 @@ class Catalog:
         Raises ForeignRepository: an empty cluster must not bury the backups from which it is to be restored."""
         assert order.executed is not None
         lineage = order.lineage
-        own = [one for one in self.histories.values() if lineage.continues(one.lineage)]
+        own = [record for record in self.histories.values() if lineage.continues(record.lineage)]
         if not own:
             if not self._admits(lineage, order.required):
                 raise ForeignRepository
             return self._after_loss(order) or BackupHistory.new(lineage, order.epoch, order.kept, began=now)
-        last = max(own, key=lambda one: (one.epoch, one.began))
+        last = max(own, key=lambda record: (record.epoch, record.began))
         # Of its own epoch, another member may have stored more than this report shows.
-        if all(one.gtids <= order.executed for one in self._of(last.history) if one.epoch < order.epoch):
+        if all(item.gtids <= order.executed for item in self._of(last.history) if item.epoch < order.epoch):
             return last
         return self._child(last.history, order, order.executed)
 
@@ -352,10 +370,10 @@ class Catalog:
 
     def _after_loss(self, order: Order) -> BackupHistory | None:
         """Only what the primary had at its promotion is the parent's: it may have used lost numbers again since."""
-        own = [name for name, one in self.histories.items() if order.lineage.is_same_cluster(one.lineage)]
+        own = [name for name, record in self.histories.items() if order.lineage.is_same_cluster(record.lineage)]
         if (parent := self.current(own)) is None or not set(own) <= set(self.of_same_cluster(parent.history)):
             return None
-        epoch = max(one.epoch for one in self._of(parent.history))
+        epoch = max(item.epoch for item in self._of(parent.history))
         later = [gtids for since, gtids in order.survived.items() if since > epoch]
         survived = functools.reduce(GTIDSet.__and__, later) if later else None
         return self._child(parent.history, order, survived) if survived else None
@@ -365,7 +383,7 @@ class Catalog:
         current = self.current()
         if current is None or not self.bases():
             return True
-        if any(lineage.is_same_cluster(one.lineage) for one in self.histories.values()):
+        if any(lineage.is_same_cluster(record.lineage) for record in self.histories.values()):
             return True
         newest = self.newest(current.history)
         return bool(newest) and newest <= founded_with  # raftctl was installed again on the same data
@@ -375,8 +393,8 @@ class Catalog:
     def superseded(self, history: str) -> list[Segment]:
         """The last but one stays, for a reader that listed the snapshots just before the last one came."""
         own = self.of_same_cluster(history)
-        segments = (one for one in self.stored if isinstance(one, Segment) and one.history in own)
-        return [one for one in segments if one.serial + 1 < self.grown(one).serial]
+        segments = (item for item in self.stored if isinstance(item, Segment) and item.history in own)
+        return [segment for segment in segments if segment.serial + 1 < self.grown(segment).serial]
 
     def expired(self, history: str, *, now: float, keep_seconds: float) -> list[AnyStored]:
         """Return what no restore to a time within `keep_seconds` needs. `history` is the cluster's own.
@@ -388,23 +406,23 @@ class Catalog:
         now = min(now, self.complete_to(history))
         spared = self._spared(history, now=now, keep_seconds=keep_seconds)
         cutoffs = {name: -math.inf if name in spared else now - keep_seconds for name in self.histories}
-        needed = [one for name, cutoff in cutoffs.items() for one in self._needed(name, cutoff)]
+        needed = [item for name, cutoff in cutoffs.items() for item in self._needed(name, cutoff)]
         passed = [it.serial for it in self.verifications(history) if it.compared_at and it.outcome is Outcome.PASSED]
-        kept = {one.copy if isinstance(one, Base) else one.name for one in needed}
+        kept = {item.copy if isinstance(item, Base) else item.name for item in needed}
         claimed = {base.copy: base for base in self.bases()}
 
-        def is_expired(one: AnyStored) -> bool:
-            if isinstance(one, Copy):
-                base = claimed.get(one.snapshot)
-                return is_expired(base) if base else one.at < now - _UNCLAIMED_SECONDS
-            if isinstance(one, BackupHistory | ServerSettings) or one.history not in self.histories.keys() - spared:
+        def is_expired(item: AnyStored) -> bool:
+            if isinstance(item, Copy):
+                base = claimed.get(item.snapshot)
+                return is_expired(base) if base else item.at < now - _UNCLAIMED_SECONDS
+            if isinstance(item, BackupHistory | ServerSettings) or item.history not in self.histories.keys() - spared:
                 return False
-            if isinstance(one, Verification):
-                return one.at < now - keep_seconds and one.base not in kept and one.serial < max(passed, default=0)
-            if isinstance(one, Base):
-                return one.copy not in kept
-            grown = self.grown(one)
-            return one.name not in kept or one.serial + (grown.to > now - 3600) < grown.serial
+            if isinstance(item, Verification):
+                return item.at < now - keep_seconds and item.base not in kept and item.serial < max(passed, default=0)
+            if isinstance(item, Base):
+                return item.copy not in kept
+            grown = self.grown(item)
+            return item.name not in kept or item.serial + (grown.to > now - 3600) < grown.serial
 
         return list(filter(is_expired, self.stored))
 
@@ -416,8 +434,8 @@ class Catalog:
 
         def is_over(other: str) -> bool:
             ended = self.life(other)[1]
-            segments = [one for name in self.of_same_cluster(other) for one in self.segments(name)]
-            keep = max(segments, key=lambda one: one.to).keep if segments else 0.0
+            segments = [segment for name in self.of_same_cluster(other) for segment in self.segments(name)]
+            keep = max(segments, key=lambda segment: segment.to).keep if segments else 0.0
             is_related = ended <= self.life(history)[0] or history in self.sources(other)
             return is_related and ended < now - max(keep, keep_seconds)
 
@@ -430,7 +448,7 @@ class Catalog:
         anchor = next((base for base in reversed(bases) if base.at <= cutoff), None)
         if anchor is not None:
             yield from (base for base in bases if base.at >= anchor.at or not base.gtids <= anchor.gtids)
-            yield from (one for one in segments if one.to >= anchor.at or not one.gtids <= anchor.gtids)
+            yield from (segment for segment in segments if segment.to >= anchor.at or not segment.gtids <= anchor.gtids)
             return
         yield from bases
         yield from segments

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from raftctl.backup import restore
 from raftctl.backup.archiver import Archiver
-from raftctl.backup.aside import SERVER_STALL_SECONDS, Aside, Progress
 from raftctl.backup.catalog import ForeignRepository, Route
 from raftctl.backup.event_statuses import Events, events_at
 from raftctl.backup.job_clock import cluster_time, remembered_boot
@@ -28,6 +27,7 @@ from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restore_point import Plan
+from raftctl.backup.scratch_server import SERVER_STALL_SECONDS, Progress, ScratchServer
 from raftctl.backup.side_server import installed_version
 from raftctl.backup.site import Site
 from raftctl.backup.stored import BackupHistory
@@ -72,7 +72,7 @@ class CheckFit(Job[None], frozen=True, kw_only=True):
 
     def run(self, site: Site, progress: Progress) -> None:
         progress("checking the version and the free space", None)
-        aside, base = Aside(Path(site.settings.work_dir, f"raftctl-{_NAME}"), site.mysqld), self.route.base
+        aside, base = ScratchServer(Path(site.settings.work_dir, f"raftctl-{_NAME}"), site.mysqld), self.route.base
         if not aside.directory.exists():  # else `build` checks, once the earlier copy has made room
             restore.require_fit(self.route, site.mysqld, aside.directory)
         with site.connect() as conn:
@@ -107,7 +107,7 @@ def _layout(options: tuple[str, ...]) -> dict[str, str]:
     """Return the settings that no data directory can change. The names of the system tablespace's files may differ."""
     fixed = r"--loose-(lower_case_table_names|innodb_page_size|innodb_data_file_path)=(.*)"
     found = filter(None, (re.fullmatch(fixed, option) for option in options))
-    return {one[1]: re.sub(r"(^|;)[^:;]*:|:max:.*", r"\1", one[2].lower()) for one in found}
+    return {match[1]: re.sub(r"(^|;)[^:;]*:|:max:.*", r"\1", match[2].lower()) for match in found}
 
 
 def _require_room_for(conn: Connection, size: int) -> None:
@@ -136,7 +136,9 @@ class JudgeArchive(Job[ArchiveVerdict], frozen=True, kw_only=True):
         except ForeignRepository:
             return ArchiveVerdict(is_foreign=True)
         if not history.snapshot:
-            own = [name for name, one in catalog.histories.items() if self.order.lineage.is_same_cluster(one.lineage)]
+            own = [
+                name for name, record in catalog.histories.items() if self.order.lineage.is_same_cluster(record.lineage)
+            ]
             return ArchiveVerdict(has_gap=True, history=history.parent or (own[0] if len(own) == 1 else ""))
         return ArchiveVerdict(has_gap=catalog.summary(history.history).reaches_back is None, history=history.history)
 
@@ -209,7 +211,7 @@ def _rehearse(site: Site, donor: Source) -> None:
 
 
 @contextlib.contextmanager
-def _donor(site: Site, aside: Aside, route: Route) -> Iterator[tuple[Connection, Source]]:
+def _donor(site: Site, aside: ScratchServer, route: Route) -> Iterator[tuple[Connection, Source]]:
     """Run a mysqld on the copy, and give raftctl's account there the password of today."""
     with site.connect() as conn, socket.create_server((_LOOPBACK, 0)) as free:
         port, options = free.getsockname()[1], restoring.donor_options(conn)

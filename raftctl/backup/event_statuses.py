@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.aside import Aside
 from raftctl.backup.catalog import Route
+from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.site import Site
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
@@ -38,7 +38,7 @@ class Events(msgspec.Struct, frozen=True):
     undecided: tuple[str, ...]
 
 
-def keep_list(site: Site, aside: Aside) -> None:
+def keep_list(site: Site, aside: ScratchServer) -> None:
     """Put the controller's list into the copy for a base backup. Raises OSError and MySQLError.
 
     The list is a few seconds old, and the archive lacks an event that was created just before it began. So wait."""
@@ -54,7 +54,7 @@ def keep_list(site: Site, aside: Aside) -> None:
         file.write(to_json(known))
 
 
-def events_at(site: Site, route: Route, time: float, aside: Aside, conn: Connection) -> Events:
+def events_at(site: Site, route: Route, time: float, aside: ScratchServer, conn: Connection) -> Events:
     """`conn` is a session on the restored copy, which has the state of `time`. Raises RaftctlError and OSError."""
     try:
         known: EventList = from_json(aside.read(aside.data / FILE), EventList)
@@ -85,10 +85,10 @@ def _newest_first(site: Site, history: str, gtids: GTIDSet) -> Iterator[EventCha
     for segment, wanted in reversed(pieces):
         changes = []
         for file in site.repository.fetch([segment]):
-            for one in transactions(file):
-                file.seek(one.offset)
-                size = one.end - one.offset - 4 * has_checksums(one.description)
-                if has(wanted, one.gtid) and (change := _change(file.read(min(size, _START_BYTES)))):
+            for transaction in transactions(file):
+                file.seek(transaction.offset)
+                size = transaction.end - transaction.offset - 4 * has_checksums(transaction.description)
+                if has(wanted, transaction.gtid) and (change := _change(file.read(min(size, _START_BYTES)))):
                     changes.append(change)
         yield from reversed(changes)
 

@@ -19,9 +19,9 @@ OVERDUE_SECONDS: Final = 3 * 86400.0
 _PILE: Final = 500  # snapshots. Fewer may be left from before an outage, and cost little
 
 
-def date_of(one: AnyStored) -> float:
+def date_of(item: AnyStored) -> float:
     """What has no date is neither old nor in the future."""
-    return max(one.to, one.last) if isinstance(one, Segment) else getattr(one, "at", math.nan)
+    return max(item.to, item.last) if isinstance(item, Segment) else getattr(item, "at", math.nan)
 
 
 def removable(
@@ -33,9 +33,9 @@ def removable(
     keep, now = settings.keep_seconds, min(now, catalog.complete_to(history))  # this machine's clock may be ahead
     cutoff = now - keep - min(1.5 * settings.schedule.period_seconds, keep)
     expired = catalog.expired(history, now=now, keep_seconds=keep)
-    young = (one for one in expired if isinstance(one, Segment) and date_of(one) >= cutoff)
-    replaced = [one for one in young if one.sha256 and one.serial < catalog.grown(one).serial]
-    return [one for one in expired if date_of(one) < cutoff], replaced
+    young = (item for item in expired if isinstance(item, Segment) and date_of(item) >= cutoff)
+    replaced = [segment for segment in young if segment.sha256 and segment.serial < catalog.grown(segment).serial]
+    return [item for item in expired if date_of(item) < cutoff], replaced
 
 
 def removable_of_all(catalog: Catalog, settings: BackupSettings, now: float) -> tuple[list[AnyStored], list[Segment]]:
@@ -44,34 +44,34 @@ def removable_of_all(catalog: Catalog, settings: BackupSettings, now: float) -> 
     old: dict[str, AnyStored] = {}
     replaced: dict[str, Segment] = {}
     for current in filter(None, map(catalog.current, clusters)):
-        asked = [one.keep for one in catalog.segments(current.history)[-1:] if len(clusters) > 1]
+        asked = [segment.keep for segment in catalog.segments(current.history)[-1:] if len(clusters) > 1]
         its = replace(settings, keep_seconds=max([settings.keep_seconds, *asked]))
         its_old, its_replaced = removable(catalog, current.history, its, now)
-        old |= {one.snapshot: one for one in its_old}
-        replaced |= {one.snapshot: one for one in its_replaced}
-    return list(old.values()), [one for one in replaced.values() if one.snapshot not in old]
+        old |= {item.snapshot: item for item in its_old}
+        replaced |= {item.snapshot: item for item in its_replaced}
+    return list(old.values()), [item for item in replaced.values() if item.snapshot not in old]
 
 
 def contains(newest: Segment, content: IO[bytes], earlier: Iterable[Segment]) -> Iterator[Segment]:
     """Yield those of `earlier` whose bytes begin `content`, and whose place in a restore `newest` can take."""
     digest, position = hashlib.sha256(), content.seek(0)
-    for one in sorted(earlier, key=lambda one: one.bytes):
-        while position < one.bytes and (data := content.read(min(one.bytes - position, 1 << 20))):
+    for segment in sorted(earlier, key=lambda segment: segment.bytes):
+        while position < segment.bytes and (data := content.read(min(segment.bytes - position, 1 << 20))):
             digest.update(data)
             position += len(data)
         if (
-            one.sha256 == digest.hexdigest()
-            and (one.history, one.before, one.settings) == (newest.history, newest.before, newest.settings)
-            and one.gtids <= newest.gtids
-            and one.bytes <= newest.bytes
-            and date_of(one) <= date_of(newest)
+            segment.sha256 == digest.hexdigest()
+            and (segment.history, segment.before, segment.settings) == (newest.history, newest.before, newest.settings)
+            and segment.gtids <= newest.gtids
+            and segment.bytes <= newest.bytes
+            and date_of(segment) <= date_of(newest)
         ):
-            yield one
+            yield segment
 
 
 def is_overdue(catalog: Catalog, history: str, settings: BackupSettings, now: float) -> bool:
     """Whether any expiry in the last days would have removed a base backup, or a pile of snapshots."""
     then = now - OVERDUE_SECONDS
     old, replaced = removable(catalog, history, settings, then)
-    has_old_base = any(isinstance(one, Base) for one in old)
-    return has_old_base or sum(date_of(one) < then for one in (*old, *replaced)) >= _PILE
+    has_old_base = any(isinstance(item, Base) for item in old)
+    return has_old_base or sum(date_of(item) < then for item in (*old, *replaced)) >= _PILE

@@ -10,12 +10,12 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.aside import Progress
 from raftctl.backup.expiry import contains, date_of, removable_of_all
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import require_room
 from raftctl.backup.repository import LOCK_SECONDS
 from raftctl.backup.restic import RepositoryError
+from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import AnyStored, Segment
 from raftctl.errors import RefusedError
@@ -38,10 +38,10 @@ class PlanExpiry(Job[Expiry], frozen=True, kw_only=True):
             text = f"the repository has no backups of {site.settings.cluster}"
             raise RefusedError(text, reason="no-archive", hint="check the repository's address")
         unwanted, replaced = removable_of_all(catalog, site.settings, now)
-        suspects = {one.snapshot for one in catalog.stored if date_of(one) > now + _CLOCK_SECONDS}
+        suspects = {item.snapshot for item in catalog.stored if date_of(item) > now + _CLOCK_SECONDS}
         by_name = collections.defaultdict(list)
-        for one in replaced:
-            by_name[one.name].append(one)
+        for segment in replaced:
+            by_name[segment.name].append(segment)
         for done, earlier in enumerate(by_name.values()):
             progress("comparing the archive's snapshots", done / len(by_name))
             proven = _proven(site, newest := catalog.grown(earlier[0]), earlier)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from raftctl.backup.aside import Progress
 from raftctl.backup.jobs import Job
+from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.errors import RaftctlError
 from raftctl.member_files.backup import MYSQL_FILES

@@ -9,9 +9,9 @@ from typing import Generic, TypeVar
 import msgspec
 
 from raftctl.backup import base, maintenance, verification
-from raftctl.backup.aside import Progress
 from raftctl.backup.link import Link
 from raftctl.backup.restore_point import Plan, Target, plan_restore
+from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Verification
 from raftctl.cluster.backups import Duty

@@ -15,7 +15,7 @@ def candidates(catalog: Catalog, own: str = "") -> list[str]:
 
     `own`: a history of the cluster that asks. It gets its own, unless it is a copy of a cluster that went on too."""
     clusters = {tuple(catalog.of_same_cluster(name)) for name in catalog.histories}
-    lives = {one.history: catalog.life(one.history) for one in filter(None, map(catalog.current, clusters))}
+    lives = {record.history: catalog.life(record.history) for record in filter(None, map(catalog.current, clusters))}
     mine = lives.keys() & catalog.of_same_cluster(own)
 
     def replaces(other: str, name: str) -> bool:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import Catalog
 from raftctl.backup.link import Link
 from raftctl.backup.restic import RepositoryError
+from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base
 from raftctl.errors import RefusedError
@@ -38,7 +38,7 @@ def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: boo
     progress("maintaining the repository", None)
     catalog, history = own_history(site, link)
     expired = catalog.expired(history, now=link.now(), keep_seconds=site.settings.keep_seconds)
-    if only_for_a_base and not any(isinstance(one, Base) for one in expired):
+    if only_for_a_base and not any(isinstance(item, Base) for item in expired):
         return
     link.tell(is_maintaining=True)
     try:

@@ -78,7 +78,7 @@ class Repository:
             "read", "--no-lock", "snapshots", "--json", f"--tag={self._own}", f"--tag={self._notes}"
         )
         snapshots: list[_Snapshot] | None = from_json(output, list[_Snapshot] | None)
-        stored = [from_tags(one.id, one.tags) for one in snapshots or ()]
+        stored = [from_tags(listed.id, listed.tags) for listed in snapshots or ()]
         return Catalog(filter(None, stored), is_whole=all(stored) and not _SKIPPED.search(self.restic.warnings))
 
     # --- writing ---------------------------------------------------------------------------------------
@@ -95,12 +95,14 @@ class Repository:
             output = self._despite_locks(store, LOCK_SECONDS, tick)
         snapshot = msgspec.json.decode(output.splitlines()[-1])["snapshot_id"]
         if isinstance(stored, Copy) and len(snapshot) < 64:  # restic 0.14 shortens it
-            snapshot = next(one.snapshot for one in self.catalog().stored if one.snapshot.startswith(snapshot))
+            snapshot = next(item.snapshot for item in self.catalog().stored if item.snapshot.startswith(snapshot))
         return msgspec.structs.replace(stored, snapshot=snapshot)
 
     def forget(self, unwanted: Sequence[AnyStored], *, patience_seconds: float) -> None:
         for at in range(0, len(unwanted), _AT_ONCE):
-            self._maintain("clean", patience_seconds, "forget", *(one.snapshot for one in unwanted[at : at + _AT_ONCE]))
+            self._maintain(
+                "clean", patience_seconds, "forget", *(item.snapshot for item in unwanted[at : at + _AT_ONCE])
+            )
 
     def prune(self, *, patience_seconds: float) -> None:
         """Free the space of forgotten snapshots, and check that all that the others need exists."""
@@ -193,20 +195,20 @@ class Repository:
         trees = tuple(re.findall(rf"error for tree (\w+):\n.*{_UNINDEXED}", self._check(lambda: None)))
         output = self.restic.run("read", "--no-lock", "snapshots", "--json")
         snapshots: list[_Snapshot] = from_json(output, list[_Snapshot])
-        broken = {one.id for one in snapshots if one.tree.startswith(trees)}
+        broken = {listed.id for listed in snapshots if listed.tree.startswith(trees)}
         whole = [base for base in catalog.bases() if base.copy not in broken]
         # The base backup of a drill does not replace that of production.
         clusters = map(catalog.of_same_cluster, latest.candidates(catalog))
         newest = (max((base.at for base in whole if base.history in own), default=0.0) for own in clusters)
         whole_at = min(newest, default=0.0)
         lost: list[AnyStored] = []
-        for one in (one for one in catalog.stored if one.snapshot in broken):
-            if not isinstance(one, Copy | Segment):  # its tags say all
-                self.put(msgspec.structs.replace(one, snapshot=""))  # type: ignore[type-var]
-            elif (one.at if isinstance(one, Copy) else one.to) >= whole_at:
+        for item in (item for item in catalog.stored if item.snapshot in broken):
+            if not isinstance(item, Copy | Segment):  # its tags say all
+                self.put(msgspec.structs.replace(item, snapshot=""))  # type: ignore[type-var]
+            elif (item.at if isinstance(item, Copy) else item.to) >= whole_at:
                 continue
-            logger.warning("the snapshot %s has lost data, and is removed", one.snapshot[:8])
-            lost.append(one)
+            logger.warning("the snapshot %s has lost data, and is removed", item.snapshot[:8])
+            lost.append(item)
         self.forget(lost, patience_seconds=patience_seconds)
 
     # --- reading ---------------------------------------------------------------------------------------
@@ -271,11 +273,11 @@ class Repository:
         with contextlib.ExitStack() as stack:
             under_way: collections.deque[tuple[contextlib.ExitStack, IO[bytes], Child]] = collections.deque()
             for at, segment in enumerate(segments):
-                for one in segments[at + len(under_way) : at + 2]:
-                    require_room(self._scratch, one.bytes)
+                for coming in segments[at + len(under_way) : at + 2]:
+                    require_room(self._scratch, coming.bytes)
                     its = stack.enter_context(contextlib.ExitStack())
                     file = its.enter_context(tempfile.TemporaryFile(dir=self._scratch))
-                    under_way.append((its, file, its.enter_context(self._start_reading(one, file, "--no-lock"))))
+                    under_way.append((its, file, its.enter_context(self._start_reading(coming, file, "--no-lock"))))
                 its, ready, child = under_way.popleft()
                 with its:
                     self._complete(segment, ready, child, tick)

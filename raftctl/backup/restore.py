@@ -14,13 +14,13 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.aside import Aside, Mysqld, Progress
 from raftctl.backup.catalog import Catalog, Piece, Route
-from raftctl.backup.doubts import doubts, earlier_routes
 from raftctl.backup.programs import Stream, require_room
+from raftctl.backup.replay_risks import earlier_routes, replay_risks
 from raftctl.backup.repository import Repository
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.restore_point import doubtful
+from raftctl.backup.scratch_server import Mysqld, Progress, ScratchServer
 from raftctl.backup.server_settings import zone_values
 from raftctl.backup.stored import ServerSettings
 from raftctl.cluster.gtid import GTIDSet
@@ -83,17 +83,17 @@ def require_readable(conn: Connection, route: Route, progress: Progress) -> None
         raise UnreadableTables(route, tables)
 
 
-def is_unfinished(aside: Aside) -> bool:
+def is_unfinished(aside: ScratchServer) -> bool:
     """Whether an interrupted `build` has left this directory."""
     return aside.read(aside.directory / _MARK) == b"{}"
 
 
-def is_built(aside: Aside, route: Route) -> bool:
+def is_built(aside: ScratchServer, route: Route) -> bool:
     """Whether `build` has proven the copy in this directory."""
     return aside.read(aside.directory / _MARK) == _proof(route)
 
 
-def mark(aside: Aside, proven: Route | None) -> None:
+def mark(aside: ScratchServer, proven: Route | None) -> None:
     """Record what the copy has, or that it is unfinished."""
     with aside.new_file(aside.directory / _MARK) as file:
         file.write(_proof(proven) if proven else b"{}")
@@ -119,7 +119,7 @@ class Built(msgspec.Struct, frozen=True):
 def build(
     repository: Repository,
     route: Route,
-    aside: Aside,
+    aside: ScratchServer,
     progress: Progress,
     *,
     options: Sequence[str] = (),
@@ -147,13 +147,18 @@ def build(
 def _instead_of(catalog: Catalog, route: Route, error: RepositoryError) -> Route:
     if (earlier := next(earlier_routes(catalog, route), None)) is None:
         raise error
-    if found := [one.text for one in doubts(catalog, earlier, route.base.at)]:
+    if found := [warning.text for warning in replay_risks(catalog, earlier, route.base.at)]:
         raise doubtful(earlier, [error, *found])
     return earlier
 
 
 def advance(
-    repository: Repository, route: Route, aside: Aside, progress: Progress, *, then: Callable[[Connection], object]
+    repository: Repository,
+    route: Route,
+    aside: ScratchServer,
+    progress: Progress,
+    *,
+    then: Callable[[Connection], object],
 ) -> bool:
     """Like `build`, but only replay the rest onto a proven copy of an earlier point. Return False if there is none."""
     try:
@@ -171,7 +176,7 @@ def advance(
 def _replay_all(
     repository: Repository,
     route: Route,
-    aside: Aside,
+    aside: ScratchServer,
     progress: Progress,
     *,
     options: Sequence[str] = (),
@@ -184,7 +189,7 @@ def _replay_all(
     base backup."""
     state, what = (route.base.gtids, "the base backup") if built is None else (built, "the earlier copy")
     pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - state)]
-    stages = [(name, list(part)) for name, part in itertools.groupby(pieces, lambda one: one.segment.settings)]
+    stages = [(name, list(part)) for name, part in itertools.groupby(pieces, lambda part: part.segment.settings)]
     unsure = set()
     for name, part in stages or [(route.base.settings, [])]:
         progress("starting a server on the copy", None)
@@ -227,7 +232,7 @@ def options_at(route: Route, name: str | None = None) -> list[str]:
 
 @contextlib.contextmanager
 def _in_its_zone(
-    aside: Aside, settings: ServerSettings | None, options: Sequence[str]
+    aside: ScratchServer, settings: ServerSettings | None, options: Sequence[str]
 ) -> Iterator[tuple[Connection, bool]]:
     """Run the copy's mysqld. Yield a session, and whether it converts times as the cluster did."""
     values = zone_values(aside, settings)
@@ -240,7 +245,9 @@ def _in_its_zone(
                 return
 
 
-def _unpack(repository: Repository, route: Route, aside: Aside, progress: Progress, options: Sequence[str]) -> None:
+def _unpack(
+    repository: Repository, route: Route, aside: ScratchServer, progress: Progress, options: Sequence[str]
+) -> None:
     def tick(done: float) -> None:
         require_room(aside.directory)
         progress("fetching the base backup", done)
@@ -280,7 +287,7 @@ def _replay_options(route: Route) -> list[str]:
 
 
 def _replay(
-    repository: Repository, pieces: Sequence[Piece], aside: Aside, conn: Connection, progress: Progress
+    repository: Repository, pieces: Sequence[Piece], aside: ScratchServer, conn: Connection, progress: Progress
 ) -> None:
     """Give each piece to MySQL's parallel applier, as a relay log with nothing else in it."""
     assert aside.server is not None

@@ -11,7 +11,7 @@ import msgspec
 from raftctl.backup import latest
 from raftctl.backup.catalog import Catalog, Route, timestamp
 from raftctl.backup.commit_times import corrections, dated, state_at
-from raftctl.backup.doubts import doubts
+from raftctl.backup.replay_risks import replay_risks
 from raftctl.backup.repository import Repository
 from raftctl.backup.stored import Segment
 from raftctl.cluster.gtid import GTIDSet
@@ -82,13 +82,15 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         history, gtids = histories[0], catalog.newest(histories[0])
         time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
     if route := catalog.route(history, gtids, base_id=target.base):
-        found = list(doubts(catalog, route, time))
+        found = list(replay_risks(catalog, route, time))
         can_do_better = target.is_present and history == target.own  # the cluster still has the rows
-        if not target.base and any(one.is_certain or can_do_better for one in found):
+        if not target.base and any(warning.is_certain or can_do_better for warning in found):
             better = "run `raftctl backup create` first. " * can_do_better
-            raise doubtful(route, [one.text for one in found], better)
+            raise doubtful(route, [warning.text for warning in found], better)
         left_out = catalog.newest(history) - gtids
-        texts = [one.text for one in found] + ([] if target.time is None else corrections(catalog, history, time))
+        texts = [warning.text for warning in found] + (
+            [] if target.time is None else corrections(catalog, history, time)
+        )
         return Plan(route=route, time=time, left_out=left_out, doubts=tuple(texts))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
         text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
@@ -104,14 +106,17 @@ def doubtful(route: Route, causes: Sequence[str | Exception], better: str = "") 
 
 
 def _reach(catalog: Catalog) -> list[str]:
-    windows = sorted((one for name in catalog.histories for one in catalog.windows(name)), key=lambda one: one.first)
+    windows = sorted(
+        (span for name in catalog.histories for span in catalog.windows(name)), key=lambda span: span.first
+    )
     return [
-        f"history {one.history} reaches from {timestamp(one.first)} to {timestamp(one.last)}" for one in windows[-5:]
+        f"history {span.history} reaches from {timestamp(span.first)} to {timestamp(span.last)}"
+        for span in windows[-5:]
     ]
 
 
 def _at(repository: Repository, catalog: Catalog, histories: Sequence[str], time: float) -> tuple[str, GTIDSet]:
-    windows = {name: one for name in histories for one in catalog.windows(name) if one.first <= time <= one.last}
+    windows = {name: span for name in histories for span in catalog.windows(name) if span.first <= time <= span.last}
     if not windows:
         text = f"{timestamp(time)} is outside of what can be restored"
         raise RefusedError(
@@ -124,8 +129,10 @@ def _at(repository: Repository, catalog: Catalog, histories: Sequence[str], time
         raise RefusedError(text, reason="ambiguous", causes=_reach(catalog), hint="choose one with --history")
     ((history, window),) = windows.items()
     # Go on until a later commit shows: a primary that was being replaced may have called its segment complete too soon.
-    reachable = [one for one in catalog.segments(history) if one.gtids and catalog.start_of(one) <= window.gtids]
-    later = [one for one in reachable if max(one.to, one.last) >= time]
+    reachable = [
+        segment for segment in catalog.segments(history) if segment.gtids and catalog.start_of(segment) <= window.gtids
+    ]
+    later = [segment for segment in reachable if max(segment.to, segment.last) >= time]
     read = ((segment, transactions(file)) for segment in later for file in repository.fetch([segment]))
     with contextlib.closing(read):
         found = state_at(catalog, read, time)

@@ -9,11 +9,11 @@ from typing import IO, Final
 import msgspec
 
 from raftctl.backup import latest
-from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import Catalog, Piece, Window
 from raftctl.backup.commit_times import dated
 from raftctl.backup.jobs import Job
 from raftctl.backup.restic import Restic
+from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Segment
 from raftctl.cluster.backups import Verified
@@ -69,19 +69,21 @@ def listing_of(catalog: Catalog, own: str = "") -> Listing:
     if not (newest := latest.candidates(catalog)):
         return Listing([], [])
     current = own if own in catalog.histories else newest[0]
-    windows = sorted((one for name in catalog.histories for one in catalog.windows(name)), key=lambda one: one.first)
+    windows = sorted(
+        (span for name in catalog.histories for span in catalog.windows(name)), key=lambda span: span.first
+    )
 
     def narrowed(window: Window) -> Window:
         """Its ends must be restorable as they are printed. The moment at which two histories touch is ambiguous."""
-        others = [one for one in windows if one.history != window.history]
+        others = [span for span in windows if span.history != window.history]
         first, last = round(window.first, 6), round(window.last, 6)
-        if first < window.first or any(one.last == first for one in others):
+        if first < window.first or any(span.last == first for span in others):
             first = round(first + _MICROSECOND, 6)
-        if last > window.last or any(one.first == last for one in others):
+        if last > window.last or any(span.first == last for span in others):
             last = round(last - _MICROSECOND, 6)
         return window._replace(first=first, last=last)
 
-    shown = [one for one in map(narrowed, windows) if one.first <= one.last]
+    shown = [span for span in map(narrowed, windows) if span.first <= span.last]
     return Listing(
         catalog.bases(),
         shown,
@@ -107,7 +109,7 @@ class Match(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def kind(self) -> str:
         """The most drastic kind among its changes."""
-        kinds = {one.kind for one in self.changes}
+        kinds = {change.kind for change in self.changes}
         return next((kind for kind in ("DDL", "DELETE", "UPDATE", "INSERT") if kind in kinds), "OTHER")
 
     @property
@@ -116,12 +118,12 @@ class Match(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def removes(self) -> bool:
-        return any(one.removes for one in self.changes)
+        return any(change.removes for change in self.changes)
 
 
 def rows_of(changes: Iterable[Change]) -> int | None:
     """Return None if the binary log does not tell."""
-    counts = [one.rows for one in changes if _changes_rows(one)]
+    counts = [change.rows for change in changes if _changes_rows(change)]
     return None if None in counts or not counts else sum(filter(None, counts))
 
 
@@ -149,9 +151,12 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
         Applications go on deleting after a mistake. So a DELETE is passed over if another match removes a hundred
         times as many rows. A statement, whose rows nobody knows, outweighs only the DELETE of a single row."""
-        removals = [(one, rows_of(its for its in one.changes if its.removes)) for one in self.matches if one.removes]
+        removals = [
+            (match, rows_of(its for its in match.changes if its.removes)) for match in self.matches if match.removes
+        ]
         most = max((rows or _ROUTINE_FACTOR for _, rows in removals), default=0)
-        return ([one for one, rows in removals if rows is None or rows * _ROUTINE_FACTOR > most] or self.matches)[-1]
+        large = [removal for removal, rows in removals if rows is None or rows * _ROUTINE_FACTOR > most]
+        return (large or self.matches)[-1]
 
 
 class Find(Job[Found], frozen=True, kw_only=True):
@@ -189,7 +194,7 @@ class Find(Job[Found], frozen=True, kw_only=True):
             found = collections.deque(self._search(catalog, file, piece, folds, partly_read), maxlen=room + 1)
             if has_more := len(found) > room:
                 found.popleft()
-            matches[:0] = [self._counted(file, one, match, folds) for one, match in found]
+            matches[:0] = [self._counted(file, transaction, match, folds) for transaction, match in found]
             done += piece.segment.bytes
             progress("searching the archive", done / total)
             if has_more:
@@ -227,8 +232,12 @@ class Find(Job[Found], frozen=True, kw_only=True):
 
     def _other_histories(self, catalog: Catalog, history: str) -> tuple[str, ...]:
         searched = {piece.segment.name for piece in catalog.pieces(history) if piece.gtids == piece.segment.gtids}
-        segments = (one for name in catalog.histories for one in catalog.segments(name) if one.name not in searched)
-        return tuple(dict.fromkeys(one.history for one in segments if one.gtids and self._may_match(one)))
+        segments = (
+            segment for name in catalog.histories for segment in catalog.segments(name) if segment.name not in searched
+        )
+        return tuple(
+            dict.fromkeys(segment.history for segment in segments if segment.gtids and self._may_match(segment))
+        )
 
     def _search(
         self, catalog: Catalog, file: IO[bytes], piece: Piece, folds: bool, partly_read: GTIDCollector
@@ -238,21 +247,21 @@ class Find(Job[Found], frozen=True, kw_only=True):
             is_late = self.until is not None and commit.earliest > self.until
             if commit.latest < self.since or is_late or not has(piece.gtids, commit.logged.gtid):
                 continue
-            one = commit.logged._replace(time=commit.earliest)
-            effect = effect_of_transaction(file, one)
+            transaction = commit.logged._replace(time=commit.earliest)
+            effect = effect_of_transaction(file, transaction)
             if effect.is_partial and not (self.only_ddl and effect.mentioned):  # with `mentioned`, it is no DDL
-                partly_read.add(one.gtid)
-            if (self.only_ddl and not effect.is_ddl) or not (match := self._match(one, effect, folds)):
+                partly_read.add(transaction.gtid)
+            if (self.only_ddl and not effect.is_ddl) or not (match := self._match(transaction, effect, folds)):
                 continue
             if self.min_rows and not any(its.table is None and _changes_rows(its) for its in match.changes):
                 if effect.row_bytes < self.min_rows:  # a row takes at least a byte, so most need no counting
                     continue
-                match = self._counted(file, one, match, folds)
+                match = self._counted(file, transaction, match, folds)
                 if match.rows is not None and match.rows < self.min_rows:
                     continue
-            yield one, match
+            yield transaction, match
 
-    def _match(self, one: Logged, effect: Effect, folds: bool) -> Match | None:
+    def _match(self, transaction: Logged, effect: Effect, folds: bool) -> Match | None:
         tables = tuple(_stored(table, folds) for table in effect.tables)
         if self.table is not None:
             if not any(self._wants(table, folds) for table in (*tables, *effect.mentioned)):
@@ -262,23 +271,25 @@ class Find(Job[Found], frozen=True, kw_only=True):
         if not (changes := self._changes(effect, folds)) and self.only_removals:
             return None
         return Match(
-            gtid=":".join(filter(None, map(str, one.gtid[:3]))),
-            time=one.time,
+            gtid=":".join(filter(None, map(str, transaction.gtid[:3]))),
+            time=transaction.time,
             tables=tables,
             summary=effect.summary,
-            bytes=one.end - one.offset,
+            bytes=transaction.end - transaction.offset,
             changes=changes,
         )
 
-    def _counted(self, file: IO[bytes], one: Logged, match: Match, folds: bool) -> Match:
+    def _counted(self, file: IO[bytes], transaction: Logged, match: Match, folds: bool) -> Match:
         if not self.counts or not any(its.table and its.rows is None for its in match.changes):
             return match
-        changes = self._changes(effect_of_transaction(file, one, counts=True), folds)
+        changes = self._changes(effect_of_transaction(file, transaction, counts=True), folds)
         return msgspec.structs.replace(match, changes=changes)
 
     def _changes(self, effect: Effect, folds: bool) -> tuple[Change, ...]:
         return tuple(
-            one for one in effect.changes if (one.removes or not self.only_removals) and self._wants(one.table, folds)
+            change
+            for change in effect.changes
+            if (change.removes or not self.only_removals) and self._wants(change.table, folds)
         )
 
     def _wants(self, table: Name | None, folds: bool) -> bool:
@@ -289,5 +300,5 @@ def _stored(table: Name, folds: bool) -> Name:
     return Name(table.schema.lower(), table.name.lower()) if folds else table
 
 
-def _overlap(one: Name, other: Name) -> bool:
-    return one.schema == other.schema and (one.name == other.name or EVERY_TABLE in (one.name, other.name))
+def _overlap(changed: Name, other: Name) -> bool:
+    return changed.schema == other.schema and (changed.name == other.name or EVERY_TABLE in (changed.name, other.name))

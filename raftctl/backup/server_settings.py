@@ -16,8 +16,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl import untrusted_files
-from raftctl.backup.aside import Aside
 from raftctl.backup.catalog import Catalog
+from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.site import Site
 from raftctl.backup.stored import ServerSettings
 from raftctl.cluster.codec import to_json
@@ -58,7 +58,7 @@ def _zone_of(process: int | None) -> tuple[str, bytes]:
     return name if name.isprintable() else "", rules if rules.startswith(b"TZif") else b""
 
 
-def zone_values(aside: Aside, settings: ServerSettings | None) -> list[str | None]:
+def zone_values(aside: ScratchServer, settings: ServerSettings | None) -> list[str | None]:
     """Return the values of TZ to try for the copy's mysqld. None is this machine's zone. Raises OSError.
 
     The name comes second, for a mysqld with file capabilities: its C library reads only the system's own zone files."""

@@ -14,10 +14,17 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.backup import restore
-from raftctl.backup.aside import SOCKET_BYTES_MAX, Aside, Mysqld, Progress, hand_over, server_environment
 from raftctl.backup.catalog import Route
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import Child, in_memory
+from raftctl.backup.scratch_server import (
+    SOCKET_BYTES_MAX,
+    Mysqld,
+    Progress,
+    ScratchServer,
+    hand_over,
+    server_environment,
+)
 from raftctl.backup.site import Site
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.mysql.connection.client import Connection
@@ -83,7 +90,7 @@ class Verify(Job[None], frozen=True, kw_only=True):
         mysqld = _mysqld_of(site)
         with site.alone("verify"):
             is_private = site.config is None and mysqld.owner == os.geteuid()
-            aside = Aside(site.scratch / "verify", mysqld) if is_private else site.aside("verify")
+            aside = ScratchServer(site.scratch / "verify", mysqld) if is_private else site.aside("verify")
             aside.remove()  # what a killed job has left
             restore.require_fit(self.route, mysqld, aside.directory, self.options)
             if self.dry_run:
@@ -113,7 +120,7 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
     dry_run: bool = False
 
     def run(self, site: Site, progress: Progress) -> restore.Built:
-        aside = Aside(Path(self.directory), _mysqld_of(site))
+        aside = ScratchServer(Path(self.directory), _mysqld_of(site))
         if why := _objection(aside, Path(site.settings.work_dir)):
             raise RefusedError(f"cannot restore into {aside.directory}: {why}", reason="bad-directory", hint=_ELSEWHERE)
         if aside.directory.exists():
@@ -150,7 +157,7 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
         return restore.Built(built.route, (*built.notes, *blocking), tuple(unreadable))
 
 
-def _objection(aside: Aside, work_dir: Path) -> str:
+def _objection(aside: ScratchServer, work_dir: Path) -> str:
     directory, owner = aside.directory, aside.mysqld.owner
     if len(os.fsencode(aside.socket)) > SOCKET_BYTES_MAX:
         return f"the path of its socket would be longer than {SOCKET_BYTES_MAX} bytes"
@@ -173,7 +180,7 @@ def _objection(aside: Aside, work_dir: Path) -> str:
 
 
 @contextlib.contextmanager
-def _claimed(aside: Aside) -> Iterator[int]:
+def _claimed(aside: ScratchServer) -> Iterator[int]:
     """Lock the directory, and yield its descriptor. It must be empty, or have only what a killed restore has left."""
     descriptor = os.open(aside.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
@@ -194,7 +201,7 @@ def _claimed(aside: Aside) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def _borrowed(aside: Aside) -> Iterator[None]:
+def _borrowed(aside: ScratchServer) -> Iterator[None]:
     """Give the directory to mysqld's user. After an error, undo that, and remove what was made."""
     missing = [path for path in (aside.directory, *aside.directory.parents) if not path.exists()]
     umask = os.umask(0o022)  # that user must get through new parents

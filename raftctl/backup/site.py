@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from raftctl.backup.aside import Aside, Mysqld, hand_over
 from raftctl.backup.programs import Child
 from raftctl.backup.repository import Repository
+from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import RefusedError
 from raftctl.member_files.backup import BackupSettings, former_copies
@@ -65,7 +65,7 @@ class Site:
         with self.connect() as conn:
             return Mysqld.like(conn)
 
-    def aside(self, job: str) -> Aside:
+    def aside(self, job: str) -> ScratchServer:
         """Return the place for this job's copy of the data. Use it only while `alone`."""
         parent = Path(self.settings.work_dir)
         if not parent.exists():  # only packages bring it along
@@ -75,8 +75,8 @@ class Site:
                     child.wait()
         for name, place in former_copies(self.settings.work_dir).items() if self.config else ():
             with contextlib.suppress(RefusedError), contextlib.nullcontext() if name == job else self.alone(name):
-                Aside(place, self.mysqld).remove()
-        return Aside(parent / f"raftctl-{job}", self.mysqld)
+                ScratchServer(place, self.mysqld).remove()
+        return ScratchServer(parent / f"raftctl-{job}", self.mysqld)
 
     @contextlib.contextmanager
     def alone(self, job: str, *, wait_seconds: float = 0.0) -> Iterator[None]:

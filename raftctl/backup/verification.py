@@ -12,11 +12,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backup import restore
-from raftctl.backup.aside import Aside, Progress
 from raftctl.backup.catalog import Catalog, Route
-from raftctl.backup.doubts import doubts, earlier_routes
 from raftctl.backup.link import Link
+from raftctl.backup.replay_risks import earlier_routes, replay_risks
 from raftctl.backup.repository import Repository
+from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Verification
 from raftctl.cluster.backups import Outcome
@@ -44,11 +44,11 @@ _OUTCOMES: Final = {
 }
 
 
-def digests_of(aside: Aside, conn: Connection, progress: Progress) -> Digests:
+def digests_of(aside: ScratchServer, conn: Connection, progress: Progress) -> Digests:
     """Leave out the system's tables, in which members differ, and those that CLONE copies without rows."""
-    tables = [one for one in copies.tables(conn) if one.engine == "InnoDB" and one.db not in SYSTEM_SCHEMAS]
+    tables = [table for table in copies.tables(conn) if table.engine == "InnoDB" and table.db not in SYSTEM_SCHEMAS]
     found: Digests = {}
-    for number, name in enumerate(TableName(one.db, one.name) for one in tables):
+    for number, name in enumerate(TableName(table.db, table.name) for table in tables):
         progress("reading the rows", number / len(tables))
         try:
             with aside.watching(conn, f"reading {name}"):
@@ -75,7 +75,7 @@ def differences(restored: Digests, expected: Digests) -> Iterator[str]:
 def route_to(catalog: Catalog, base: Base) -> Route:
     """Return the way from the previous base backup to this one. If that is known to fail, restore this one itself."""
     itself = catalog.route(base.history, base.gtids, base_id=base.copy) or Route(base.history, base.gtids, base, ())
-    if (route := next(earlier_routes(catalog, itself), None)) is None or any(doubts(catalog, route, base.at)):
+    if (route := next(earlier_routes(catalog, itself), None)) is None or any(replay_risks(catalog, route, base.at)):
         return itself
     is_sound = catalog.last_outcome(route.base) in (None, Outcome.PASSED)
     return route if is_sound and _can_restore(base, route.base) else itself

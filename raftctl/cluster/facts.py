@@ -11,7 +11,7 @@ from raftctl.cluster.clocks import ClockFacts, ClockStamp
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
-from raftctl.cluster.variables import Clientele, VariablesReport
+from raftctl.cluster.variables import ClientUsage, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0
@@ -247,7 +247,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
     relaxed: bool | None = None
     variables: VariablesReport | None = None
-    clientele: Clientele | None = None
+    clientele: ClientUsage | None = None
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
@@ -274,7 +274,7 @@ class MemberReport(msgspec.Struct, frozen=True):
         return self.mysql.observation if self.mysql else None
 
     @property
-    def on_disk(self) -> GTIDSet:
+    def transactions(self) -> GTIDSet:
         """The transactions that mysqld has executed or received, according to this report."""
         return self.observation.holds if self.observation else GTIDSet()
 

@@ -89,7 +89,7 @@ class VariablesReport(msgspec.Struct, frozen=True, omit_defaults=True):
     differing: dict[str, str] = {}
 
 
-class Clientele(msgspec.Struct, frozen=True, omit_defaults=True):
+class ClientUsage(msgspec.Struct, frozen=True, omit_defaults=True):
     """What applications use on the primary, and what a replica could give them. Accounts are (user, host)."""
 
     max_allowed_packet: int

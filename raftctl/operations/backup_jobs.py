@@ -9,9 +9,9 @@ from typing import Final, TypeVar, get_type_hints
 import msgspec
 
 from raftctl import __version__
-from raftctl.backup.aside import Progress
 from raftctl.backup.host_process import Reply, Request
 from raftctl.backup.jobs import Job
+from raftctl.backup.scratch_server import Progress
 from raftctl.bootstrap.install import runtime
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import HostError, RefusedError, UsageError, of_member

@@ -14,10 +14,10 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from raftctl.backup.aside import Mysqld, Progress
 from raftctl.backup.catalog import Route
 from raftctl.backup.jobs import Hurry, Job, StoreVerification, explained
 from raftctl.backup.restore_point import Target
+from raftctl.backup.scratch_server import Mysqld, Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Verification
 from raftctl.bootstrap.backups import settings_for, with_own_access

@@ -21,11 +21,11 @@ from msgspec.structs import replace
 
 from raftctl import __version__
 from raftctl.backup import cluster_jobs as jobs
-from raftctl.backup.aside import Progress
 from raftctl.backup.catalog import timestamp
 from raftctl.backup.jobs import Job, PlanRestore
 from raftctl.backup.restore import Built, UnreadableTables
 from raftctl.backup.restore_point import Plan, Target
+from raftctl.backup.scratch_server import Progress
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
 from raftctl.bootstrap.formation import read_status, wait_for_zones

@@ -51,10 +51,16 @@ def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
 
     The state that a controller gives to commands has no history, so these take it from the reports."""
     if not state.history:
-        told = ((one.backup.rebuilt_member, one.backup.rebuilt_at) for one in reports.values() if one.backup)
-        return max(told, key=lambda one: one[1], default=("", 0.0))
-    ends = (one for one in reversed(state.history) if one.kind == Event.COMPLETE_REBUILD and one.by != BY_CANCELLATION)
-    return next(((one.member, one.at_ms / 1000) for one in ends), ("", 0.0))
+        told = (
+            (report.backup.rebuilt_member, report.backup.rebuilt_at) for report in reports.values() if report.backup
+        )
+        return max(told, key=lambda pair: pair[1], default=("", 0.0))
+    ends = (
+        entry
+        for entry in reversed(state.history)
+        if entry.kind == Event.COMPLETE_REBUILD and entry.by != BY_CANCELLATION
+    )
+    return next(((entry.member, entry.at_ms / 1000) for entry in ends), ("", 0.0))
 
 
 class Unrestorable(enum.Enum):
@@ -158,7 +164,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
 def newest_summary(reports: Reports) -> Summary | None:
     """Prefer that of an archiver that works: a wrong clock must not make an old one last."""
     told = [report.backup for report in reports.values() if report.backup]
-    known = [(one.archive.runs and not one.archive.error, one.summary) for one in told if one.summary]
+    known = [(report.archive.runs and not report.archive.error, report.summary) for report in told if report.summary]
     return max(known, key=lambda pair: (pair[0], pair[1].complete_to))[1] if known else None
 
 
@@ -222,10 +228,10 @@ def whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
         is_unfit = fitness.unfit or fitness.unfit_as_data or fitness.missing_rows
         return report.epoch == state.epoch and not (differs or is_unfit or seen.by_hand.delay_seconds)
 
-    others = [one for name, one in state.members.items() if name in reports and name != state.primary]
-    others = [one for one in others if one.name not in state.drains and not state.is_to_go(one.name)]
-    others.sort(key=lambda one: (one.role is MemberRole.ASYNC, -one.priority, one.name), reverse=True)
-    return [one.name for one in others if is_whole(reports[one.name])]
+    others = [member for name, member in state.members.items() if name in reports and name != state.primary]
+    others = [member for member in others if member.name not in state.drains and not state.is_to_go(member.name)]
+    others.sort(key=lambda member: (member.role is MemberRole.ASYNC, -member.priority, member.name), reverse=True)
+    return [member.name for member in others if is_whole(reports[member.name])]
 
 
 def committed(state: ClusterState, reports: Reports) -> GTIDSet | None:
@@ -274,4 +280,4 @@ def _kept(executed: GTIDSet, state: ClusterState, reports: Reports) -> GTIDSet:
     replicas = state.acknowledgers
     if not (state.engine.traits.counts_acks and state.required_acks and any(name in reports for name in replicas)):
         return executed
-    return executed & GTIDSet.union_of(reports[name].on_disk for name in replicas if name in reports)
+    return executed & GTIDSet.union_of(reports[name].transactions for name in replicas if name in reports)

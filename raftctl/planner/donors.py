@@ -23,15 +23,17 @@ def neighbours(state: ClusterState, me: str) -> list[str]:
     zone = state.members[me].zone if me in state.members else ""
     if not zone or state.phase is not Phase.STEADY or state.members[state.primary].zone == zone:
         return []
-    requests = (one.why for one in reversed(state.history) if (one.kind, one.member) == (Event.BEGIN_REBUILD, me))
+    requests = (
+        entry.why for entry in reversed(state.history) if (entry.kind, entry.member) == (Event.BEGIN_REBUILD, me)
+    )
     if me in state.rebuilds and asks_for_primary(next(requests, "")):  # no GTID shows that rows differ
         return []
     # An async member beside a MySQL group is not set up like the members in it.
     takes_async = state.engine.traits.uses_channel or me not in state.data_members
     return [
         name
-        for name, one in state.members.items()
-        if one.zone == zone and one.mysql and name not in (me, *state.locked, *state.joining, *state.drains)
+        for name, member in state.members.items()
+        if member.zone == zone and member.mysql and name not in (me, *state.locked, *state.joining, *state.drains)
         if name in state.sync_set or (takes_async and name not in state.data_members)
     ]
 

@@ -171,7 +171,7 @@ def explain_zone(state: ClusterState, view: ClusterView, zone: str) -> ZoneExpla
         cause = "the cluster has no settled primary that accepts writes"
         return replace(unknown, outcome=(cause,), cause=cause)
     loss = rules_for(state.engine).explain_losses(state, _essential_view(state, view), lost)
-    candidates = tuple(one for one in loss.candidates if one.name not in lost)
+    candidates = tuple(candidate for candidate in loss.candidates if candidate.name not in lost)
     found = replace(unknown, **msgspec.structs.asdict(replace(loss, member="", role="zone", candidates=candidates)))
     if not loss.serving:
         return found
@@ -210,8 +210,12 @@ def _why_writes_are_lost(state: ClusterState, view: ClusterView, lost: Sequence[
         return f"commits on {state.primary} wait for too few replicas"
     if report.unreplicated or report.fitness.unprotected:
         return f"some writes of {state.primary} reach no replica"
-    left = [one for m in state.sync_set if m not in lost and (one := view.up(state, m))]  # each may have to take over
-    return next((f"{one.member} {one.fitness.missing_rows}" for one in left if one.fitness.missing_rows), "")
+    left = [
+        successor for m in state.sync_set if m not in lost and (successor := view.up(state, m))
+    ]  # each may have to take over
+    return next(
+        (f"{report.member} {report.fitness.missing_rows}" for report in left if report.fitness.missing_rows), ""
+    )
 
 
 # --- transactions at risk -----------------------------------------------------------------------------

@@ -234,7 +234,9 @@ def _has_rival(survey: _Survey) -> bool:
 
     Both clusters may accept writes. The operator must be allowed to end this, even if this cluster has a majority."""
     others = [found.facts.state for m in survey.excluded if (found := survey.probes.get(m)) and found.facts]
-    return any(one.incarnation >= survey.state.incarnation and one.branch != survey.state.branch for one in others)
+    return any(
+        other.incarnation >= survey.state.incarnation and other.branch != survey.state.branch for other in others
+    )
 
 
 def _old_region_runs(survey: _Survey) -> bool:

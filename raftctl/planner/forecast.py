@@ -40,7 +40,7 @@ def forecast(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> F
         else:
             waits.append(Forecast(round(seconds + OPEN_SECONDS, 1), cause))
     longest = max(waits, key=lambda wait: (wait.seconds is None, wait.judged_seconds))
-    return longest if longest.seconds else replace(longest, stood_seconds=max(one.judged_seconds for one in waits))
+    return longest if longest.seconds else replace(longest, stood_seconds=max(wait.judged_seconds for wait in waits))
 
 
 def _with_tolerable_lag(seen: MySQLObservation) -> MySQLObservation:

@@ -159,7 +159,7 @@ def unreplicated(state: ClusterState, me: str, seen: MySQLObservation, reports: 
 
 
 def _has_later(reports: Iterable[MemberReport], gap: Interval) -> bool:
-    return any(report.on_disk.has(gap.uuid, gap.last + 1, gap.tag) for report in reports)
+    return any(report.transactions.has(gap.uuid, gap.last + 1, gap.tag) for report in reports)
 
 
 def needs_purged(state: ClusterState, me: str, seen: MySQLObservation, reports: Mapping[str, MemberReport]) -> bool:
@@ -195,7 +195,7 @@ def missing_text(state: ClusterState, view: ClusterView, reports: Collection[Mem
     if state.engine.traits.elects_primary:  # any member may have been the primary, without an entry in the log
         writer, missing = "the group", missing | GTIDSet.union_of(map(_lost_of_the_group, reports))
     for report in reports:
-        missing = missing - report.harmless - (GTIDSet() if report.incomplete else report.on_disk)
+        missing = missing - report.harmless - (GTIDSet() if report.incomplete else report.transactions)
     if not missing:
         return ""
     names = " or ".join(report.member for report in reports)

@@ -109,7 +109,9 @@ def next_leaders(state: ClusterState, view: ClusterView, verdict: Verdict) -> tu
 def _is_stuck(state: ClusterState, view: ClusterView, verdict: Verdict) -> bool:
     if verdict.command is not None or state.phase in (Phase.UNINITIALIZED, Phase.PREPARING, Phase.SWITCHOVER):
         return False
-    if view.waited_seconds < state.settings.silence_deadline or any(one.reason in _DELAYS for one in verdict.refusals):
+    if view.waited_seconds < state.settings.silence_deadline or any(
+        refusal.reason in _DELAYS for refusal in verdict.refusals
+    ):
         return False
     return bool(verdict.refusals) or state.phase is not Phase.STEADY or state.is_short_of_replicas()
 

@@ -267,6 +267,6 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         seen and (seen.writable, seen.semi_sync.replica_enabled, seen.semi_sync.replica_status),
         seen and seen.channel and (seen.channel.receiver, seen.channel.hears(deaf_seconds)),
         seen and seen.semi_sync.clients,
-        seen and [one.runs for one in seen.sources],
+        seen and [channel.runs for channel in seen.sources],
         seen and seen.group and seen.group.members,
     )

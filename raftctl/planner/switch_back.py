@@ -94,7 +94,9 @@ def _why_doubtful(state: ClusterState, view: ClusterView, name: str, wait: float
         return f"{name} and {state.primary} run different versions of MySQL, as during an upgrade"
     if unheard := [m for m in report.unheard or () if m in state.voting_members and view.report(state, m)]:
         return f"{name} does not hear {', '.join(unheard)}"
-    if any(one.donates for m in state.members if (one := view.observation(state, m))):  # a new epoch would end it
+    if any(
+        observed.donates for m in state.members if (observed := view.observation(state, m))
+    ):  # a new epoch would end it
         return "a CLONE is running"
     return next(iter(failures_in(state, view, name).values()), "") or report.fitness.missing_rows
 

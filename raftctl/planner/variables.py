@@ -29,9 +29,9 @@ def take_back(state: ClusterState, view: ClusterView) -> ChangeSettings | None:
     if state.phase is not Phase.STEADY:
         return None
     told = {name: report.variables for name in state.members if (report := view.report(state, name))}
-    current = {name: one for name, one in told.items() if one and one.number == state.settings_number}
-    fatal = {name for one in current.values() for name in one.fatal}
-    names = [name for name in sorted(fatal) if all(name in one.pending for one in current.values())]
+    current = {name: report for name, report in told.items() if report and report.number == state.settings_number}
+    fatal = {name for report in current.values() for name in report.fatal}
+    names = [name for name in sorted(fatal) if all(name in report.pending for report in current.values())]
     if not names or state.primary not in current:
         return None
     values = state.settings.mysqld | {name: current[state.primary].pending[name] for name in names}

@@ -222,7 +222,7 @@ def _slow_link(state: ClusterState, view: ClusterView, member: str) -> Slow | No
         peers := sorted(peer for end, peer in links if end == member and _is_to_blame(state, view, links, end, peer))
     ):
         return None
-    gauge = max((links[member, peer] for peer in peers), key=lambda one: one.raised_seconds or 0.0)
+    gauge = max((links[member, peer] for peer in peers), key=lambda gauge: gauge.raised_seconds or 0.0)
     figures = f"has a round trip of {_ms(gauge.figure)} (usually {_ms(gauge.usual or 0)})"
     if gauge.part is Part.LOSS:
         figures = f"loses {100 * gauge.figure:.0f} % of the packets (usually {100 * (gauge.usual or 0):.0f} %)"
@@ -257,7 +257,7 @@ def _bad_links(state: ClusterState, view: ClusterView) -> _Links:
         for gauge in seen.report.gauges:
             if gauge.raised_seconds is not None and view.report(state, gauge.peer) and view.report(state, name):
                 other = links.get((name, gauge.peer), gauge)
-                longest = max(gauge, other, key=lambda one: one.raised_seconds or 0.0)
+                longest = max(gauge, other, key=lambda gauge: gauge.raised_seconds or 0.0)
                 links[name, gauge.peer] = links[gauge.peer, name] = longest
     return links
 

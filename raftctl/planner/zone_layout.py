@@ -45,7 +45,9 @@ def helpful_settings(layout: ClusterState) -> Mapping[str, str | bool]:
     if why_unsuitable(layout.members.values(), layout.engine):
         remedies = [(name, value) for name, value in remedies if value != ZONE_DURABILITY]
     tries = [dict(some) for size in range(len(remedies)) for some in itertools.combinations(remedies, size + 1)]
-    for changes in sorted(tries, key=lambda one: "durability_policy" in one and ZONE_DURABILITY not in one.values()):
+    for changes in sorted(
+        tries, key=lambda change: "durability_policy" in change and ZONE_DURABILITY not in change.values()
+    ):
         changed = replace(layout, settings=replace(layout.settings, **changes))
         if all(zone.can_be_lost for zone in judge_layout(changed)):
             return changes

@@ -27,7 +27,11 @@ def refuse_zones(state: ClusterState, wanted: Settings) -> list[Refusal]:
 
 
 def _lasting(state: ClusterState) -> list[Member]:
-    return [one for one in state.members.values() if one.name not in (*state.joining, *state.retiring, state.leaving)]
+    return [
+        member
+        for member in state.members.values()
+        if member.name not in (*state.joining, *state.retiring, state.leaving)
+    ]
 
 
 def turns_zone(state: ClusterState, durability: str) -> bool:
@@ -62,7 +66,7 @@ def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -
     if not wanted == state.required_acks == state.source_acks or told is None or told.source_acks != wanted:
         return f"commits on {state.primary} do not yet wait for {wanted} of the replicas"
     seen = {name: reports[name].observation for name in state.acknowledgers if wanted and _works(reports.get(name))}
-    late = [name for name, one in seen.items() if one and not one.semi_sync.replica_status]
+    late = [name for name, observed in seen.items() if observed and not observed.semi_sync.replica_status]
     return f"{late[0]} does not acknowledge yet" if late else ""
 
 

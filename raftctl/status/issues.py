@@ -335,7 +335,7 @@ def _fix_for_path(state: ClusterState, follower: MemberReport, source: MemberRep
         if follower.member != source.member:
             return f"Remove the cause on {source.member}, or between the two hosts"
         return "Run `raftctl bootstrap`" if failure.is_about_account else f"Remove the cause on {source.member}"
-    is_behind = source.observation is not None and not source.observation.gtid_purged <= follower.on_disk
+    is_behind = source.observation is not None and not source.observation.gtid_purged <= follower.transactions
     faulty = follower.member if is_behind and follower.member != state.primary and not source.errant else source.member
     rotate = "" if is_behind else f"On {source.member}, run FLUSH LOCAL BINARY LOGS and purge the earlier ones. "
     first = "`raftctl switchover`, then " if faulty == state.primary else ""

@@ -408,7 +408,7 @@ MUTANTS += [
         "R19: archive an unacknowledged tail", DUTIES, "return executed & GTIDSet", "return executed or GTIDSet", KEPT
     ),
     Mutant("R19: copy a replica with errant writes", DUTIES, "report.errant or ", "", KEPT),
-    Mutant("R19: replay what a restore gave up", CATALOG, "one.gtids & start.gtids", "one.gtids", RESTORES),
+    Mutant("R19: replay what a restore gave up", CATALOG, "part.gtids & start.gtids", "part.gtids", RESTORES),
     Mutant("R19: begin with a backup that was given up", CATALOG, " if base.gtids <= start.gtids]", "]", RESTORES),
     Mutant("R19: replay across a gap", CATALOG, "None if missing else Route", "Route", RESTORES),
     Mutant(

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cluster.commands import ChangeSettings
 from raftctl.cluster.state import Settings
-from raftctl.cluster.variables import Clientele, Variable, VariablesReport, canonical, differences, why_refused
+from raftctl.cluster.variables import ClientUsage, Variable, VariablesReport, canonical, differences, why_refused
 from raftctl.errors import UsageError
 from raftctl.inventory.load import changed_settings, parse_inventory
 from raftctl.mysql.kept_settings import NEVER_PERSISTED
-from raftctl.mysql.observe.clientele import used_by
+from raftctl.mysql.observe.client_usage import used_by
 from raftctl.mysql.server_config import member_settings
 from raftctl.planner.variables import take_back
 from raftctl.status.build import build_status
@@ -100,16 +100,16 @@ def test_a_session_counts_for_the_accounts_that_fit_its_host() -> None:
 @pytest.mark.parametrize(
     ("connections", "offer", "named"),
     [
-        (500, Clientele(128), None),
-        (151, Clientele(64), "mysqld.max_connections=1000"),
-        (500, Clientele(16), "mysqld.max_allowed_packet=64"),
-        (500, Clientele(64, max_user_connections=100), "mysqld.max_user_connections=0"),
-        (500, Clientele(64, lacking=(("app", "%"),)), "'app'@'%'"),
-        (500, Clientele(64, lacking=(("dropped", "%"),)), None),
+        (500, ClientUsage(128), None),
+        (151, ClientUsage(64), "mysqld.max_connections=1000"),
+        (500, ClientUsage(16), "mysqld.max_allowed_packet=64"),
+        (500, ClientUsage(64, max_user_connections=100), "mysqld.max_user_connections=0"),
+        (500, ClientUsage(64, lacking=(("app", "%"),)), "'app'@'%'"),
+        (500, ClientUsage(64, lacking=(("dropped", "%"),)), None),
     ],
 )
-def test_a_candidate_that_could_not_serve(connections: int, offer: Clientele, named: str | None) -> None:
-    answers, use = healthy(), Clientele(64, most_of_one_user=390, in_use=(("app", "%"),))
+def test_a_candidate_that_could_not_serve(connections: int, offer: ClientUsage, named: str | None) -> None:
+    answers, use = healthy(), ClientUsage(64, most_of_one_user=390, in_use=(("app", "%"),))
     for name, now, most, told in (("db1", 400, 1000, use), ("db2", 9, connections, offer)):
         mysql = answers[name].report.mysql
         seen = replace(mysql.observation, connections=now, connections_max=most)

@@ -15,7 +15,7 @@ from raftctl.cli.views.render import Cell, Column, table
 from raftctl.client import wording
 from raftctl.client.wording import count
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.state import Engine
 from raftctl.status.advice import problems
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Health, IssueCode, MemberRow, MySQLRow
 
@@ -104,7 +104,7 @@ def _summary(status: ClusterStatus) -> Text:
 
 def _in_brief(status: ClusterStatus, width: int, *, tree: bool, live: bool) -> RenderableType:
     summary, end = _summary(status), Text(f"{_now()}; --all shows every problem and detail", "dim")
-    members = [Text(""), _tree(status) if tree else _table(status, width, wide=False)]
+    members = [Text(""), _tree(status) if tree else _table(status, width, wide=False, brief=True)]
     room = incident.SCREEN_LINES - len(wrapped(summary.plain, incident.SCREEN_COLUMNS)) - _FRAME_LINES
     if (beside_members := room - len(status.members) - _FRAME_LINES) >= _INCIDENT_LINES_MIN:
         room = beside_members
@@ -162,7 +162,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live:
     return Group(*above, Text(""), members, *([Text(""), *below] if below else []))
 
 
-def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
+def _table(status: ClusterStatus, width: int, *, wide: bool, brief: bool = False) -> RenderableType:
     in_group = status.engine == Engine.GROUP
     columns = (*_COLUMNS, *(_GROUP if in_group else _SEMI_SYNC), _VIA)
     if wide:
@@ -173,6 +173,8 @@ def _table(status: ClusterStatus, width: int, *, wide: bool) -> RenderableType:
             [*cells[: len(columns)], Cell(row.zone or "-")] for cells, row in zip(rows, status.members, strict=True)
         ]
         columns += (Column("ZONE", rank=2),)
+    if brief and len({row.role for row in status.members}) > 1:  # a witness must not look like a broken replica
+        columns = tuple(Column("ROLE") if column.title == "ROLE" else column for column in columns)
     return table(columns, rows, width)
 
 
@@ -265,8 +267,6 @@ def _state(row: MemberRow, status: ClusterStatus) -> Cell:
     state = wording.member_state(row, status)
     if state and row.mysql and row.mysql.relaxed:
         return Cell(f"{state} (no fsync)", "yellow")
-    if state is None and row.role == MemberRole.WITNESS:  # a narrow table has no column for the role
-        return Cell("witness")
     return _ABSENT if state is None else Cell(state, _STATE_STYLE.get(state, ""))
 
 

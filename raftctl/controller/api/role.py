@@ -26,7 +26,7 @@ HELD_MAX: Final = PLACES // 2  # the others stay free. Further requests are answ
 HELD_PER_HOST_MAX: Final = PLACES_RESERVED
 
 
-class Verdict(enum.StrEnum):
+class RoleAnswer(enum.StrEnum):
     YES = "yes"
     NO = "no"
     UNKNOWN = "unknown"  # go on as before
@@ -42,8 +42,8 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     `wait`: the seconds after which to ask again, if the tag has not changed."""
 
     member: str
-    primary: Verdict
-    replica: Verdict
+    primary: RoleAnswer
+    replica: RoleAnswer
     incarnation: int
     epoch: int
     elected: str
@@ -58,31 +58,31 @@ def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
     return lag is not None and lag <= lag_max
 
 
-def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open: bool, confirmed: bool) -> Verdict:
+def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open: bool, confirmed: bool) -> RoleAnswer:
     """Whether this member is the primary. `is_open`: mysqld accepts writes. `confirmed`: `state` is current."""
     if mysql.state is MySQLState.DOWN:
-        return Verdict.NO
+        return RoleAnswer.NO
     if is_open:
-        return Verdict.YES
+        return RoleAnswer.YES
     if confirmed and state.primary != me:
-        return Verdict.NO
+        return RoleAnswer.NO
     if mysql.state is MySQLState.UNRESPONSIVE:
-        return Verdict.STALLED
+        return RoleAnswer.STALLED
     if (seen := mysql.observation) is None:
-        return Verdict.UNKNOWN
+        return RoleAnswer.UNKNOWN
     if not confirmed:
-        return Verdict.UNKNOWN if seen.accepts_writes else Verdict.NO
+        return RoleAnswer.UNKNOWN if seen.accepts_writes else RoleAnswer.NO
     # A restarted controller has no lease yet. If it gets none, it fences mysqld, and this changes.
     lacks_lease = rules_for(state.engine).describe(state, me, seen) is MySQLState.PRIMARY
-    return Verdict.UNKNOWN if lacks_lease else Verdict.NO
+    return RoleAnswer.UNKNOWN if lacks_lease else RoleAnswer.NO
 
 
-def replica_verdict(mysql: MySQLFacts, lag_max: float, *, confirmed: bool) -> Verdict:
+def replica_verdict(mysql: MySQLFacts, lag_max: float, *, confirmed: bool) -> RoleAnswer:
     if is_healthy_replica(mysql, lag_max):
-        return Verdict.YES
+        return RoleAnswer.YES
     if mysql.state is MySQLState.DOWN or mysql.incomplete:
-        return Verdict.NO
-    return Verdict.NO if confirmed and mysql.state is not MySQLState.UNKNOWN else Verdict.UNKNOWN
+        return RoleAnswer.NO
+    return RoleAnswer.NO if confirmed and mysql.state is not MySQLState.UNKNOWN else RoleAnswer.UNKNOWN
 
 
 class RoleWatch:
@@ -102,7 +102,7 @@ class RoleWatch:
         lag_max, wait = _duration(request, "lag", "24h"), min(_duration(request, "wait", "0s"), WAIT_SECONDS_MAX)
         seen, host = request.query.get("seen"), network(request.remote or "::")
         if seen is not None and request.remote and (reconciler := self._node.reconciler):
-            reconciler.drain.proxy_asks(request.remote, holds=seen == Verdict.STALLED, wait=wait)
+            reconciler.drain.proxy_asks(request.remote, holds=seen == RoleAnswer.STALLED, wait=wait)
         role = self._role(lag_max, wait)
         if role.tag == seen and len(self._held) < HELD_MAX and Counter(self._held.values())[host] < HELD_PER_HOST_MAX:
             changed = asyncio.Event()
@@ -135,13 +135,15 @@ class RoleWatch:
         is_open, confirmed = (reconciler.takes_clients, reconciler.confirmed) if reconciler else (False, True)
         primary = primary_verdict(state, node.name, mysql, is_open=is_open, confirmed=confirmed)
         if reconciler and reconciler.drain.holds and mysql.state is not MySQLState.DOWN:
-            primary = Verdict.STALLED
+            primary = RoleAnswer.STALLED
         # Each answer costs a TLS handshake. So in a change of primary, only the two members concerned answer early.
         tag = "down" if mysql.state is MySQLState.DOWN else primary.value
         return Role(
             member=node.name,
             primary=primary,
-            replica=Verdict.NO if node.name in state.drains else replica_verdict(mysql, lag_max, confirmed=confirmed),
+            replica=RoleAnswer.NO
+            if node.name in state.drains
+            else replica_verdict(mysql, lag_max, confirmed=confirmed),
             incarnation=state.incarnation if confirmed else 0,
             epoch=state.epoch if confirmed else 0,
             elected=state.serving,

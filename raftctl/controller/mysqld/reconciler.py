@@ -36,7 +36,7 @@ from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
-from raftctl.controller.watchers.clientele import ClienteleWatch
+from raftctl.controller.watchers.client_usage import ClientUsageWatch
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
 from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
@@ -103,7 +103,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     KeptDataWatch,
     SourceWatch,
     VariablesWatch,
-    ClienteleWatch,
+    ClientUsageWatch,
     ScheduledEventsWatch,
     BackupWatch,
     BinlogExpiryWatch,
@@ -198,7 +198,7 @@ class MysqldReconciler:
             gauges=self.watcher(GaugeWatch).for_report,
             schema_change=self.watcher(GaugeWatch).schema_change,
             variables=self.watcher(VariablesWatch).report,
-            clientele=self.watcher(ClienteleWatch).report,
+            clientele=self.watcher(ClientUsageWatch).report,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),

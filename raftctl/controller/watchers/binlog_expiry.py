@@ -22,7 +22,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.planner.local.binlog_expiry import Means, Verdict, is_near, verdict_when_near
+from raftctl.planner.local.binlog_expiry import HoldDecision, Means, is_near, verdict_when_near
 
 CHECK_SECONDS: Final = 2.0
 NEXT_FILE_SECONDS: Final = 0.1
@@ -63,7 +63,7 @@ class BinlogExpiryWatch(Watcher):
     def set_up(self) -> None:
         self._session, self._directory = Session(self._context, timeout=10.0), self._context.directory
         self._hold, self._reached = HOLD.load(self._directory), REACHED.load(self._directory)
-        self._verdict = Verdict.HOLD if self._hold else Verdict.NOT_NEEDED
+        self._verdict = HoldDecision.HOLD if self._hold else HoldDecision.NOT_NEEDED
         self._ahead_seconds = 0.0  # of this host's clock, by which mysqld dates and purges its files
         self._seen_on: Connection | None = None  # the last connection on which the switch was read
 
@@ -84,27 +84,27 @@ class BinlogExpiryWatch(Watcher):
         self._ahead_seconds = wall.compare().wrong.get(self._context.me, 0.0)
         try:
             self._tell(await self._in_thread(self._settle, told, files))
-            if told and self._verdict is Verdict.HOLD and self._is_calm and wall.is_settled():
+            if told and self._verdict is HoldDecision.HOLD and self._is_calm and wall.is_settled():
                 has_purged = await self._in_thread(self._purge, told, files)
                 self.pause_seconds = NEXT_FILE_SECONDS if has_purged else CHECK_SECONDS
         except StatementTimeout:
             self.pause_seconds = HUNG_SECONDS
             raise
 
-    def _tell(self, verdict: Verdict) -> None:
+    def _tell(self, verdict: HoldDecision) -> None:
         last, self._verdict, history = self._verdict, verdict, self._context.history
         if verdict is last:
             return
-        if verdict is Verdict.HOLD:
+        if verdict is HoldDecision.HOLD:
             history.add(Event.BINLOGS_HELD, verdict.value)
-        elif verdict is not Verdict.NOT_NEEDED:
+        elif verdict is not HoldDecision.NOT_NEEDED:
             history.add(Event.BINLOGS_NOT_HELD, f"binary logs may expire before they are archived: {verdict.value}")
-        elif last is Verdict.HOLD:
+        elif last is HoldDecision.HOLD:
             history.add(Event.BINLOGS_RELEASED, verdict.value)
 
     # --- in the thread ---------------------------------------------------------------------------------
 
-    def _settle(self, told: BackupReport | None, files: ServerFiles) -> Verdict:
+    def _settle(self, told: BackupReport | None, files: ServerFiles) -> HoldDecision:
         conn = self._session.open()
         is_wanted = told is not None and is_near(
             expiry.expiry_seconds(conn),
@@ -113,15 +113,17 @@ class BinlogExpiryWatch(Watcher):
             last=self._verdict,
         )
         if not (is_wanted or self._hold) and conn is self._seen_on:
-            return Verdict.NOT_NEEDED
+            return HoldDecision.NOT_NEEDED
         switch = expiry.read_switch(conn)
         if switch == expiry.Switch(is_on=False, is_own=True, persisted="OFF"):
             self._remember(Hold())  # the file may be lost
         self._seen_on = conn
         if switch and not switch.is_on and not (switch.is_own and self._hold):
-            return Verdict.NOT_NEEDED  # the DBA keeps all files
-        verdict = verdict_when_near(_means(conn, files, switch), self._verdict) if is_wanted else Verdict.NOT_NEEDED
-        if verdict is not Verdict.HOLD:
+            return HoldDecision.NOT_NEEDED  # the DBA keeps all files
+        verdict = (
+            verdict_when_near(_means(conn, files, switch), self._verdict) if is_wanted else HoldDecision.NOT_NEEDED
+        )
+        if verdict is not HoldDecision.HOLD:
             release(conn, self._directory)
             self._hold = None
         elif switch and (switch.is_on or switch.persisted != "OFF"):

@@ -196,7 +196,7 @@ class ErrantRepairWatch(Watcher):
             harmless=rules.claimable(state, me, seen, proven, others) if proven else proven,
             unexamined=seen.gtid_executed - examined if state.primary != me else GTIDSet(),
             missing=rules.missing(state, me, self._report, others),
-            on_primary=others[state.primary].on_disk if state.primary in others else GTIDSet(),
+            on_primary=others[state.primary].transactions if state.primary in others else GTIDSet(),
             overdue=self._context.clock() - self._repaired_at >= OVERDUE_SECONDS,
         )
 
@@ -271,8 +271,8 @@ class ErrantRepairWatch(Watcher):
         if primary is None or primary.mysql is None or primary.mysql.state is not MySQLState.PRIMARY:
             self._repaired_at = now
             return
-        repaired = self._untold.gtids & primary.on_disk
-        if proven <= primary.on_disk:
+        repaired = self._untold.gtids & primary.transactions
+        if proven <= primary.transactions:
             self._repaired_at = now
         if not repaired or self._told_until - now > _ENTRIES_AT_ONCE * _ENTRY_SECONDS:
             return

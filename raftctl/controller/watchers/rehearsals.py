@@ -226,7 +226,7 @@ class RehearsalWatch(Watcher):
 
     def _holdings(self, source: str) -> GTIDSet:
         """Before a member follows, it commits the harmless transactions that it lacks (`errant_repair`)."""
-        return self._report.on_disk | self._context.reports()[source].harmless
+        return self._report.transactions | self._context.reports()[source].harmless
 
 
 def local_users(engine: Engine, me: str) -> tuple[str, ...]:

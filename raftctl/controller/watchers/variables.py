@@ -11,7 +11,7 @@ from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.variables import Variable, VariablesReport
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.clientele import ClienteleWatch
+from raftctl.controller.watchers.client_usage import ClientUsageWatch
 from raftctl.errors import MySQLError
 from raftctl.mysql import shared_variables as sql
 from raftctl.mysql.connection.client import Connection
@@ -77,7 +77,7 @@ class VariablesWatch(Watcher):
             may_try, number = state.primary != me or state.data_members == (me,), state.settings_number
             report = await self._in_thread(keeper.converge, conn, wanted, number, may_try, on_trial)
             if report != self.report:
-                self._mysqld.watcher(ClienteleWatch).poke()
+                self._mysqld.watcher(ClientUsageWatch).poke()
             self.report = report
 
     async def read(self) -> dict[str, Variable]:

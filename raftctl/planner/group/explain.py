@@ -82,7 +82,11 @@ def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
     """Return the members that could become the primary, in the order in which the group would elect them.
 
     They may need time to apply what they have received."""
-    able = [one.name for one in _candidates(state, view) if one.eligible and not _failing(state, view, one.name)]
+    able = [
+        candidate.name
+        for candidate in _candidates(state, view)
+        if candidate.eligible and not _failing(state, view, candidate.name)
+    ]
     group = _working(state, view)
     ranks = {name_of(state, view, member): _rank(state, view, member) for member in (group.members if group else ())}
     return sorted(able, key=lambda name: ranks.get(name, ()))
@@ -117,7 +121,11 @@ def _stops(state: ClusterState, lost: tuple[str, ...], cause: str, *, before: tu
 def _held(
     state: ClusterState, view: ClusterView, lost: tuple[str, ...], failing: Mapping[str, str], *, left: int
 ) -> Explanation:
-    unfit_ones = {one.name: one.text for one in _candidates(state, view) if one.text and one.name not in lost}
+    unfit_ones = {
+        candidate.name: candidate.text
+        for candidate in _candidates(state, view)
+        if candidate.text and candidate.name not in lost
+    }
     held = f"durability_policy is strict, so writes need {members_needed(state)} members online, not {left}"
     return _stops(state, lost, "; ".join([held, *(unfit_ones | dict(failing)).values()]))
 
@@ -152,10 +160,12 @@ def _taking_over(
     state: ClusterState, view: ClusterView, lost: tuple[str, ...], primary: str, outcome: tuple[str, ...]
 ) -> Explanation:
     """Explain whether the new `primary` would accept writes. MySQL elects it without regard to its lag or disk."""
-    candidates = tuple(one for one in _candidates(state, view) if one.name not in lost)
+    candidates = tuple(candidate for candidate in _candidates(state, view) if candidate.name not in lost)
     found = Explanation(lost[0], role_of(state, lost[0]), True, outcome, promoted=primary, candidates=candidates)
     if not primary:
-        cause = "; ".join(["no member is online to take over", *(one.text for one in candidates if one.text)])
+        cause = "; ".join(
+            ["no member is online to take over", *(candidate.text for candidate in candidates if candidate.text)]
+        )
     elif refusal := unfit(state, view, primary) or why_not_ready(view.members[primary].report):
         cause = f"{primary} becomes the primary, but {refusal.text}"
     elif failed := [text for m, text in failures_in(state, view, primary).items() if m not in lost]:
@@ -181,7 +191,11 @@ def _blocked(
         if target == state.primary:
             return Explanation(member, role_of(state, member), serving=True, outcome=alone)
         return _taking_over(state, view, lost, target, alone)
-    unfit_ones = {one.name: one.text for one in _candidates(state, view) if one.text and one.name not in lost}
+    unfit_ones = {
+        candidate.name: candidate.text
+        for candidate in _candidates(state, view)
+        if candidate.text and candidate.name not in lost
+    }
     causes = [f"the group has no majority without {names}", *(unfit_ones | dict(failing)).values()]
     if left < needed:
         causes.append(f"the controllers have no majority either{missing_voters(state, view, lost)}")

@@ -35,7 +35,7 @@ def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]
     if any(group and group.has_majority for group in groups):
         return True
     needed = needed_reporters(state)
-    held = {name: report.on_disk for name, report in reports.items() if name in needed and not report.damage}
+    held = {name: report.transactions for name, report in reports.items() if name in needed and not report.damage}
     return len(held) == len(needed) and bool(founders(state, held))
 
 

@@ -91,7 +91,7 @@ def _newer(state: ClusterState, view: ClusterView, member: str) -> Refusal | Non
     seen = view.members[member].report.observation
     if seen is None or seen.group is None or (seen.group.has_several_primaries and not seen.read_only):
         return None
-    inside = sorted(name_of(state, view, one) for one in seen.group.members)
+    inside = sorted(name_of(state, view, member) for member in seen.group.members)
     older = [m for m in inside if () < view.mysql_version(m) < view.mysql_version(member)]
     if not older:
         return None

@@ -13,7 +13,7 @@ MARGIN_SECONDS: Final = 3600.0  # mysqld also purges when it starts, before its 
 RESERVE_BYTES_MAX: Final = 40 << 30
 
 
-class Verdict(enum.Enum):
+class HoldDecision(enum.Enum):
     """Only HOLD keeps MySQL from purging. The other values say why not."""
 
     HOLD = "binary logs could expire before they are archived, so raftctl purges them instead of MySQL"
@@ -33,17 +33,21 @@ class Means(msgspec.Struct, frozen=True, kw_only=True):
     file_bytes: int
 
 
-def is_near(expiry_seconds: float, *, behind_seconds: float, interval_seconds: float, last: Verdict) -> bool:
+def is_near(expiry_seconds: float, *, behind_seconds: float, interval_seconds: float, last: HoldDecision) -> bool:
     """Whether a file that is not archived may expire soon. The lag of a working archive does not flip the answer."""
-    slack = 0.0 if last is Verdict.NOT_NEEDED else 2 * interval_seconds
+    slack = 0.0 if last is HoldDecision.NOT_NEEDED else 2 * interval_seconds
     return 0 < expiry_seconds <= max(behind_seconds, 0.0) + MARGIN_SECONDS + slack
 
 
-def verdict_when_near(means: Means, last: Verdict) -> Verdict:
+def verdict_when_near(means: Means, last: HoldDecision) -> HoldDecision:
     if not means.has_switch:
-        return Verdict.NO_SWITCH
+        return HoldDecision.NO_SWITCH
     if not means.may_purge:
-        return Verdict.NO_PRIVILEGE
+        return HoldDecision.NO_PRIVILEGE
     # After a hold, MySQL purges only when it begins the next file.
     reserve = max(min(means.total_bytes // 10, RESERVE_BYTES_MAX), means.file_bytes)
-    return Verdict.HOLD if means.free_bytes >= reserve * (1.5 if last is Verdict.NO_ROOM else 1) else Verdict.NO_ROOM
+    return (
+        HoldDecision.HOLD
+        if means.free_bytes >= reserve * (1.5 if last is HoldDecision.NO_ROOM else 1)
+        else HoldDecision.NO_ROOM
+    )

@@ -70,7 +70,7 @@ def suspects(state: ClusterState, me: str, report: MemberReport, others: Reports
     seen, primary = report.observation, state.last_primary
     if seen is None or primary in (me, ""):
         return report.errant
-    known = state.required_gtids | (others[primary].on_disk if primary in others else GTIDSet())
+    known = state.required_gtids | (others[primary].transactions if primary in others else GTIDSet())
     extra = seen.gtid_executed - known
     received = seen.gtid_received | seen.group.gtid_received if seen.group else seen.gtid_received
     return report.errant | extra.restrict(seen.server_uuid) | claimable(state, me, seen, extra - received, others)
@@ -85,16 +85,16 @@ def missing(state: ClusterState, me: str, own: MemberReport, others: Reports) ->
     if state.primary != me:
         source = others.get(state.source_of(me)) if state.primary else None
         purged = source.harmless & source.observation.gtid_purged if source and source.observation else GTIDSet()
-        return purged - own.on_disk
+        return purged - own.transactions
     claimed = GTIDSet()
     for name, report in others.items():
-        if report.observation and report.epoch == state.epoch and (lacking := report.harmless - own.on_disk):
+        if report.observation and report.epoch == state.epoch and (lacking := report.harmless - own.transactions):
             claimed |= claimable(state, name, report.observation, lacking, {**others, me: own})
     return claimed - _unproven(others.values()) if claimed else claimed
 
 
 def _unproven(reports: Iterable[MemberReport]) -> GTIDSet:
-    return GTIDSet.union_of(report.on_disk - report.harmless for report in reports)
+    return GTIDSet.union_of(report.transactions - report.harmless for report in reports)
 
 
 def dispensable(state: ClusterState, reports: Iterable[MemberReport]) -> GTIDSet:
@@ -110,7 +110,7 @@ def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, repor
     others = [reports.get(name) for name in state.voting_members if name != me]
     if not harmless or me == state.primary or all(report and report.timers is not None for report in others):
         return GTIDSet()
-    return harmless - state.required_gtids - GTIDSet.union_of(report.on_disk for report in others if report)
+    return harmless - state.required_gtids - GTIDSet.union_of(report.transactions for report in others if report)
 
 
 def amend(

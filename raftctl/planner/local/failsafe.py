@@ -32,7 +32,9 @@ class TermsKeeper:
     def to_store(self, state: ClusterState, reports: Mapping[str, MemberReport]) -> Agreement | None:
         """Return None if nothing is to change. A majority must have confirmed `state`."""
         if state.serving == self._me:
-            self._uuids |= {name: one.observation.server_uuid for name, one in reports.items() if one.observation}
+            self._uuids |= {
+                name: report.observation.server_uuid for name, report in reports.items() if report.observation
+            }
         else:
             self._uuids = {}
         wanted = Agreement(terms_for(state, self._me, self._uuids))

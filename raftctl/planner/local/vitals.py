@@ -108,8 +108,8 @@ class Meter:
         if sample.usual is not None:
             self._usual = min(sample.usual, self._usual or math.inf)
         elif self._good:
-            self._usual = median_low(one.figure for one in self._good)
-        traffic = median_low(one.bytes_per_second for one in self._good) if self._good else math.inf
+            self._usual = median_low(sample.figure for sample in self._good)
+        traffic = median_low(sample.bytes_per_second for sample in self._good) if self._good else math.inf
         is_load = sample.bytes_per_second >= max(LOAD_BYTES_PER_SECOND, 1.25 * traffic) or sample.figure < sample.noise
         is_raised = not is_load and is_far_above(self._part, sample.figure, self._usual or 0.0)
         self._recent.append((now, sample.figure, is_raised))

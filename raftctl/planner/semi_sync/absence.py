@@ -1,6 +1,6 @@
 """With `durability_policy: available`: for which replicas should commits stop waiting now? (rule R6)
 
-That takes two witnesses: the replica seems to be absent, and the primary shows that its commits get no answer. So a
+That takes two signs: the replica seems to be absent, and the primary shows that its commits get no answer. So a
 replica that is only slow or still attaching keeps its place, and a primary that fails can still be replaced."""
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def acknowledging(state: ClusterState, view: ClusterView) -> list[str]:
 def _is_connected(state: ClusterState, view: ClusterView, member: str) -> bool:
     source = view.observation(state, state.primary)
     return source is not None and any(
-        one.acknowledges and one.user == replication_user(member) for one in source.readers
+        reader.acknowledges and reader.user == replication_user(member) for reader in source.readers
     )
 
 

@@ -65,7 +65,7 @@ class Relaxation:
             return CatchUp.BEGIN
         primary = others.get(state.primary)
         left = _backlog(primary) if state.phase is Phase.PROMOTING else 0
-        lacks_nothing = own.member in state.sync_set and state.required_gtids <= own.on_disk and not own.forgot
+        lacks_nothing = own.member in state.sync_set and state.required_gtids <= own.transactions and not own.forgot
         if left >= self._limits.replica and lacks_nothing:
             return CatchUp.STAND_BY
         return CatchUp.GUARD if left >= self._limits.promotion or (primary and primary.relaxed) else CatchUp.DURABLE
@@ -143,7 +143,7 @@ def _can_be_replaced(state: ClusterState, others: Mapping[str, MemberReport]) ->
     synced = [
         r for r in _reserves(state, others) if not r.unsynced and r.observation and r.observation.relay_log_synced
     ]
-    return len(synced) >= state.fence_quorum() and any(state.required_gtids <= r.on_disk for r in synced)
+    return len(synced) >= state.fence_quorum() and any(state.required_gtids <= r.transactions for r in synced)
 
 
 def _can_be_spared(state: ClusterState, me: str, others: Mapping[str, MemberReport], received: GTIDSet) -> bool:
@@ -154,7 +154,7 @@ def _can_be_spared(state: ClusterState, me: str, others: Mapping[str, MemberRepo
         return False  # its word must count after a blackout
     if state.primary not in others or not _is_sound(others[state.primary]):
         return False
-    current = [r for r in _reserves(state, others) if receives(state, r) and received <= r.on_disk]
+    current = [r for r in _reserves(state, others) if receives(state, r) and received <= r.transactions]
     return len(current) >= max(state.source_acks, 1)
 
 
@@ -162,7 +162,7 @@ def without_own_settings(seen: MySQLObservation, part: CatchUp) -> MySQLObservat
     """Hide the relaxed settings from the rule that restores what a DBA has changed (rule R2)."""
     if not part.is_marked:
         return seen
-    return replace(seen, changed_settings=tuple(one for one in seen.changed_settings if one not in RELAXED))
+    return replace(seen, changed_settings=tuple(setting for setting in seen.changed_settings if setting not in RELAXED))
 
 
 def with_catch_up(plan: LocalPlan, part: CatchUp) -> LocalPlan:

@@ -99,7 +99,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         return Refusal(Reason.PRIMARY_ALONE, text + continue_without(state, view, (state.primary,)))
     if loss:
         return loss
-    if not any(state.required_gtids <= report.on_disk and not report.incomplete for report in up):
+    if not any(state.required_gtids <= report.transactions and not report.incomplete for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)
     if all(report.unfit for report in up):
@@ -142,5 +142,5 @@ def lost_writes(state: ClusterState, reports: Mapping[str, MemberReport], primar
         # A newer report alone can make a replica seem ahead. But not if the replica itself has compared its GTIDs
         # (`needs_rebuild`), and the primary is read-only.
         if member in state.sync_set and member != primary and report.needs_rebuild and not seen.writable:
-            lost |= report.on_disk.restrict(seen.server_uuid) - holdings(seen)
+            lost |= report.transactions.restrict(seen.server_uuid) - holdings(seen)
     return lost

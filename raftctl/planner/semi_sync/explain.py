@@ -74,7 +74,7 @@ def successors(state: ClusterState, view: ClusterView) -> Collection[str]:
     """Return the members that could be promoted if they had the last write. They may need time to apply it."""
     after = _without(state, _levelled(state, view), (state.primary,))
     began = BeginFailover(based_on=state.version, cause=Cause.REQUESTED)
-    return [one.name for one in _promotion(state, after, began)[1] if one.eligible]
+    return [replica.name for replica in _promotion(state, after, began)[1] if replica.eligible]
 
 
 def detection_seconds(state: ClusterState, view: ClusterView) -> float:
@@ -88,8 +88,12 @@ def detection_seconds(state: ClusterState, view: ClusterView) -> float:
 
 def awaited_appliers(state: ClusterState, view: ClusterView, loss: Explanation) -> Collection[str]:
     """Return the new primary, and the replicas that it needs and that apply their backlog before they follow it."""
-    others = [view.members[one.name].report for one in loss.candidates if one.eligible and one.name != loss.promoted]
-    late = {one.member: work_seconds(one) for one in others if not _follows_at_once(state, one)}
+    others = [
+        view.members[replica.name].report
+        for replica in loss.candidates
+        if replica.eligible and replica.name != loss.promoted
+    ]
+    late = {report.member: work_seconds(report) for report in others if not _follows_at_once(state, report)}
     needed = max(state.required_acks - (len(others) - len(late)), 0)
     return [loss.promoted, *sorted(late, key=lambda m: (late[m] is None, late[m] or 0.0))[:needed]]
 
@@ -155,7 +159,7 @@ def _trails(state: ClusterState, view: ClusterView, member: str) -> bool:
     primary, report = view.members.get(state.primary), view.up(state, member)
     if primary is None or report is None or member not in state.sync_set or not receives(state, report):
         return False
-    return not (primary.executed_long_ago & primary.report.on_disk) <= report.on_disk
+    return not (primary.executed_long_ago & primary.report.transactions) <= report.transactions
 
 
 def _levelled(state: ClusterState, view: ClusterView, lost: Collection[str] = ()) -> ClusterView:
@@ -163,7 +167,7 @@ def _levelled(state: ClusterState, view: ClusterView, lost: Collection[str] = ()
 
     Under load, the one that was observed last has the most. That says nothing about the moment of a fault."""
     reports = _receiving(state, view)
-    everything = GTIDSet.union_of(r.on_disk - r.errant - r.harmless for m, r in reports.items() if m not in lost)
+    everything = GTIDSet.union_of(r.transactions - r.errant - r.harmless for m, r in reports.items() if m not in lost)
     return _receive(view, reports, everything)
 
 
@@ -204,27 +208,33 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     if not found.serving:
         return found
     receiving = _receiving(state, view)
-    others = [one for one in found.candidates if one.name not in lost]
+    others = [replica for replica in found.candidates if replica.name not in lost]
     slow = {m for m, report in receiving.items() if why_not_ready(report)}
-    well = [one for one in others if one.eligible and one.name not in slow]
+    well = [replica for replica in others if replica.eligible and replica.name not in slow]
     well = [
-        one for one in well if not (_cannot_acknowledge(state, view, one.name) or failures_in(state, view, one.name))
+        replica
+        for replica in well
+        if not (_cannot_acknowledge(state, view, replica.name) or failures_in(state, view, replica.name))
     ]
     if len(well) == len(others):
         return found  # it does not matter which one has the last write
     # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
     has_substitute = state.required_acks > len((slow | (receiving.keys() & lost)) - set(state.passive))
-    for one in others:
-        if one.name not in receiving or one in well[1:] or (one.eligible and one.name in slow and has_substitute):
+    for replica in others:
+        if (
+            replica.name not in receiving
+            or replica in well[1:]
+            or (replica.eligible and replica.name in slow and has_substitute)
+        ):
             continue
-        if one.eligible and _only_lags(receiving[one.name]) and not failures_in(state, view, one.name):
+        if replica.eligible and _only_lags(receiving[replica.name]) and not failures_in(state, view, replica.name):
             continue
-        ahead = _receive(level, (one.name,), _LAST_WRITE)
+        ahead = _receive(level, (replica.name,), _LAST_WRITE)
         worst = _failover(state, ahead, lost, _without(state, ahead, gone))
-        if not worst.serving and one.eligible:
+        if not worst.serving and replica.eligible:
             return worst
         if not worst.serving:
-            cause = f"{one.name} may be the only replica with the last write, and {one.text}"
+            cause = f"{replica.name} may be the only replica with the last write, and {replica.text}"
             outcome = (*worst.outcome[:1], f"nobody might be promoted: {cause}")
             return replace(worst, outcome=outcome, candidates=found.candidates, cause=cause)
     return found
@@ -238,7 +248,7 @@ def _failover(state: ClusterState, view: ClusterView, lost: tuple[str, ...], aft
     stops = Explanation(lost[0], role_of(state, lost[0]), serving=False, outcome=(), candidates=tuple(candidates))
     if not isinstance(began, BeginFailover):
         refusal = began or Refusal(Reason.NO_TARGET, "a bug in `explain` makes the primary count as healthy")
-        unfit = [one.text for one in candidates if not one.eligible and one.name not in lost]
+        unfit = [replica.text for replica in candidates if not replica.eligible and replica.name not in lost]
         cause = "; ".join([f"no automatic failover: {refusal.text}", *unfit])
         return replace(stops, outcome=(cause,), refusals=(refusal,), cause=cause)
     seconds = state.settings.silence_deadline if state.is_async else state.settings.election_timeout
@@ -248,7 +258,11 @@ def _failover(state: ClusterState, view: ClusterView, lost: tuple[str, ...], aft
         return replace(stops, outcome=(silent, cause), refusals=tuple(chosen), cause=cause)
     if why_not_ready(view.members[chosen.target].report):
         # `reconsider_target` replaces a new primary that is slow, if another member has applied everything.
-        ready = [one.name for one in candidates if one.eligible and not why_not_ready(view.members[one.name].report)]
+        ready = [
+            replica.name
+            for replica in candidates
+            if replica.eligible and not why_not_ready(view.members[replica.name].report)
+        ]
         second = _promotion(state, after, replace(began, target=ready[0]))[0] if ready else chosen
         chosen = second if isinstance(second, Promote) else chosen
     serving, line = _first_write(state, view, lost, chosen, candidates)
@@ -295,9 +309,9 @@ def _first_write(
         return False, f"writes wait: {slow.text}"
     if own := failures_in(state, view, chosen.target).get(chosen.target):
         return False, f"it may not become writable: {own}"
-    others = [one for one in candidates if one.name not in (chosen.target, *lost, *chosen.passive)]
-    hindered = {one.name: why for one in others if (why := _cannot_follow(state, view, chosen, one))}
-    able = [one.name for one in others if one.name not in hindered]
+    others = [replica for replica in candidates if replica.name not in (chosen.target, *lost, *chosen.passive)]
+    hindered = {replica.name: why for replica in others if (why := _cannot_follow(state, view, chosen, replica))}
+    able = [replica.name for replica in others if replica.name not in hindered]
     if len(able) < chosen.required_acks:
         return _too_few(state, view, chosen.required_acks, able, hindered, passive=chosen.passive)
     if chosen.required_acks < state.required_acks:
@@ -307,21 +321,21 @@ def _first_write(
     return True, f"{line}. They are in one zone until another one has caught up" if is_alone else line
 
 
-def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, one: Candidate) -> str | None:
+def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, replica: Candidate) -> str | None:
     """Return why this member would not acknowledge the new primary's writes soon, None if it would."""
-    if not one.eligible and one.reason != Reason.MISSING_TRANSACTIONS:  # it gets these from the new primary
-        return one.text
-    if one.name not in chosen.sync_set:
-        if not one.eligible and view.members[one.name].report.forgot:
-            return one.text
-        return f"{one.name} has transactions that {chosen.target} lacks"
-    if failed := failures_in(state, view, chosen.target).get(one.name):
+    if not replica.eligible and replica.reason != Reason.MISSING_TRANSACTIONS:  # it gets these from the new primary
+        return replica.text
+    if replica.name not in chosen.sync_set:
+        if not replica.eligible and view.members[replica.name].report.forgot:
+            return replica.text
+        return f"{replica.name} has transactions that {chosen.target} lacks"
+    if failed := failures_in(state, view, chosen.target).get(replica.name):
         return failed
-    report = view.members[one.name].report
+    report = view.members[replica.name].report
     if (slow := why_not_ready(report)) and not (_follows_at_once(state, report) and slow.reason in _BACKLOG):
         return slow.text
     # While the primary is down, no replica receives. That says nothing against them.
-    return _cannot_acknowledge(state, view, one.name) if view.up(state, state.primary) else None
+    return _cannot_acknowledge(state, view, replica.name) if view.up(state, state.primary) else None
 
 
 # --- other members ------------------------------------------------------------------------------------

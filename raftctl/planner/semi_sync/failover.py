@@ -156,7 +156,7 @@ def _could_go_on(state: ClusterState, view: ClusterView) -> list[str]:
 
 def _may_join(state: ClusterState, report: MemberReport) -> bool:
     is_sound = not (report.errant or report.damage or cannot_apply(report) or state.is_to_go(report.member))
-    return is_sound and state.required_gtids <= report.on_disk
+    return is_sound and state.required_gtids <= report.transactions
 
 
 def _await_restart(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refusal | None:

@@ -183,7 +183,7 @@ def _rests(state: ClusterState, view: ClusterView) -> bool:
 def _is_flawless(view: ClusterView, member: str, primary: MySQLObservation) -> bool:
     """Whether a failover would choose this member, and then require no write that only this member has."""
     report = view.members[member].report
-    has_more = not report.on_disk - report.harmless <= primary.holds
+    has_more = not report.transactions - report.harmless <= primary.holds
     return not (has_more or report.errant or report.forgot or any(flaws(view, report)))
 
 
@@ -203,8 +203,8 @@ def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQ
     report = view.members[member].report
     if report.mysql is None or report.mysql.incomplete or report.damage or report.lost or state.is_to_go(member):
         return False
-    more = report.on_disk - primary.holds - state.required_gtids - report.harmless
-    has_diverged = not primary.gtid_executed - view.members[state.primary].report.harmless <= report.on_disk
+    more = report.transactions - primary.holds - state.required_gtids - report.harmless
+    has_diverged = not primary.gtid_executed - view.members[state.primary].report.harmless <= report.transactions
     return not more or (member == state.previous_primary and not state.may_lack_writes and not has_diverged)
 
 

@@ -123,7 +123,7 @@ def _replicas_suffice(state: ClusterState, view: ClusterView) -> bool:
         report = seen.report
         works = view.up(state, name) and report.mysql and not (report.mysql.keeps_failing or report.incomplete)
         if works and name != state.previous_primary and report.fenced_epoch != state.epoch:
-            report = replace(report, fenced_epoch=state.epoch, holds=report.on_disk)
+            report = replace(report, fenced_epoch=state.epoch, holds=report.transactions)
         members[name] = replace(seen, report=report, fenced_seconds=math.inf)
     later = replace(view, members=members, listening_seconds=math.inf, version_seconds=math.inf)
     return isinstance(choose(state, later), Promote)

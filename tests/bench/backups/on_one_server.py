@@ -15,9 +15,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backup import restore
-from raftctl.backup.aside import Aside
 from raftctl.backup.catalog import Route
 from raftctl.backup.restic import Restic
+from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.search import ListBackups
 from raftctl.mysql import copies
 from raftctl.mysql.connection import variables
@@ -121,7 +121,7 @@ def _of_job(name: str, job: dict[str, float]) -> dict[str, float]:
     return {f"{name}_{figure}": job[figure] for figure in ("total", "raftctl_mb", "restic_mb")}
 
 
-def _back_up_by_hand(one: BackedUp, clone: Aside) -> float:
+def _back_up_by_hand(one: BackedUp, clone: ScratchServer) -> float:
     with tempfile.TemporaryDirectory() as directory, one.member.root() as conn:
         restic = Restic(settings_in(Path(directory)), Path(directory))
         restic.create()
@@ -141,7 +141,7 @@ def _write(one: BackedUp, login: Endpoint, rows: int, transactions: int) -> list
     return [str(one.member.server.datadir / name) for name in names]
 
 
-def _replay_by_hand(copy: Aside, route: Route, logs: Sequence[str], options: Sequence[str]) -> float:
+def _replay_by_hand(copy: ScratchServer, route: Route, logs: Sequence[str], options: Sequence[str]) -> float:
     """The server has the options of raftctl's, so also its buffer pool and no binary log, and then `options`."""
     *loader, mysql = find_or_fetch().client_argv
     reading = [*loader, str(Path(mysql).with_name("mysqlbinlog")), "--no-defaults", *logs]

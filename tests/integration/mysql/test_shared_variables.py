@@ -12,7 +12,7 @@ from raftctl.cluster.variables import VariablesReport, why_refused
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.controller.mysqld_unit.new_values import withhold
 from raftctl.mysql import shared_variables as sql
-from raftctl.mysql.observe import clientele
+from raftctl.mysql.observe import client_usage
 from raftctl.mysql.observe.files import server_files
 from tests.support.mysql_members import MySQLMember, start_members
 from tests.support.waiting import wait_until
@@ -165,9 +165,9 @@ def test_coupled_variables_that_were_set_in_turn_are_given_back(host: Host) -> N
 
 def test_the_accounts_in_use(standing: MySQLMember) -> None:
     with standing.admin() as conn, standing.app(), standing.app():
-        sessions = clientele.sessions(conn)
-        accounts = clientele.open_accounts(conn, ["app", "mysql.sys"])
-    assert (sessions, clientele.used_by(sessions, accounts)) == ({("app", "localhost"): 2}, {("app", "%")})
+        sessions = client_usage.sessions(conn)
+        accounts = client_usage.open_accounts(conn, ["app", "mysql.sys"])
+    assert (sessions, client_usage.used_by(sessions, accounts)) == ({("app", "localhost"): 2}, {("app", "%")})
 
 
 def test_a_value_on_trial_is_persisted_only_when_the_log_has_it(host: Host) -> None:

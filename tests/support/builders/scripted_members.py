@@ -18,7 +18,7 @@ from typing import Any
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, issue_node
 from raftctl.cluster.codec import to_json
-from raftctl.controller.api.role import Role, Verdict
+from raftctl.controller.api.role import Role, RoleAnswer
 from raftctl.inventory.fields import parse_duration
 from tests.support.builders.api_server import AUTHORITY, NOW, write_pair
 
@@ -115,7 +115,7 @@ class ScriptedMember:
     def say(self, **role: object) -> None:
         with self._changed:
             self._role |= {
-                key: Verdict(value) if key in ("primary", "replica") else value for key, value in role.items()
+                key: RoleAnswer(value) if key in ("primary", "replica") else value for key, value in role.items()
             }
             self._changed.notify_all()
 

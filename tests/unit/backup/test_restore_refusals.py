@@ -13,12 +13,11 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import aside as asides
 from raftctl.backup import cluster_jobs as jobs
-from raftctl.backup import restore, side_server
-from raftctl.backup.aside import Aside, Mysqld, hand_over
+from raftctl.backup import restore, scratch_server, side_server
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.restore_point import Target, plan_restore
+from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
 from raftctl.cluster.backups import Order
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.member_files import clone_mark
@@ -57,7 +56,7 @@ def site(life, tmp_path):
 
 @pytest.fixture
 def aside(tmp_path):
-    return Aside(tmp_path, Mysqld(command=("false",), version=ServerVersion(8, 4, 0), owner=os.geteuid()))
+    return ScratchServer(tmp_path, Mysqld(command=("false",), version=ServerVersion(8, 4, 0), owner=os.geteuid()))
 
 
 def reason_of(call, *arguments):
@@ -163,10 +162,10 @@ def test_a_failure_of_tar_or_sync_is_no_copy(aside):
 
 @pytest.mark.parametrize("script", ["exit 1", "exec sleep 600"])
 def test_a_server_that_fails_or_hangs_at_its_start_is_an_error(tmp_path, monkeypatch, script):
-    monkeypatch.setattr(asides, "SERVER_STALL_SECONDS", 0.2)
+    monkeypatch.setattr(scratch_server, "SERVER_STALL_SECONDS", 0.2)
     mysqld = Mysqld(command=(a_program(tmp_path, script),), version=ServerVersion(8, 4, 0), owner=os.geteuid())
     with pytest.raises(RaftctlError):
-        Aside(tmp_path, mysqld).start_for_good(())
+        ScratchServer(tmp_path, mysqld).start_for_good(())
 
 
 def test_a_directory_with_files_is_not_given_to_mysqld(tmp_path):
@@ -179,8 +178,8 @@ def test_a_directory_with_files_is_not_given_to_mysqld(tmp_path):
 
 @pytest.mark.parametrize("name", ["/opt/mysql/bin/mysqld", "mysqld"])
 def test_the_copy_runs_the_program_of_the_members_own_server(monkeypatch, name):
-    monkeypatch.setattr(asides.copies, "read_setup", mock.Mock())
-    monkeypatch.setattr(asides.variables, "read", lambda *_: "8.4.2")
+    monkeypatch.setattr(scratch_server.copies, "read_setup", mock.Mock())
+    monkeypatch.setattr(scratch_server.variables, "read", lambda *_: "8.4.2")
     program = os.path.realpath(shutil.which("cat"))
     with subprocess.Popen([name], executable=program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
         server.stdin.write(b"it runs\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.doubts import doubts
+from raftctl.backup.replay_risks import replay_risks
 from raftctl.backup.stored import ServerSettings, Verification
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.backup.verification import route_to
@@ -87,7 +87,7 @@ def test_difference_is_certain_only_from_the_compared_base_on(life):
 
     def certainty(count, time, base_id=""):
         route = life.catalog.route(life.name, gtids(count), base_id=base_id)
-        return [one.is_certain for one in doubts(life.catalog, route, time)]
+        return [one.is_certain for one in replay_risks(life.catalog, route, time)]
 
     assert (certainty(5, 100.0), certainty(11, life.now, first.copy), certainty(11, life.now)) == ([False], [True], [])
 

@@ -113,7 +113,8 @@ def test_table_of_a_cluster_in_trouble(orders, raftctl):
         db1: mysqld is not running: no process (mysqld-down)
           - db1: the primary is not writable: its state is down (primary-not-writable)
           - db3: replication is not connected (replica-not-replicating)
-          -> on db1, start mysqld, unless it starts again by itself. If no failover follows, run `raftctl failover`
+          -> on db1, start mysqld, unless it starts again by itself. If no failover follows within a minute, run
+             `raftctl failover`
     """)
     assert done.returncode == 0
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftctl.cluster.facts import MySQLFacts, MySQLState
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api import role
-from raftctl.controller.api.role import Verdict, primary_verdict, replica_verdict
+from raftctl.controller.api.role import RoleAnswer, primary_verdict, replica_verdict
 from tests.support.builders import api_server
 from tests.support.builders.apply_builders import STEADY
 from tests.support.builders.planner_builders import a_channel, a_replica, a_source
@@ -26,19 +26,25 @@ UNREAD = replace(STEADY, phase=Phase.UNINITIALIZED, primary="")
 @pytest.mark.parametrize(
     ("state", "mysql", "is_open", "confirmed", "expected"),
     [
-        (STEADY, MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.YES),
-        (UNREAD, MySQLFacts(MySQLState.UNKNOWN), False, False, Verdict.UNKNOWN),
-        (UNREAD, MySQLFacts(MySQLState.FENCED, WRITABLE), False, False, Verdict.UNKNOWN),
-        (SWITCHOVER, MySQLFacts(MySQLState.FENCED, WRITABLE), False, False, Verdict.UNKNOWN),  # an old entry
-        (STEADY, MySQLFacts(MySQLState.FENCED, WRITABLE), False, True, Verdict.UNKNOWN),  # no lease yet
-        (UNREAD, MySQLFacts(MySQLState.FENCED, READ_ONLY), False, False, Verdict.NO),
-        (STEADY, MySQLFacts(MySQLState.JOINING, READ_ONLY), False, True, Verdict.NO),
-        (STEADY, MySQLFacts(MySQLState.DOWN, WRITABLE), False, False, Verdict.NO),
-        (STEADY, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, Verdict.STALLED),
-        (FAILOVER, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, Verdict.NO),
-        (SWITCHOVER, MySQLFacts(MySQLState.PRIMARY, WRITABLE), False, True, Verdict.NO),
-        (SWITCHOVER, MySQLFacts(MySQLState.FENCED, WRITABLE), True, True, Verdict.YES),  # by the failsafe
-        (replace(SWITCHOVER, engine=Engine.GROUP), MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, Verdict.YES),
+        (STEADY, MySQLFacts(MySQLState.PRIMARY, WRITABLE), True, True, RoleAnswer.YES),
+        (UNREAD, MySQLFacts(MySQLState.UNKNOWN), False, False, RoleAnswer.UNKNOWN),
+        (UNREAD, MySQLFacts(MySQLState.FENCED, WRITABLE), False, False, RoleAnswer.UNKNOWN),
+        (SWITCHOVER, MySQLFacts(MySQLState.FENCED, WRITABLE), False, False, RoleAnswer.UNKNOWN),  # an old entry
+        (STEADY, MySQLFacts(MySQLState.FENCED, WRITABLE), False, True, RoleAnswer.UNKNOWN),  # no lease yet
+        (UNREAD, MySQLFacts(MySQLState.FENCED, READ_ONLY), False, False, RoleAnswer.NO),
+        (STEADY, MySQLFacts(MySQLState.JOINING, READ_ONLY), False, True, RoleAnswer.NO),
+        (STEADY, MySQLFacts(MySQLState.DOWN, WRITABLE), False, False, RoleAnswer.NO),
+        (STEADY, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, RoleAnswer.STALLED),
+        (FAILOVER, MySQLFacts(MySQLState.UNRESPONSIVE, WRITABLE), False, True, RoleAnswer.NO),
+        (SWITCHOVER, MySQLFacts(MySQLState.PRIMARY, WRITABLE), False, True, RoleAnswer.NO),
+        (SWITCHOVER, MySQLFacts(MySQLState.FENCED, WRITABLE), True, True, RoleAnswer.YES),  # by the failsafe
+        (
+            replace(SWITCHOVER, engine=Engine.GROUP),
+            MySQLFacts(MySQLState.PRIMARY, WRITABLE),
+            True,
+            True,
+            RoleAnswer.YES,
+        ),
     ],
 )
 def test_primary(state, mysql, is_open, confirmed, expected) -> None:
@@ -47,8 +53,11 @@ def test_primary(state, mysql, is_open, confirmed, expected) -> None:
 
 def test_replica() -> None:
     following, fenced = MySQLFacts(MySQLState.REPLICA, READ_ONLY), MySQLFacts(MySQLState.FENCED, READ_ONLY)
-    assert [replica_verdict(following, lag, confirmed=True) for lag in (3, 2)] == [Verdict.YES, Verdict.NO]
-    assert [replica_verdict(fenced, 9, confirmed=known) for known in (True, False)] == [Verdict.NO, Verdict.UNKNOWN]
+    assert [replica_verdict(following, lag, confirmed=True) for lag in (3, 2)] == [RoleAnswer.YES, RoleAnswer.NO]
+    assert [replica_verdict(fenced, 9, confirmed=known) for known in (True, False)] == [
+        RoleAnswer.NO,
+        RoleAnswer.UNKNOWN,
+    ]
 
 
 def test_requests_are_held_up_to_a_limit_until_a_change_or_a_stop(tmp_path: Path, monkeypatch) -> None:

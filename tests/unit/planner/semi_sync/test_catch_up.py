@@ -10,7 +10,7 @@ from raftctl.cluster.facts import Fitness, MySQLState, Shared
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Phase, Settings
 from raftctl.cluster.versions import CLUSTER_VERSION
-from raftctl.controller.api.role import Verdict, replica_verdict
+from raftctl.controller.api.role import RoleAnswer, replica_verdict
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import CatchUp, Data
@@ -128,7 +128,7 @@ def test_a_member_with_spoiled_data_counts_as_fenced_only_for_an_accepted_loss_a
     context = a_context(stopped_epoch=state.epoch, data=Data.INCOMPLETE)
     assert [promised_epoch(one, "db3", seen, context) for one in (state, accepted)] == [0, state.epoch]
     facts = replace(a_report("db3", state=STEADY).mysql, incomplete=True)
-    assert replica_verdict(facts, 60.0, confirmed=False) is Verdict.NO
+    assert replica_verdict(facts, 60.0, confirmed=False) is RoleAnswer.NO
 
 
 def test_an_answer_from_while_it_received_is_no_reason_for_a_rebuild():

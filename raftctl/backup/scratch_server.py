@@ -77,7 +77,7 @@ class Mysqld:
         return cls(command=tuple(command), version=version, owner=owner, options=setup.host, keyring=setup.keyring)
 
 
-class Aside:
+class ScratchServer:
     """`directory` holds `data/`, `mysqld.sock`, `mysqld.pid` and `mysqld.err`. Calls raise RaftctlError and OSError."""
 
     def __init__(self, directory: Path, mysqld: Mysqld) -> None:
@@ -98,7 +98,7 @@ class Aside:
         """Make the directory if it is missing, and delete all that is in it."""
         with self.as_owner():
             self.directory.mkdir(mode=0o700, exist_ok=True)
-            for path in sorted(self.directory.iterdir(), key=lambda one: one.suffix == ".json"):  # a mark goes last
+            for path in sorted(self.directory.iterdir(), key=lambda path: path.suffix == ".json"):  # a mark goes last
                 shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
 
     def remove(self) -> None:

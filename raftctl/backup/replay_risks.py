@@ -1,0 +1,45 @@
+"""Find reasons why a replay may give other rows than the cluster had, although its GTIDs are right. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftctl.backup.catalog import Catalog, Route, timestamp
+from raftctl.backup.stored import Base
+from raftctl.cluster.backups import Outcome
+
+
+class ReplayRisk(NamedTuple):
+    text: str
+    is_certain: bool = False
+
+
+def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[ReplayRisk]:
+    """`time`: that of the state to which `route` leads."""
+    base, began = route.base, catalog.histories[route.history].began
+    for verification in catalog.verifications(route.history):
+        is_later = (
+            verification.outcome is Outcome.DIFFERENT
+            and verification.history == route.history
+            and base.at < verification.compared_at
+        )
+        if is_later and (time >= verification.compared_at or verification.base == base.copy):
+            when = timestamp(verification.compared_at)
+            text = f"rows have changed without the binary log before {when}: {verification.why}"
+            yield ReplayRisk(text, is_certain=time >= verification.compared_at)
+    rebuilds = {backup.rebuilt for backup in catalog.bases(route.history)}
+    rebuilds |= {segment.rebuilt for segment in catalog.segments(route.history)}
+    if later := [at for at in rebuilds if max(base.rebuilt, began) < at <= time]:
+        yield ReplayRisk(
+            f"a member was rebuilt at {timestamp(max(later))}. If that was to spread rows that were written without "
+            "the binary log, the base backup lacks them"
+        )
+
+
+def earlier_routes(catalog: Catalog, route: Route) -> Iterator[Route]:
+    """Yield the routes to the same state that begin with an earlier base backup, the shortest first."""
+    earlier: list[Base] = [backup for backup in catalog.usable_bases(route.history) if backup.at < route.base.at]
+    yield from filter(
+        None, (catalog.route(route.history, route.gtids, base_id=backup.copy) for backup in reversed(earlier))
+    )
