@@ -19,6 +19,7 @@ from raftctl.planner.backup_duties import (
     committed,
     last_rebuild,
     newest_summary,
+    series_of,
     why_unrestorable,
 )
 from raftctl.status.evidence import Evidence
@@ -137,6 +138,10 @@ class _Backups:
         verified = summary.verified
         if text := self._why_outdated(summary):
             yield Issue(IssueCode.BACKUP_OUTDATED, None, text)
+        versions = sorted({seen.version for report in self._reports.values() if (seen := report.observation)})
+        if len(set(map(series_of, versions))) > 1:
+            text = f"only `restore --into` works while the members run MySQL {' and '.join(versions)}"
+            yield Issue(IssueCode.RESTORE_BLOCKED, None, text)
         if verified.outcome is Outcome.IRREPARABLE:
             yield Issue(IssueCode.REPOSITORY_DAMAGED, None, f"a new base backup cannot be read back: {verified.why}")
         elif verified.outcome.is_failure:

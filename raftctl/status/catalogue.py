@@ -747,6 +747,15 @@ class IssueCode(enum.StrEnum):
         advice="run `raftctl backup create`: it makes one now, or says why it cannot",
         begun="a base backup is overdue",
     )
+    RESTORE_BLOCKED = Entry(
+        "restore-blocked",
+        meaning="the members run two series of MySQL. CLONE does not copy between them, so a restore of the whole "
+        "cluster is refused. `restore --into` works",
+        topics=(Topic.BACKUP,),
+        advice="finish the upgrade of MySQL",
+        urgency=Urgency.NEVER,
+        alert_after="6h",
+    )
     BACKUP_OUTDATED = Entry(
         "backup-outdated",
         meaning="the newest base backup no longer fits the cluster: MySQL was upgraded to another series, no working "

@@ -121,7 +121,8 @@ def test_an_upgrade_is_followed_by_one_base_backup(shape, tmp_path, monkeypatch)
         stage.wait_equal(primary)
 
         upgrade(replica)
-        assert not is_outdated(stage.wait_healthy())
+        stage.wait(lambda now: {issue.code for issue in now.issues} == {IssueCode.RESTORE_BLOCKED}, "a warning")
+        assert stage.raftctl("check", "backup").returncode == 1
         assert_refused_before_writes_stop(stage, "no-rebuild")
 
         upgrade(primary)

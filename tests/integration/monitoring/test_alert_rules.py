@@ -173,6 +173,9 @@ STORIES = {
 }
 
 
+AFTER_HOURS = {IssueCode.BACKUP_OUTDATED: "RaftctlBackupOutdated", IssueCode.RESTORE_BLOCKED: "RaftctlRestoreBlocked"}
+
+
 @pytest.mark.parametrize("story", STORIES)
 def test_what_fires(tmp_path, story):
     assert_fires(tmp_path, *STORIES[story])
@@ -184,13 +187,14 @@ def test_what_fires(tmp_path, story):
 def test_every_issue_fires_its_own_alert_unless_its_cause_does(tmp_path, absent, quiet):
     codes = set(IssueCode) - {IssueCode.QUORUM_UNKNOWN, IssueCode.NO_QUORUM, IssueCode.PAUSED, absent}
     status = replace(sample_of("db2", WELL).status, issues=tuple(Issue(code, "db3", "") for code in codes))
-    expected = [f"{code.title().replace('-', '')} db3" for code in codes - {quiet, IssueCode.BACKUP_OUTDATED}]
+    expected = [f"{code.title().replace('-', '')} db3" for code in codes - {quiet, *AFTER_HOURS}]
     assert_fires(tmp_path, [(310, views(WELL, status=status))], expected)
 
 
-def test_an_outdated_backup_is_pending_while_the_next_one_may_be_running(tmp_path):
-    status = replace(sample_of("db2", WELL).status, issues=(Issue(IssueCode.BACKUP_OUTDATED, None, ""),))
-    pending = {"labels": selector("", {"alertname": "RaftctlBackupOutdated", "alertstate": "pending"}), "value": 1}
+@pytest.mark.parametrize(("code", "alert"), AFTER_HOURS.items())
+def test_an_alert_is_pending_while_the_work_that_ends_it_may_be_running(tmp_path, code, alert):
+    status = replace(sample_of("db2", WELL).status, issues=(Issue(code, None, ""),))
+    pending = {"labels": selector("", {"alertname": alert, "alertstate": "pending"}), "value": 1}
     check = {"expr": "count by (alertname, alertstate) (ALERTS)", "eval_time": "305s", "exp_samples": [pending]}
     series = input_series("orders", [(310, views(WELL, status=status))])
     run_rules(tmp_path, {"input_series": series, "promql_expr_test": [check]})

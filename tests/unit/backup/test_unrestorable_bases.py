@@ -97,3 +97,10 @@ def test_one_base_backup_is_enough_at_every_stage_of_an_upgrade(state, origin):
 )
 def test_check_backup_on_mysql_9(origin, level):
     assert judge(status(with_backups(healthy(), summary=summary(origin=origin))), Topic.BACKUP).level is level
+
+
+@pytest.mark.parametrize(("version", "level"), [("8.0.41", Level.OK), (NEW, Level.WARNING)])
+def test_check_backup_in_the_middle_of_an_upgrade(version, level):
+    reports = reports_of((OLD, OLD, version), summary(origin=PLAIN))
+    answers = {name: replace(facts, report=reports[name]) for name, facts in healthy().items()}
+    assert judge(status(answers), Topic.BACKUP).level is level
