@@ -207,7 +207,8 @@ def is_dying(pid: int) -> bool:
     Linux first frees the memory of a dead process. Only then does it close the process's sockets and report the exit.
     For mysqld that takes a tenth of a second, and with a large buffer pool many seconds."""
     try:
-        fields = Path(f"/proc/{pid}/task/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        with open(f"/proc/{pid}/task/{pid}/stat", "rb", buffering=0) as file:  # noqa: PTH123 (it is polled)
+            fields = file.read().rpartition(b")")[2].split()
         return bool(int(fields[_FLAGS]) & _EXITING or int(fields[_PENDING_SIGNALS]) & 1 << signal.SIGKILL - 1)
     except (OSError, ValueError, IndexError):
         return False

@@ -1,15 +1,11 @@
-"""Probes this host's mysqld, and notices at once when its process ends."""
+"""Probes this host's mysqld."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import dataclasses
-import os
 import time
 from collections.abc import Callable
-from concurrent.futures import Executor
-from functools import partial
 from typing import Final
 
 import msgspec
@@ -17,7 +13,7 @@ import msgspec
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import Channel, MySQLObservation, Reader, ReceiverState
 from raftctl.errors import MySQLError
-from raftctl.hosts.held_process import is_dying, watch_threads
+from raftctl.hosts.held_process import is_dying
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside, listener_of
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, ConnectTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.group.plugin import avoid_privilege_lock, read_view
@@ -198,46 +194,3 @@ class Observer:
             self._silent_since = now - PROBE_SECONDS
         given_up = now - self._silent_since >= max(self.patience(), FROZEN_SECONDS_MIN) and not self.is_busy()
         return ProbeResult(self._session, state=MySQLState.UNRESPONSIVE if given_up else None, error=error)
-
-
-class DeathWatch:
-    """Calls `died` when mysqld may have died. It watches mysqld's threads and an idle connection."""
-
-    def __init__(self, endpoint: Endpoint, *, died: Callable[[], None]) -> None:
-        self._endpoint = endpoint
-        self._died = died
-        self._conn: Connection | None = None
-        self._threads: list[int] = []
-
-    @property
-    def is_ready(self) -> bool:
-        return self._conn is not None
-
-    @property
-    def session(self) -> int | None:
-        """The MySQL connection id of the idle connection, None if it is not open."""
-        return self._conn.thread_id if self._conn is not None else None
-
-    async def connect(self, thread: Executor) -> None:
-        """Connect to mysqld and start to watch for a crash. Ignores MySQL errors."""
-        loop = asyncio.get_running_loop()
-        dial = partial(connect, self._endpoint, connect_timeout=PROBE_SECONDS, timeout=PROBE_SECONDS)
-        with contextlib.suppress(MySQLError):
-            self._conn = await loop.run_in_executor(thread, dial)
-            loop.add_reader(self._conn.fileno(), self._connection_broke)
-            self._threads = watch_threads(pid) if (pid := self._conn.server_pid()) else []
-            for descriptor in self._threads:
-                loop.add_reader(descriptor, self._notify)
-
-    def _connection_broke(self) -> None:
-        assert self._conn is not None
-        asyncio.get_running_loop().remove_reader(self._conn.fileno())
-        self._conn.close()
-        self._conn = None
-        self._notify()
-
-    def _notify(self) -> None:
-        while self._threads:
-            asyncio.get_running_loop().remove_reader(self._threads[-1])
-            os.close(self._threads.pop())
-        self._died()

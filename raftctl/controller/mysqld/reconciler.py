@@ -22,9 +22,10 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination.history import entry_for
 from raftctl.controller.fencing import FencingEscalation
 from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.controller.mysqld.death_watch import DeathWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
-from raftctl.controller.mysqld.observer import DeathWatch, Observer
+from raftctl.controller.mysqld.observer import Observer
 from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
 from raftctl.controller.mysqld.source_names import needs_name_service, with_source_name
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -138,7 +139,7 @@ class MysqldReconciler:
         )
         self._lag = LagMeter()
         self._holdings_lock = asyncio.Lock()
-        self._death = DeathWatch(context.endpoint, died=self.poke)
+        self._death = DeathWatch(context.endpoint, died=self.poke, is_primary=lambda: log.state.primary == context.me)
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
         was_primary = WatchdogFiles(context.directory).failsafe.exists()
         self.step = LocalStep(self.memory, lease, context.clock(), was_primary=was_primary, returns=returns)

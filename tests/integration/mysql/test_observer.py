@@ -15,7 +15,8 @@ import pytest
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import ADMIN_USER
-from raftctl.controller.mysqld.observer import DeathWatch, Observer
+from raftctl.controller.mysqld.death_watch import SANDBOX_OLD_KERNEL, DeathWatch
+from raftctl.controller.mysqld.observer import Observer
 from raftctl.hosts.held_process import is_dying
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.secret import Secret
@@ -78,9 +79,9 @@ def sockets_kept_open(pid: int) -> Iterator[None]:
         yield
 
 
-async def test_a_death_is_noticed_before_the_connections_break(mysqld_factory: MySQLFactory) -> None:
-    if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 9):
-        pytest.skip("Linux reports the end of a thread since version 6.9")
+@pytest.mark.parametrize("old_kernel", ["", "1"], ids=["this kernel", "before 6.9"])
+async def test_a_death_is_noticed_before_the_connections_break(mysqld_factory, monkeypatch, old_kernel):
+    monkeypatch.setenv(SANDBOX_OLD_KERNEL, old_kernel)
     server = mysqld_factory("db1")
     root, died = endpoint(server.socket, Secret(""), "root"), asyncio.Event()
     observer, watch = Observer(endpoint=root, patience=lambda: 60.0), DeathWatch(root, died=died.set)
