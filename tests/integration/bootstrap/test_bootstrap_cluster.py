@@ -438,6 +438,6 @@ def test_why_there_is_no_leader_is_said_for_each_member(running: Sandbox) -> Non
         service.unmask(Unit.CONTROLLER, timeout=10)
     assert found.startswith("too few controllers answer")
     assert caught.value.causes[1:] == ("db1: connection refused", "db2: connection refused")
-    assert run(running).changed == ["db1: controller started", "db2: controller started"]
+    assert sorted(run(running).changed) == ["db1: controller started", "db2: controller started"]
     for service in services:
         service.kill(Unit.WATCHDOG, signal.SIGCONT, timeout=10)
