@@ -1,4 +1,4 @@
-"""Copy databases from an outside MySQL: mysqldump, piped into mysql on the primary's host.
+"""Copy databases from an outside MySQL: its rows as they are stored, piped into mysql on the primary's host.
 
 The load goes through the binary log. It uses the DBA's login, because raftctl's own account may not touch tables. To a
 fence or a switchover it is thus an ordinary client, whose end makes the copy fail."""
@@ -25,7 +25,7 @@ from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, InventoryHost
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.variables import gtid_executed, read
-from raftctl.mysql.sources import copy_load
+from raftctl.mysql.sources import copy_load, copy_tables
 from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES, CopyCheck, existing, listed, measured
 from raftctl.mysql.sources.copy_checks import CopyPlan as CopyPlan  # noqa: PLC0414 (offered here, too)
 from raftctl.mysql.sources.copy_snapshot import (
@@ -39,6 +39,7 @@ from raftctl.mysql.sources.copy_snapshot import (
     writes_paused,
 )
 from raftctl.mysql.sources.login import connect_to_source
+from raftctl.mysql.table_definitions import TableName
 from raftctl.secret import Secret
 from raftctl.waiting import Deadline, Patience, in_background
 
@@ -65,6 +66,10 @@ class _Snapshot(NamedTuple):
     definitions: dict[str, object]
     objects: set[SchemaObject]
     events: list[copy_load.SourceEvent]
+
+
+def _tables(found: set[SchemaObject]) -> list[TableName]:
+    return sorted(TableName(one.database, one.name) for one in found if one.kind == "BASE TABLE")
 
 
 class SourceCopy:
@@ -127,11 +132,14 @@ class SourceCopy:
         with self._open:
             pipe, snapshot = self._start_dump(progress)
             try:
+                with self._source() as source:
+                    for table in _tables(snapshot.objects):
+                        self._ask(pipe, json.dumps(copy_tables.table_order(source, table)))
                 self._load(pipe, progress)
             except RaftctlError:
                 pipe.close()
                 with contextlib.suppress(MySQLError):
-                    self._require_same_schema(snapshot)  # mysqldump's own errors do not name this cause
+                    self._require_same_schema(snapshot)  # the clients' own errors do not name this cause
                 raise
         self._require_same_schema(snapshot)
         with self._member(self._host) as here:
@@ -154,23 +162,27 @@ class SourceCopy:
 
     def _try_snapshot(self, *, insists: bool) -> tuple[socket.socket, _Snapshot]:
         databases = self._databases
-        order = {
-            "dump": copy_load.dump_order(self._login, self._password, databases),
-            "load": copy_load.load_order(self._admin.user, self._admin_password, self._host.mysql_socket),
-            "first": copy_load.FIRST_STATEMENTS,
-            "snapshot_seconds": HOLD_SECONDS,
-        }
         with self._source() as source:
             before = definitions(source, databases)  # first, so that a table that is not locked counts as a change
             found, events = objects(source, databases), copy_load.read_events(source, databases)
+            created = "".join(copy_tables.create_database(source, name) for name in databases)
+            order = {
+                "read": copy_load.read_order(self._login, self._password),
+                "snapshot": copy_load.SNAPSHOT,
+                "snapshot_seconds": HOLD_SECONDS,
+                "after_table": copy_load.AFTER_TABLE,
+                "dumps": copy_load.dump_orders(self._login, self._password, databases, _tables(found)),
+                "load": copy_load.load_order(self._admin.user, self._admin_password, self._host.mysql_socket),
+                "first": copy_load.FIRST_STATEMENTS + created,
+            }
             what = "cannot start the copy"
             pipe = self._machine.dial_script(_PIPE, "copy", *self._mysqld, what=what, timeout=_CALL_SECONDS)
             self._open.enter_context(pipe).settimeout(_CALL_SECONDS)
             with writes_paused(locker := self._source(), source, found, insists=insists) as gtids:
                 if not self._ask(pipe, json.dumps(order))["has_snapshot"]:
-                    raise SourceBusy(f"mysqldump did not begin within {HOLD_SECONDS} s")
+                    raise SourceBusy(f"the reader did not begin within {HOLD_SECONDS} s")
                 if not sessions_since(locker):
-                    raise SourceBusy("mysqldump has reached another server than the lock, as behind a load balancer")
+                    raise SourceBusy("the reader has reached another server than the lock, as behind a load balancer")
             if (found, events) != (objects(source, databases), copy_load.read_events(source, databases)):
                 raise SourceBusy("its schema is changing")
         return pipe, _Snapshot(gtids, before, found, events)

@@ -1,7 +1,8 @@
-"""Pipe mysqldump into mysql. Arguments: `find` or `copy`, mysqld's socket, and its unit.
+"""Pipe an outside server's databases into mysql. Arguments: `find` or `copy`, mysqld's socket, and its unit.
 
-`find` prints the programs that are missing. `copy` talks in lines: the first one is the order and starts mysqldump, the
-second one starts mysql, and each one gets a report in JSON. If the lines end or stay away, both programs are killed."""
+`find` prints the programs that are missing. `copy` talks in lines, and each one gets a report in JSON. The first line
+is the order: a mysql takes a snapshot of the source. A line for each table follows, and the first empty one starts the
+load. mysqldump adds the views, routines and triggers. If the lines end or stay away, all programs are killed."""
 
 import contextlib
 import fcntl
@@ -14,8 +15,9 @@ import sys
 import tempfile
 import threading
 from pathlib import Path
-from typing import IO, Any, Dict, List
+from typing import IO, Any, Dict, Iterator, List
 
+from raftctl.hosts.programs.inserts import inserts
 from raftctl.hosts.programs.mysqld_process import MysqldProcess
 from raftctl.socket_owner import require_mysqld
 
@@ -23,8 +25,7 @@ SILENCE_SECONDS = 120
 REPORT_SECONDS = 0.5
 CHUNK_BYTES = 1 << 20
 F_SETPIPE_SZ = 1031
-HAS_SNAPSHOT = b"-- Setting savepoint"  # --verbose says this after START TRANSACTION, and before it opens a table
-LAST_LINE = b"\n-- Dump completed\n"
+ASK_FOR_END, END = "SELECT 'end';\n", b"end\n"  # the line of a row ends with digits
 
 
 def find(name: str, mysqld: MysqldProcess) -> List[str]:
@@ -49,14 +50,18 @@ def only_root_writes(path: Path) -> bool:
 def nameless(text: str) -> int:
     """Return the descriptor of a private file that is in no directory."""
     with tempfile.TemporaryFile() as file:
-        file.write(text.encode(errors="surrogateescape"))
+        file.write(encoded(text))
         return os.dup(file.fileno())
+
+
+class Failed(Exception):
+    """A client has ended before its work was done."""
 
 
 class Client:
     """A running client. `order` has its `arguments`, and in `files` the content for each option that names a file."""
 
-    def __init__(self, command: List[str], order: Dict[str, Any], pipe: str, news: threading.Event) -> None:
+    def __init__(self, command: List[str], order: Dict[str, Any], news: threading.Event, output: int) -> None:
         files = [(option, nameless(text)) for option, text in order["files"]]
         words = ["--%s=/proc/self/fd/%d" % file for file in files] + order["arguments"]
         variables = {name: value for name, value in os.environ.items() if "MYSQL" not in name}
@@ -64,49 +69,109 @@ class Client:
             [*map(os.fsencode, command), *(word.encode() for word in words)],
             env=dict(variables, MYSQL_TEST_LOGIN_FILE="/dev/null/none"),  # ~/.mylogin.cnf would override the login
             pass_fds=[descriptor for _, descriptor in files],
-            stdin=subprocess.PIPE if pipe == "stdin" else subprocess.DEVNULL,
-            stdout=subprocess.PIPE if pipe == "stdout" else subprocess.DEVNULL,
+            bufsize=CHUNK_BYTES,
+            stdin=subprocess.PIPE,
+            stdout=output,
             stderr=subprocess.PIPE,
         )
-        self.pipe: IO[bytes] = getattr(self.process, pipe)
+        assert self.process.stdin is not None
+        self._input: IO[bytes] = self.process.stdin
         with contextlib.suppress(OSError):
-            fcntl.fcntl(self.pipe, F_SETPIPE_SZ, CHUNK_BYTES)
-        self.has_snapshot, self.error = False, ""
-        self.listener = threading.Thread(target=self._listen, args=(Path(command[-1]).name, news), daemon=True)
+            fcntl.fcntl(self.process.stdout or self._input, F_SETPIPE_SZ, CHUNK_BYTES)
+        self._name, self.error = order["name"], ""
+        self.listener = threading.Thread(target=self._listen, args=(news,), daemon=True)
         self.listener.start()
 
-    def _listen(self, name: str, news: threading.Event) -> None:
+    def send(self, data: bytes) -> None:
+        try:
+            self._input.write(data)
+            self._input.flush()
+        except OSError:
+            raise self._failure() from None
+
+    def lines_before(self, last: bytes) -> Iterator[bytes]:
+        for line in self.process.stdout or ():
+            if line == last:
+                return
+            if line.endswith(b"\n"):
+                yield line
+        raise self._failure()
+
+    def finish(self) -> None:
+        self._input.close()
+        self.listener.join()
+        if self.error:
+            raise Failed(self.error)
+
+    def _failure(self) -> Failed:
+        self.listener.join()
+        return Failed(self.error or "%s has ended too early" % self._name)
+
+    def _listen(self, news: threading.Event) -> None:
         said: List[str] = []
         for line in self.process.stderr or ():
-            if line.startswith(HAS_SNAPSHOT):
-                self.has_snapshot = True
-                news.set()
-            elif not line.lstrip().startswith(b"--") and b"[Warning]" not in line:
+            if not line.lstrip().startswith(b"--") and b"[Warning]" not in line:
                 said = [*said[-3:], line[:500].decode(errors="replace").strip()]
         if self.process.wait():
-            self.error = " ".join(said).strip() or "%s ended with status %d" % (name, self.process.returncode)
+            self.error = "%s: %s" % (self._name, " ".join(said).strip() or "status %d" % self.process.returncode)
             news.set()
 
 
-def pump(dump: Client, load: Client, first: str, report: Dict[str, Any], news: threading.Event) -> None:
-    """Close mysql's input only after a whole dump: it would execute half a statement."""
-    tail = b""
-    try:
-        load.pipe.write(first.encode())
-        for data in iter(lambda: os.read(dump.pipe.fileno(), CHUNK_BYTES), b""):
-            load.pipe.write(data)
-            report["bytes"] += len(data)
-            tail = (tail + data[-len(LAST_LINE) :])[-len(LAST_LINE) :]
-        dump.listener.join()
-        if tail == LAST_LINE and not dump.error:
-            load.pipe.close()
-            load.listener.join()
-            report["is_done"] = not load.error
-    except OSError:
-        load.listener.join()
-    if not report["is_done"]:
-        report["error"] = dump.error or load.error or "the dump was not loaded to its end"
-    news.set()
+class Copy:
+    """`run` has a thread of its own. It sets `news` when the report is worth sending at once."""
+
+    def __init__(self, commands: Dict[str, List[str]], order: Dict[str, Any]) -> None:
+        self._commands, self._order = commands, order
+        self._report: Dict[str, Any] = {"has_snapshot": False, "bytes": 0, "is_done": False, "error": ""}
+        self.tables: List[Dict[str, Any]] = []
+        self.clients: List[Client] = []
+        self.news, self.may_load = threading.Event(), threading.Event()
+        self._reader = self._start("mysql", order["read"])
+
+    def report(self) -> Dict[str, Any]:
+        errors = [self._report["error"], *(client.error for client in self.clients)]
+        return dict(self._report, error=next(filter(None, errors), ""))
+
+    def run(self) -> None:
+        try:
+            list(self._read(self._order["snapshot"]))
+            self._report["has_snapshot"] = True
+            self.news.set()
+            self.may_load.wait()
+            loader = self._start("mysql", self._order["load"], subprocess.DEVNULL)
+            for data in self._statements():
+                loader.send(data)
+                self._report["bytes"] += len(data)
+            loader.finish()  # never after an error: mysql would execute half a statement
+            self._report["is_done"] = True
+        except Exception as error:  # noqa: BLE001 (the thread's end must be reported)
+            self._report["error"] = str(error) or type(error).__name__
+        self.news.set()
+
+    def _statements(self) -> Iterator[bytes]:
+        yield encoded(self._order["first"])
+        for table in self.tables:
+            yield encoded(table["create"])
+        for table in self.tables:
+            lines = self._read(table["select"] + self._order["after_table"])
+            yield from inserts(encoded(table["insert"]), table["forms"], lines)
+        self._reader.finish()
+        for order in self._order["dumps"]:
+            dump = self._start("mysqldump", order)
+            yield from dump.process.stdout or ()
+            dump.finish()
+
+    def _read(self, statements: str) -> Iterator[bytes]:
+        self._reader.send(encoded(statements + ASK_FOR_END))
+        return self._reader.lines_before(END)
+
+    def _start(self, program: str, order: Dict[str, Any], output: int = subprocess.PIPE) -> Client:
+        self.clients.append(Client(self._commands[program], order, self.news, output))
+        return self.clients[-1]
+
+
+def encoded(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")
 
 
 def next_line() -> bytes:
@@ -117,23 +182,25 @@ def next_line() -> bytes:
 
 def copy(commands: Dict[str, List[str]]) -> None:
     os.write(1, b"+")
-    order, news = json.loads(next_line().decode()), threading.Event()
-    report: Dict[str, Any] = {"bytes": 0, "is_done": False, "error": ""}
-    clients = [Client(commands["mysqldump"], order["dump"], "stdout", news)]
+    order = json.loads(next_line().decode())
+    work = Copy(commands, order)
     try:
-        news.wait(order["snapshot_seconds"])
+        threading.Thread(target=work.run, daemon=True).start()
+        work.news.wait(order["snapshot_seconds"])
         while True:
-            news.clear()
-            error = report["error"] or clients[0].error or clients[-1].error
-            print(json.dumps(dict(report, error=error, has_snapshot=clients[0].has_snapshot)), flush=True)
-            if error or not next_line():
+            work.news.clear()
+            report = work.report()
+            print(json.dumps(report), flush=True)
+            line = b"" if report["error"] else next_line()
+            if not line:
                 return
-            if len(clients) == 1:
-                clients.append(Client(commands["mysql"], order["load"], "stdin", news))
-                threading.Thread(target=pump, args=(*clients, order["first"], report, news), daemon=True).start()
-            news.wait(REPORT_SECONDS)
+            if line.strip():
+                work.tables.append(json.loads(line.decode()))
+            else:
+                work.may_load.set()
+                work.news.wait(REPORT_SECONDS)
     finally:
-        for client in reversed(clients):
+        for client in reversed(work.clients):
             client.process.kill()
             client.listener.join(5)
 

@@ -45,7 +45,7 @@ _FOREIGN_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHE
 WHERE TABLE_SCHEMA IN {copied} AND REFERENCED_TABLE_NAME IS NOT NULL GROUP BY 1, 2, 3, 4, CONSTRAINT_NAME"""
 _UNIQUE_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, LOWER(GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX)),
   INDEX_NAME FROM STATISTICS WHERE TABLE_SCHEMA IN {copied} AND NOT NON_UNIQUE GROUP BY 1, 2, 4"""
-_ROUNDED: Final = "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL"
+_OF_ONLINE_CHANGE: Final = "TABLE_NAME REGEXP '^_.+_(gho|new)$'"  # gh-ost and pt-online-schema-change
 _IN_GENERAL_TABLESPACES: Final = """SELECT REPLACE(NAME, '/', '.') FROM INNODB_TABLES
 WHERE SPACE_TYPE = 'General' AND SUBSTRING_INDEX(NAME, '/', 1) IN {copied}"""
 _RESERVED: Final = "SELECT WORD FROM information_schema.KEYWORDS WHERE RESERVED"
@@ -189,9 +189,7 @@ class CopyCheck:
     def _settings(self) -> None:
         there, here = self._source.variables, self._here.variables
         if int(limit := there["sql_select_limit"]) < 1 << 62:
-            self._refuse([limit], "the source's sql_select_limit would cut each table at {} rows. Set it to DEFAULT")
-        if self._source.has("max_execution_time") and self._is_8_0:
-            self._warn(["max_execution_time"], "the source's {} may end the dump of a large table. Set it to 0")
+            self._refuse([limit], "the source's sql_select_limit would hide all but {} tables from mysqldump. Set it to DEFAULT")
         if int(packet := there["max_allowed_packet"]) > int(here["max_allowed_packet"]):
             self._warn([packet], "max_allowed_packet is smaller here, so a large row would not load. Raise it to {}")
         if int(pairs(self._source.conn, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").get("Com_xa_prepare", 0)):
@@ -215,8 +213,8 @@ class CopyCheck:
             "the encrypted table {} stops replication on a member without a keyring. Check that each has one",
         )
         self._warn(
-            self._rows(_COLUMNS + _ROUNDED),
-            "mysqldump rounds the FLOAT values of {} to six digits. If that matters, change the type to DOUBLE first",
+            self._rows(_TABLES + _OF_ONLINE_CHANGE),
+            "{} looks like the work of an online schema change, whose last step would fail the copy. Let it end first",
         )
         if "PROCESS" in self._source.allows():
             self._refuse(
@@ -248,14 +246,9 @@ class CopyCheck:
             )
         keyed = {row[:2] for row in unique if row[3] == "PRIMARY"}
         keyless = set(self._rows(_TABLES + "TABLE_TYPE = 'BASE TABLE'")) - keyed
-        floats = self._rows(_COLUMNS + _ROUNDED)
-        self._refuse(
-            [
-                *(row for row in floats if row[:2] in keyless),
-                *self._rows(f"{_COLUMNS}{_ROUNDED} AND COLUMN_KEY = 'PRI'"),
-            ],
-            "replication needs the FLOAT values of {} to find a row, but mysqldump rounds them. On the source, change "
-            "the type to DOUBLE, or give the table a primary key without them",
+        self._warn(
+            keyless - {row[:2] for row in unique},
+            "{} has no unique key, so the channel may lag, and a large one may not be compared. Add a primary key",
         )
         if self._here.has("sql_require_primary_key"):
             self._refuse(keyless, "sql_require_primary_key is ON here. Add a primary key to {} on the source")

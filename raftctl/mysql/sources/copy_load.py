@@ -13,30 +13,40 @@ from raftctl.mysql.connection import session_settings
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.sources.copy_snapshot import catalogue
-from raftctl.mysql.table_definitions import quoted
+from raftctl.mysql.table_definitions import TableName, quoted
 from raftctl.secret import Secret
 
 _LOADER: Final = "raftctl source copy"  # a named lock, by which a later run finds the loader's session
 _LOCK_SECONDS: Final = 30
+# The loader takes whatever the source could store: an invalid date, an id of 0, the empty value of an ENUM.
 FIRST_STATEMENTS: Final = f"""{session_settings.BASIC}, explicit_defaults_for_timestamp = ON
 /*!80030 , sql_generate_invisible_primary_key = OFF */;
+SET NAMES utf8mb4;
+SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = OFF, unique_checks = OFF;
 DO GET_LOCK('{_LOADER}', 0);
 """
+SNAPSHOT: Final = f"""{session_settings.BASIC};
+SET NAMES utf8mb4;
+SET SESSION character_set_results = binary, sql_mode = 'ALLOW_INVALID_DATES', group_concat_max_len = {1 << 30},
+  net_write_timeout = 3600, wait_timeout = 3600;
+START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY;
+SAVEPOINT no_table;
+"""
+AFTER_TABLE: Final = "ROLLBACK TO SAVEPOINT no_table;\n"  # frees the metadata lock, for which DDL would wait
 _BOTH: Final = ("--default-character-set=utf8mb4", "--max-allowed-packet=1G")
 _DUMP: Final = (
-    *("--protocol=TCP", "--single-transaction", "--routines", "--triggers"),
+    *("--single-transaction", "--no-data", "--no-create-db"),
     "--set-gtid-purged=OFF",  # otherwise it takes the global read lock, and turns off the loader's binary log
     "--skip-events",  # they would start to run; see `create_events`
     "--skip-add-locks",  # LOCK TABLES would hold up a fence
     *("--skip-add-drop-table", "--skip-disable-keys", "--no-tablespaces", "--skip-column-statistics"),
     "--loose-skip-masking-policies",  # they belong to no database
-    "--loose-init-command=SET SESSION max_execution_time = 0, wait_timeout = 86400",  # unknown to 8.0's mysqldump
-    *("--verbose", "--skip-dump-date"),  # pipe_dump.py reads the messages and the last line
 )
-_LOAD: Final = (
-    *("--protocol=SOCKET", "--batch", "--skip-reconnect", "--comments"),
-    *("--binary-mode", "--local-infile=0"),  # the dump can neither run a client command nor read a file
+_MYSQL: Final = (
+    *("--batch", "--skip-reconnect", "--comments"),
+    *("--binary-mode", "--local-infile=0"),  # the source can neither run a client command nor read a file
 )
+_READ: Final = ("--quick", "--unbuffered", "--skip-column-names", "--skip-binary-as-hex")
 
 
 class SourceEvent(NamedTuple):
@@ -45,20 +55,39 @@ class SourceEvent(NamedTuple):
     settings: tuple[str, ...]  # sql_mode, time_zone, collation_connection
 
 
-def dump_order(login: SourceLogin, password: Secret, databases: Sequence[str]) -> dict[str, object]:
-    """Return mysqldump's part of the order for pipe_dump.py. It has the password."""
-    files = [_login_file(login.user, password), *([("ssl-ca", login.authorities)] if login.authorities else [])]
-    server = (f"--host={login.host}", f"--port={login.port}", f"--ssl-mode={login.tls}")
-    return {"files": files, "arguments": [*server, *_BOTH, *_DUMP, "--databases", "--", *databases]}
+def read_order(login: SourceLogin, password: Secret) -> dict[str, object]:
+    """Return the reader's part of the order for pipe_dump.py. Like the other parts, it has a password."""
+    return _at_source("reading the source", login, password, [*_MYSQL, *_READ])
+
+
+def dump_orders(
+    login: SourceLogin, password: Secret, databases: Sequence[str], tables: Sequence[TableName]
+) -> list[dict[str, object]]:
+    """Dump all but the tables. That takes two runs: ignoring a table drops its triggers, --no-create-info the views."""
+    ignored = "".join(f"ignore-table={option_files.quoted('.'.join(table))}\n" for table in tables)
+    rest = [*_DUMP, "--databases", "--", *databases]
+    return [
+        _at_source("dumping views and routines", login, password, ["--routines", "--skip-triggers", *rest], ignored),
+        _at_source("dumping triggers", login, password, ["--no-create-info", "--triggers", *rest]),
+    ]
 
 
 def load_order(user: str, password: Secret, socket: str) -> dict[str, object]:
-    return {"files": [_login_file(user, password)], "arguments": [f"--socket={socket}", *_BOTH, *_LOAD]}
+    arguments = ["--protocol=SOCKET", f"--socket={socket}", *_BOTH, *_MYSQL]
+    return {"name": "loading", "files": [_login_file(user, password)], "arguments": arguments}
 
 
-def _login_file(user: str, password: Secret) -> tuple[str, str]:
+def _at_source(
+    name: str, login: SourceLogin, password: Secret, arguments: Sequence[str], options: str = ""
+) -> dict[str, object]:
+    files = [_login_file(login.user, password, options), *([("ssl-ca", login.authorities)] if login.authorities else [])]
+    server = ("--protocol=TCP", f"--host={login.host}", f"--port={login.port}", f"--ssl-mode={login.tls}")
+    return {"name": name, "files": files, "arguments": [*server, *_BOTH, *arguments]}
+
+
+def _login_file(user: str, password: Secret, options: str = "") -> tuple[str, str]:
     word = option_files.quoted(password.reveal())
-    return "defaults-file", f"[client]\nuser={option_files.quoted(user)}\npassword={word}\n"
+    return "defaults-file", f"[client]\nuser={option_files.quoted(user)}\npassword={word}\n{options}"
 
 
 def remove_earlier_copy(conn: Connection, databases: Sequence[str], *, timeout: float) -> None:

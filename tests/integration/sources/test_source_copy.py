@@ -180,7 +180,6 @@ def test_everything_arrives_and_no_event_runs_even_on_the_next_primary(stage, so
         ("SET GLOBAL log_bin_trust_function_creators = 1; CREATE FUNCTION f() RETURNS INT RETURN 1", "bad.f"),
         ("SET GLOBAL binlog_expire_logs_seconds = 60", "binlog_expire_logs_seconds"),
         ("SET GLOBAL sql_select_limit = 1000", "sql_select_limit"),
-        ("CREATE TABLE t (f FLOAT)", "bad.t.f"),
         ("CREATE TABLESPACE shared; CREATE TABLE t (id INT) TABLESPACE shared", "bad.t"),
         ("REVOKE TRIGGER ON *.* FROM mover", "TRIGGER"),
         ("CREATE PROCEDURE mysql.rds_show_configuration() SELECT 'binlog retention hours' name, NULL value", "rds_set"),
@@ -243,9 +242,14 @@ def test_a_copy_through_ssh(stage, source, tmp_path):
         assert conn.scalar("SELECT id FROM far.t") == 7
 
 
-def test_a_truncated_dump_fails_the_copy(stage, source):
-    with copy_of(stage, source, "big", again=True) as copy, pytest.raises(RaftctlError, match="mysqldump"):
-        copy.run(during_the_load(lambda: source.sql(*(f"KILL {row['ID']}" for row in source.sql(SESSIONS)))))
+@pytest.mark.parametrize("kill", ["KILL", "KILL QUERY"])
+def test_a_truncated_dump_fails_the_copy(stage, source, kill):
+    def interrupt():
+        (reader,) = wait_until(lambda: source.sql(f"{SESSIONS} AND INFO LIKE '%`t` AS copied'"), what="the read")
+        source.sql(f"{kill} {reader['ID']}")
+
+    with copy_of(stage, source, "big", again=True) as copy, pytest.raises(RaftctlError, match="reading the source"):
+        copy.run(during_the_load(interrupt))
 
 
 @contextlib.contextmanager

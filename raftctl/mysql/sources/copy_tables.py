@@ -1,0 +1,84 @@
+"""The statements that create a copied table, and that read its rows as they are stored.
+
+mysqldump cannot do this: it converts text to one character set, and rounds FLOAT and the numbers in JSON.
+`hosts/programs/inserts.py` turns the rows into statements."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import Connection, temporarily
+from raftctl.mysql.stored_values import LABEL, json_types, labels, may_hide_labels
+from raftctl.mysql.table_definitions import Column, TableName, column_of, quoted
+
+_COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, COLUMN_TYPE AS type, COLLATION_NAME AS collation,
+IS_NULLABLE AS nullable, GENERATION_EXPRESSION <> '' AS is_generated FROM information_schema.COLUMNS
+WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION"""
+_EXACT_NUMBERS: Final = frozenset({"tinyint", "smallint", "mediumint", "int", "bigint", "decimal"})
+_STORED_AS_NUMBERS: Final = frozenset({"enum", "set", "bit", "year"})
+
+
+def create_database(conn: Connection, name: str) -> str:
+    return f"{_show_create(conn, f'DATABASE {quoted(name)}')};\n"
+
+
+def table_order(conn: Connection, table: TableName) -> dict[str, object]:
+    """Return a table's part of the order for pipe_dump.py."""
+    name, rows = ".".join(map(quoted, table)), conn.query(_COLUMNS, table)
+    create = _show_create(conn, f"TABLE {name}")
+    for column in map(column_of, rows):
+        if may_hide_labels(column):
+            create = _with_labels(create, column, labels(conn, table, column))
+        elif column.kind == "float":
+            create = _with_exact_default(conn, name, create, column)
+    columns = [column_of(row) for row in rows if not row["is_generated"]]
+    cells = [_cell(column) for column in columns]
+    types = [json_types(f"copied.{quoted(column.name)}") for column in columns if column.kind == "json"]
+    nulls = "".join(f", ISNULL({quoted(column.name)})" for column in columns)
+    selected = ", ".join([*(expression for expression, _ in cells), *types, f"CONCAT(''{nulls})"])
+    return {
+        "create": f"USE {quoted(table.database)};\n{create};\n",
+        "select": f"SELECT {selected} FROM {name} AS copied;\n",  # noqa: S608 (quoted names)
+        "insert": f"INSERT INTO {name} ({', '.join(quoted(column.name) for column in columns)}) VALUES ",  # noqa: S608
+        "forms": [form for _, form in cells],
+    }
+
+
+def _cell(column: Column) -> tuple[str, str]:
+    """Return what to select, and the form in which it is written back."""
+    name = quoted(column.name)
+    if column.kind in _EXACT_NUMBERS:
+        return name, "number"
+    if column.kind in _STORED_AS_NUMBERS:
+        return f"CAST({name} AS UNSIGNED)", "number"
+    if column.kind in ("float", "double"):
+        return f"CAST({name} AS DOUBLE)", "bytes"  # without quotes, -0 would lose its sign
+    return name, "json" if column.kind == "json" else "bytes"
+
+
+def _show_create(conn: Connection, what: str) -> str:
+    """A string in an expression may have any character set, so the text keeps its bytes."""
+    setting = "SET SESSION sql_quote_show_create = ON, character_set_results = %s"
+    with temporarily(conn, setting, ("binary",), ("utf8mb4",)):
+        (row,) = conn.query(f"SHOW CREATE {what}")
+    statement: bytes = list(row.values())[1]
+    return statement.decode(errors="surrogateescape")
+
+
+def _with_labels(create: str, column: Column, in_hex: list[str]) -> str:
+    found = re.search(rf"(?m)^  {re.escape(quoted(column.name))} {column.kind}\(({LABEL}(?:,{LABEL})*)\)", create)
+    if found is None:
+        raise MySQLError(f"cannot find the labels of {column.name} in {create[:200]!r}", hint="make it a VARCHAR")
+    return create[: found.start(1)] + ",".join(f"X'{label}'" for label in in_hex) + create[found.end(1) :]
+
+
+def _with_exact_default(conn: Connection, table: str, create: str, column: Column) -> str:
+    """MySQL prints six digits of a FLOAT's default. It tells the others only for a table that has a row."""
+    name = quoted(column.name)
+    found = re.search(rf"(?m)^  {re.escape(name)} float[a-zA-Z ]* DEFAULT '([^']+)'", create)
+    if found is None:
+        return create
+    exact = conn.scalar(f"SELECT CAST(DEFAULT({name}) AS DOUBLE) FROM {table} LIMIT 1")  # noqa: S608 (quoted names)
+    return create if exact is None else f"{create[: found.start(1)]}{exact!r}{create[found.end(1) :]}"
