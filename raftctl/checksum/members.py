@@ -20,6 +20,8 @@ from raftctl.mysql.checksum import prepare
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.table_definitions import Definition, TableName, definition
+from raftctl.mysql.write_rules import write_rules
 from raftctl.waiting import Deadline, poll, retry
 
 T = TypeVar("T")
@@ -72,6 +74,8 @@ class OutOfTime(RaftctlError):
 class Members:
     """A member that fails or lags moves from `names` to `lost`, and the others go on without it."""
 
+    is_source = False  # whether `primary` is an outside source
+
     def __init__(
         self, names: Sequence[str], log_in: Callable[[str], Connection], ask: Callable[[], Roles], limits: Limits
     ) -> None:
@@ -119,6 +123,10 @@ class Members:
         names = self.names if names is None else names
         on_all(work, names)
         return {name: found[name] for name in names}
+
+    def definition(self, member: str, table: TableName) -> Definition | None:
+        found = definition(conn := self.sessions[member], table)
+        return found and dataclasses.replace(found, rules=write_rules(conn, table, found))
 
     def keep_pace(self) -> None:
         """Wait for replicas that lag, so that the reads do not add to it."""
@@ -170,12 +178,14 @@ class Members:
         now, found = self._positions(), {}
         for name in (name for name in self.names if name != self.primary):
             if marks[self.primary] - now[name]:
-                found[name] = "it has not caught up with the primary"
+                found[name] = f"it has not caught up with the {self.primary if self.is_source else 'primary'}"
             elif self._without_errant(name, marks.get(name, GTIDSet())) - now[self.primary]:
-                found[name] = "the primary still lacks some of its transactions"
+                found[name] = (
+                    f"the {self.primary if self.is_source else 'primary'} still lacks some of its transactions"
+                )
         return found
 
-    def _without_errant(self, name: str, executed: GTIDSet) -> GTIDSet:
+    def _without_errant(self, name: str, executed: GTIDSet, /) -> GTIDSet:
         """The primary never gets what a replica has written itself, or has from another source."""
         return executed - executed.restrict(self._uuids[name]) - self._roles.errant.get(name, GTIDSet())
 
@@ -199,7 +209,8 @@ class Members:
         try:
             self._open(roles.primary)
         except AccessDenied as error:
-            raise RaftctlError(f"cannot read the tables of {roles.primary}", causes=[error], hint=_LOGIN_HINT) from None
+            hint = "check its account's password and grants" if self.is_source else _LOGIN_HINT
+            raise RaftctlError(f"cannot read the tables of {roles.primary}", causes=[error], hint=hint) from None
         except MySQLError as error:
             return of_member(roles.primary, error)
         if roles.primary not in self.names:  # it was left out as a replica
@@ -218,10 +229,13 @@ class Members:
     def _open(self, name: str) -> None:
         with contextlib.ExitStack() as unless_ready:
             conn = unless_ready.enter_context(self._log_in(name))
-            prepare(conn)
+            self._prepare(name, conn)
             self._uuids[name] = variables.read(conn, "server_uuid")
             self.sessions[name] = conn
             unless_ready.pop_all()
+
+    def _prepare(self, _name: str, conn: Connection, /) -> None:
+        prepare(conn)
 
     def _drop(self, name: str, reason: Reason, why: str) -> None:
         self.names.remove(name)

@@ -86,6 +86,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     unsettled: tuple[Gap, ...]
     skipped: tuple[Gap, ...]
     cure: tuple[str, ...]
+    source: str | None = None  # the name of the outside source that the members were compared with
 
 
 def cure(differences: Sequence[Difference], primary: str, members: Sequence[str]) -> tuple[str, ...]:

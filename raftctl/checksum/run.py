@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import time
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import Final, TypeVar
 
 from msgspec.structs import replace
@@ -24,10 +25,12 @@ from raftctl.cluster.state import MemberRole
 from raftctl.errors import MySQLError, RaftctlError, UsageError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, databases, quoted, tables
+from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 
 T = TypeVar("T")
 Progress = Callable[[str, float], None]
+Choose = Callable[[Sequence[str], Collection[str], Collection[TableName]], list[TableName]]
 
 PROGRAM: Final = "raftctl-checksum"
 _ATTEMPTS: Final = 5
@@ -43,14 +46,15 @@ def compare_cluster(
     now = cluster.require_quorum()
     known = [row.name for row in now.members]
     names, skipped = choose_members(now, [inventory.full_name(name, known) for name in excluded])
-
-    def log_in_at(name: str) -> Connection:
-        endpoint = admin_endpoint(inventory.host(name), inventory.admin, password)
-        return log_in(dataclasses.replace(endpoint, program=PROGRAM))
-
+    log_in_at = partial(log_in_as_dba, cluster, password)
     report = compare(Members(names, log_in_at, lambda: roles(cluster.status()), limits), patterns, progress, skipped)
     caution = "add --from-primary to each rebuild, or it may copy a replica of the same zone that differs too"
     return replace(report, cure=(*report.cure, caution)) if report.cure and now.zones else report
+
+
+def log_in_as_dba(cluster: Cluster, password: Secret, member: str) -> Connection:
+    endpoint = admin_endpoint(cluster.inventory.host(member), cluster.inventory.admin, password)
+    return log_in(dataclasses.replace(endpoint, program=PROGRAM))
 
 
 def roles(now: ClusterStatus) -> Roles:
@@ -60,7 +64,7 @@ def roles(now: ClusterStatus) -> Roles:
     return Roles(now.primary or "", now.epoch, copying, errant)
 
 
-def choose_members(now: ClusterStatus, excluded: Collection[str]) -> tuple[list[str], list[Gap]]:
+def choose_members(now: ClusterStatus, excluded: Collection[str], at_least: int = 2) -> tuple[list[str], list[Gap]]:
     """Return the members to compare, and those that are skipped. Raises UsageError."""
     servers = {row.name: row.mysql for row in now.members if row.mysql}
     replicas = [name for name in servers if name != now.primary]
@@ -71,7 +75,7 @@ def choose_members(now: ClusterStatus, excluded: Collection[str]) -> tuple[list[
         if row.role == MemberRole.ASYNC and row.mysql and row.mysql.delay_seconds:
             skipped[row.name] = Gap(Reason.DELAYED, f"it is delayed by {row.mysql.delay_seconds} s", row.name)
     names = [name for name in servers if name not in skipped]
-    if len(names) < 2:
+    if len(names) < at_least:
         causes = [f"{name}: {gap.text}" for name, gap in skipped.items()]
         raise UsageError(f"{now.cluster} has no replica to compare", causes=causes, hint="see `raftctl status`")
     return names, list(skipped.values())
@@ -93,7 +97,13 @@ def choose_tables(patterns: Sequence[str], schemas: Collection[str], known: Coll
     return sorted({one for pattern in patterns for one in named[pattern]} if patterns else known)
 
 
-def compare(members: Members, patterns: Sequence[str], progress: Progress, skipped: Sequence[Gap] = ()) -> Report:
+def compare(
+    members: Members,
+    patterns: Sequence[str],
+    progress: Progress,
+    skipped: Sequence[Gap] = (),
+    choose: Choose = choose_tables,
+) -> Report:
     """Once the tables are known, every failure becomes a part of the report."""
     done: dict[TableName, TableComparison] = {}
     gaps = []
@@ -104,7 +114,7 @@ def compare(members: Members, patterns: Sequence[str], progress: Progress, skipp
 
     with contextlib.closing(members):
         progress("waiting for the replicas", 0.0)
-        chosen = _despite_changes(members, lambda: _list_tables(members, patterns))
+        chosen = _despite_changes(members, lambda: _list_tables(members, patterns, choose))
         for at, name in enumerate(chosen):
             if len(members.names) < 2:
                 break
@@ -134,10 +144,10 @@ def _despite_changes(members: Members, work: Callable[[], T]) -> T:
     raise last
 
 
-def _list_tables(members: Members, patterns: Sequence[str]) -> list[TableName]:
+def _list_tables(members: Members, patterns: Sequence[str], choose: Choose) -> list[TableName]:
     schemas = members.each(lambda name: databases(members.sessions[name]))
     known = members.each(lambda name: tables(members.sessions[name]))
-    return choose_tables(patterns, set().union(*schemas.values()), set().union(*known.values()))
+    return choose(patterns, set().union(*schemas.values()), set().union(*known.values()))
 
 
 def _report(members: Members, done: Sequence[TableComparison], gaps: Sequence[Gap], skipped: Sequence[Gap]) -> Report:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import collections
-import dataclasses
 import json
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, TypeVar
 
 from raftctl.backoff import Backoff
@@ -14,8 +13,7 @@ from raftctl.checksum.members import Disturbed, Members, ReadFailed
 from raftctl.checksum.report import Difference, Gap, KeyRange, Kind, Reason
 from raftctl.checksum.suspects import Suspects, Verdict, Version
 from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooMuch
-from raftctl.mysql.table_definitions import Definition, TableName, definition
-from raftctl.mysql.write_rules import write_rules
+from raftctl.mysql.table_definitions import Definition, TableName
 from raftctl.waiting import Deadline
 
 T = TypeVar("T")
@@ -94,11 +92,11 @@ class TableComparison:
             _Scan(self, alike).run(progress)
 
     def definitions(self) -> dict[str, Definition | None]:
-        def read(member: str) -> Definition | None:
-            found = definition(conn := self.members.sessions[member], self.name)
-            return found and dataclasses.replace(found, rules=write_rules(conn, self.name, found))
+        return self.members.each(lambda member: self.members.definition(member, self.name))
 
-        return self.members.each(read)
+    def judges(self, members: Collection[str]) -> Collection[str]:
+        """Return those who can outvote the primary. A source is right even against all members."""
+        return () if self.members.is_source else members
 
     def require_unchanged(self, before: Mapping[str, Definition | None]) -> None:
         if not before.items() <= self.definitions().items():
@@ -118,7 +116,7 @@ class TableComparison:
         if len(suspects) < suspected or suspects.has_unsettled:
             raise Disturbed("the table's definition changes")
         self.require_unchanged(found)
-        for (member, _), verdict in suspects.close(found).items():
+        for (member, _), verdict in suspects.close(self.judges(found)).items():
             kind = _kind(verdict, Kind.TABLE_MISSING, Kind.TABLE_EXTRA, Kind.DEFINITION_DIFFERS)
             self.differences.append(Difference(member, str(self.name), kind, parts=_differing_parts(verdict)))
 
@@ -146,7 +144,9 @@ class _Scan:
         self._columns = columns = definitions[members.primary].columns
         self._order = order = Order.best(list(definitions.values()))
         self._readers = {
-            name: Reader(members.sessions[name], table.name, columns, order, members.limits.statement_seconds)
+            name: Reader(
+                members.sessions[name], table.name, columns, order, members.limits.statement_seconds, members.is_source
+            )
             for name in definitions
         }
         overwritten = [column.kind != "json" for column in columns] if order.unique else [False]
@@ -227,7 +227,7 @@ class _Scan:
             return
         self._table.require_unchanged(self._definitions)
         groups: dict[tuple[str, _Bounds, Kind | None], dict[RowId, Verdict]] = collections.defaultdict(dict)
-        for (member, row), verdict in self._suspects.close(self._readers).items():
+        for (member, row), verdict in self._suspects.close(self._table.judges(self._readers)).items():
             kind = _kind(verdict, Kind.ROWS_MISSING, Kind.ROWS_EXTRA, Kind.ROWS_DIFFER) if verdict.columns else None
             groups[member, found_in[row], kind][row] = verdict
         for (member, bounds, kind), rows in groups.items():

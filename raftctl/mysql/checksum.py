@@ -19,6 +19,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, AccessDenied
+from raftctl.mysql.stored_values import json_types
 from raftctl.mysql.table_definitions import PRIMARY, Column, Definition, Index, TableName, quoted, shown
 from raftctl.waiting import WATCHED_SECONDS
 
@@ -35,7 +36,7 @@ _TRUNCATED: Final = 1301  # ER_WARN_ALLOWED_PACKET_OVERFLOWED
 _ANSWER_BYTES: Final = 16 << 20
 _SESSION: Final = (
     "SET SESSION transaction_read_only = ON, sql_mode = 'ALLOW_INVALID_DATES', range_optimizer_max_mem_size = 0,"
-    f" group_concat_max_len = {_ANSWER_BYTES}, max_error_count = 65535"
+    f" group_concat_max_len = {_ANSWER_BYTES}"
 )
 
 
@@ -54,6 +55,12 @@ def prepare(conn: Connection) -> None:
     is_granted = re.search(r"(?m)^GRANT (SELECT|ALL)\b[A-Z, ]* ON \*\.\* ", grants)
     if not is_granted or re.search(r"(?m)^REVOKE SELECT\b[A-Z, ]* ON (?!`(mysql|sys)`\.)", grants):
         raise AccessDenied(f"the account {conn.endpoint.user} lacks SELECT on *.*")
+    set_up_session(conn)
+    conn.execute("SET SESSION max_error_count = 65535")
+
+
+def set_up_session(conn: Connection) -> None:
+    """The part of `prepare` that needs no privilege."""
     conn.execute(_SESSION)
 
 
@@ -113,6 +120,7 @@ class Order:
 class Reader:
     """Reads one table on one server. Each method raises TooMuch or another MySQLError.
 
+    `with_json_types`: also tell a DECIMAL in JSON from a DOUBLE of the same text. Only a dump confuses them.
     `busy_seconds`: about how long mysqld worked on the last read, without the time on the network."""
 
     conn: Connection
@@ -120,6 +128,7 @@ class Reader:
     columns: tuple[Column, ...]
     order: Order
     limit_seconds: float
+    with_json_types: bool = False
     busy_seconds: float = 0.0
 
     def key_after(self, after: Key | None, rows: int) -> Key | None:
@@ -158,7 +167,12 @@ class Reader:
 
     @property
     def _cells(self) -> str:
-        return _joined([f"IFNULL(CONCAT({_exact(column)}), 'N')" for column in self.columns])
+        return _joined([f"IFNULL(CONCAT({self._cell(column)}), 'N')" for column in self.columns])
+
+    def _cell(self, column: Column) -> str:
+        if column.kind == "json" and self.with_json_types:
+            return f"{_exact(column)}, {_hashed(json_types(f'compared.{quoted(column.name)}'))}"
+        return _exact(column)
 
     @property
     def _hash(self) -> str:
@@ -166,7 +180,7 @@ class Reader:
 
     def _source(self, where: str) -> str:
         index = f" FORCE INDEX ({quoted(self.order.index)})" if self.order.columns else ""
-        return f"FROM {quoted(self.name.database)}.{quoted(self.name.table)}{index} WHERE {where}"
+        return f"FROM {quoted(self.name.database)}.{quoted(self.name.table)} AS compared{index} WHERE {where}"
 
     def _read(self, query: str) -> tuple[int, str | None]:
         limit = f"/*+ MAX_EXECUTION_TIME({max(1, round(self.limit_seconds * 1000))}) */"
