@@ -11,6 +11,7 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import SECONDS_MAX
 from raftctl.cluster.membership import PRIORITY_MAX
+from raftctl.cluster.source_findings import Compared
 from raftctl.cluster.state import Credential, Member, MemberRole, OutsideSource, Settings
 
 _Name = Annotated[str, msgspec.Meta(min_length=1)]
@@ -138,6 +139,19 @@ class TrySourceRequest(_Body, frozen=True):
 
     source: OutsideSource
     password: str = ""
+
+
+class SourceRecordRequest(_Body, frozen=True):
+    """POST /v1/sources/record. This member tells what it keeps about the source, with the password."""
+
+    channel: str
+
+
+class ComparedRequest(_Body, frozen=True):
+    """POST /v1/sources/compared. This member keeps what the comparisons with the source have found."""
+
+    channel: str
+    compared: Compared
 
 
 class SetSourceRequest(_Body, frozen=True):

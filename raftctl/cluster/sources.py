@@ -24,7 +24,9 @@ class SourceFacts(msgspec.Struct, frozen=True):
 
     `error`: why it cannot log in or read the binary log. `own_variables`: the same variables of the member's mysqld.
     `own_events`: the scheduled events that replication has disabled on the member, as (schema, name, definer).
-    `upstreams`: the servers that the source replicates from, with their server ids, if its account may see that."""
+    `upstreams`: the servers that the source replicates from, with their server ids, if its account may see that.
+    `databases`, `own_databases`: whether each followed one exists; None if the account may not know.
+    `logs_only`, `logs_not`: the source's binlog_do_db and binlog_ignore_db."""
 
     error: str = ""
     variables: dict[str, str] = {}
@@ -33,6 +35,10 @@ class SourceFacts(msgspec.Struct, frozen=True):
     own_variables: dict[str, str] = {}
     own_events: tuple[tuple[str, ...], ...] = ()
     upstreams: dict[str, str] = {}
+    databases: dict[str, bool | None] = {}
+    own_databases: dict[str, bool | None] = {}
+    logs_only: tuple[str, ...] = ()
+    logs_not: tuple[str, ...] = ()
 
 
 def is_name(text: str) -> bool:

@@ -1,29 +1,32 @@
-"""Add an outside source, and cut over from it. The controllers talk to the source, so only the hosts must reach it."""
+"""Add or remove an outside source. The controllers talk to the source, so only the hosts must reach it."""
 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import secrets
-import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.client.api import in_parallel, split_address
+from raftctl.checksum.members import Limits
+from raftctl.client.api import in_parallel
 from raftctl.client.cluster import Cluster, requester
+from raftctl.client.wording import count
 from raftctl.cluster.codec import from_json, to_json
-from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
 from raftctl.cluster.sources import SOURCES_MAX, SourceFacts, has_one_writer
 from raftctl.cluster.state import SOURCES_VERSION, Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-from raftctl.mysql.sources.survey import enabling, way_back
+from raftctl.mysql.connection.variables import gtid_executed
+from raftctl.mysql.sources.copy_checks import listed
+from raftctl.operations.source_access import SourceAccess
+from raftctl.operations.source_comparison import compare_source
 from raftctl.operations.source_copy import SourceCopy
 from raftctl.planner.local.sources import RETRY_SECONDS
-from raftctl.planner.source_checks import doubts, why_not_to_add, why_unusable
+from raftctl.planner.source_checks import doubts, why_gtids_clash, why_not_to_add, why_rows_stay_away, why_unusable
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus, SourceRow, SourceState
@@ -31,11 +34,12 @@ from raftctl.waiting import Deadline, Patience
 
 CALL_SECONDS: Final = 30.0
 START_SECONDS: Final = 60.0
-QUIET_SECONDS: Final = 2.0  # a source that commits nothing for this long counts as quiet
 APPLY_SECONDS: Final = Patience(600.0)
-_POLL_SECONDS: Final = 0.2
-_UP: Final = (MySQLState.PRIMARY, MySQLState.REPLICA)
-_SEE_STATUS: Final = "see `raftctl status`"
+# A read aims at 20 ms. Only a table without a key takes longer, and the copy has held that one for longer still.
+AFTER_COPY: Final = Limits(statement_seconds=60.0, lag_seconds=60.0)
+_CLOSE_SECONDS: Final = 10.0  # a lag with which the comparison can begin
+POLL_SECONDS: Final = 0.2
+SEE_STATUS: Final = "see `raftctl status`"
 
 
 class SourceChange:
@@ -61,14 +65,14 @@ class SourceChange:
         channel = self.source.channel
         self._post("remove", RemoveSourceRequest(by=requester(), name=self._name, epoch=epoch))
         deadline = Deadline(self._timeout or START_SECONDS)
-        for _ in deadline.tries(_POLL_SECONDS):
+        for _ in deadline.tries(POLL_SECONDS):
             found = self._cluster.fetch_all("/v1/member", None, MemberFacts).values()
             primaries = [one for one in found if isinstance(one, MemberFacts) and one.node == one.state.primary]
             seen = [one.report.observation for one in primaries if self._name not in one.state.sources]
             if seen and all(one and not any(c.name == channel and c.applies for c in one.sources) for one in seen):
                 return
         raise RaftctlError(
-            f"the source is removed, but the primary has not confirmed that after {deadline}", hint=_SEE_STATUS
+            f"the source is removed, but the primary has not confirmed that after {deadline}", hint=SEE_STATUS
         )
 
     def _post(self, what: str, body: object) -> None:
@@ -88,14 +92,27 @@ class SourceChange:
 
         return in_parallel({name: members[name] for name in names}, ask, CALL_SECONDS)
 
+    def _refuse_changed_history(self, why: str) -> None:
+        if why:
+            text = f"the history of the source {self._name} does not continue the cluster's"
+            hint = (
+                f"run `raftctl source remove {self._name}`. Then either keep the cluster's rows, or drop the databases "
+                "here and copy them again"
+            )
+            raise RefusedError(text, reason="source-history", causes=[why], hint=hint)
+
     def _require_primary(self) -> str:
-        if not self._now.primary or not _is_open(self._now):
-            raise RefusedError(f"{self._cluster.name} has no writable primary", reason="no-primary", hint=_SEE_STATUS)
+        if not self._now.primary or not is_open(self._now):
+            raise RefusedError(f"{self._cluster.name} has no writable primary", reason="no-primary", hint=SEE_STATUS)
         return self._now.primary
 
 
 class Addition(SourceChange):
-    """`source add`. For a known name, it repeats an unfinished copy, or else only changes the login."""
+    """`source add`. For a known name, it repeats an unfinished copy, or else only changes the login.
+
+    `proof`: what the comparison after a copy has shown. `unproven`: why it has not ended."""
+
+    proof = unproven = ""
 
     def prepare(
         self,
@@ -116,6 +133,9 @@ class Addition(SourceChange):
         if (version := self._state.cluster_version) < SOURCES_VERSION:
             self.warnings.append(f"cluster version: {version} -> {SOURCES_VERSION}. This ends the way back to 1.2.0")
         steps = [Step(lambda: self._set(new))]
+        follow = Step(self._wait_until_followed, "starting the channel", plan=plan)
+        if old is not None and new.loaded is not None:
+            return [self._keep_findings(old, new), *steps, follow]
         if new.loaded is None:
             leftovers = old.databases if old else ()
             copier = SourceCopy(self._cluster, primary, login, password, new.databases, replaces=leftovers)
@@ -124,21 +144,29 @@ class Addition(SourceChange):
             self.warnings += found.warnings
             lines = [f"drop {', '.join(leftovers)} here, left by the unfinished copy"] if leftovers else []
             lines.append(f"copy {found.tables} tables, about {found.bytes / 1e9:.1f} GB, after a short lock of them")
-            steps.append(Step(lambda: self._copy(copier, new), plan=lines))
-        return [*steps, Step(self._wait_until_followed, "starting the channel", plan=plan)]
+            compare = Step(self._compare, "comparing the rows", plan=["compare the copy with the source"])
+            return [*steps, Step(lambda: self._copy(copier, new), plan=lines), follow, compare]
+        return [*steps, follow]
+
+    def _keep_findings(self, old: OutsideSource, new: OutsideSource) -> Step:
+        """A new login makes a new channel, but neither other rows nor another history."""
+        access = SourceAccess(self._cluster, self._now, old)
+        if new.server_uuid == old.server_uuid:
+            self._refuse_changed_history(access.changed)
+        return Step(lambda: access.keep(new, access.compared), is_done=lambda: not access.compared.serial)
 
     def _wanted(self, login: SourceLogin, copy: Sequence[str], only: Sequence[str]) -> OutsideSource:
         state, databases = self._state, tuple(sorted({*copy, *only}))
         if not has_one_writer(state, state.settings):
             self._refuse(["a group with several primaries cannot follow a source. Use the single-primary mode"])
         if copy and not state.engine.traits.uses_channel:
-            self._refuse(["a running group cannot record the GTIDs of a copy. See docs/operate/replication.md"])
+            self._refuse(["a running group cannot record the GTIDs of a copy. See docs/start/move-from-rds.md"])
         if len({*state.sources, self._name}) > SOURCES_MAX:
             self._refuse([f"a cluster has at most {SOURCES_MAX} sources. Cut over from one first"])
         new = OutsideSource(self._name, secrets.token_hex(4), login, databases, None if copy else GTIDSet())
         if (old := state.sources.get(self._name)) is None:
             return new
-        is_loaded = old.is_loaded_in(_executed(self._now))
+        is_loaded = old.is_loaded_in(executed(self._now))
         if databases not in ((), old.databases) or not (is_loaded or copy):
             what = f"{'follows' if is_loaded else 'has an unfinished copy of'} {', '.join(old.databases) or 'all'}"
             hint = f"repeat the first command as it was, or run `raftctl source remove {self._name}`"
@@ -151,7 +179,7 @@ class Addition(SourceChange):
         answers = self._try(new, {*names, primary}, password.reveal())
         if isinstance(facts := answers[primary], str) or not facts.own_variables:
             cause = facts if isinstance(facts, str) else "its mysqld does not answer"
-            hint = f"{_SEE_STATUS}. If its raftctl is older than 1.3.0, upgrade with `raftctl bootstrap`"
+            hint = f"{SEE_STATUS}. If its raftctl is older than 1.3.0, upgrade with `raftctl bootstrap`"
             raise RaftctlError(f"{primary} cannot try the source", causes=[cause], hint=hint)
         found = {name: one for name, one in answers.items() if isinstance(one, SourceFacts)}
         ids = {name: int(one.own_variables["server_id"]) for name, one in found.items() if one.own_variables}
@@ -159,7 +187,9 @@ class Addition(SourceChange):
             hint = f"{primary} must reach it over TLS, with an account that has REPLICATION SLAVE"
             raise RefusedError(f"cannot read from {new.address}", reason="source", causes=[facts.error], hint=hint)
         self._refuse(why_unusable(facts, ids))
-        self._refuse(why_not_to_add(self._state, new, facts, _executed(self._now)))
+        self._refuse(why_not_to_add(self._state, new, facts, executed(self._now)))
+        self._refuse(why_rows_stay_away(new, facts))
+        self._refuse(why_gtids_clash(self._state, new, facts, executed(self._now)))
         self.warnings += doubts(facts)
         for name in self._state.data_members:
             if name in found and found[name].error:
@@ -173,12 +203,12 @@ class Addition(SourceChange):
             )
 
     def _set(self, new: OutsideSource, copied: GTIDSet = GTIDSet()) -> None:  # noqa: B008 (frozen)
-        for _ in Deadline(START_SECONDS).tries(_POLL_SECONDS):  # a failover must not cost a finished copy
+        for _ in Deadline(START_SECONDS).tries(POLL_SECONDS):  # a failover must not cost a finished copy
             self._now = self._cluster.status()
-            if _is_open(self._now):
+            if is_open(self._now):
                 break
         self._post("set", SetSourceRequest(by=requester(), source=new, replaces=self._replaces, copied=copied))
-        self._replaces = new.uid
+        self._replaces, self._added = new.uid, new
 
     def _copy(self, copier: SourceCopy, new: OutsideSource) -> None:
         try:
@@ -189,102 +219,60 @@ class Addition(SourceChange):
         # What the cluster has executed earlier must reach a lagging member as real transactions.
         self._set(replace(new, loaded=done.executed), done.snapshot - done.executed)
 
+    def _compare(self) -> None:
+        """Only the primary: the replicas have got the same rows through its binary log."""
+        again = f"`raftctl checksum --source {self._name}`"
+        try:
+            self._catch_up()
+            replicas = [row.name for row in self._now.members if row.mysql and row.name != self._now.primary]
+            report = compare_source(
+                self._cluster, self._added, AFTER_COPY, lambda text, _: self._progress(f"waiting: {text}"), (), replicas
+            )
+        except RaftctlError as error:
+            self.unproven = f"the copy is not compared with the source ({error}). Run {again}"
+            return
+        if tables := listed(one.table for one in report.differences):
+            hint = f"the cluster follows it, but refuses a cutover. {again} shows the rows"
+            raise RefusedError(f"the copy differs from the source in {tables}", reason="source-differs", hint=hint)
+        if gaps := listed(gap.table or gap.text for gap in report.unsettled):
+            self.unproven = f"a part of the copy is not compared with the source ({gaps}). Run {again}"
+        else:
+            self.proof = f"equal to the source: {count(report.rows, 'row')} in {count(report.tables, 'table')}"
+
+    def _catch_up(self) -> None:
+        """Wait for what the source has written during the copy, then for what it has written meanwhile, and so on."""
+        with SourceAccess(self._cluster, self._now, self._added).source(self._require_primary()) as conn:
+            mark, soon = gtid_executed(conn), Deadline(_CLOSE_SECONDS)
+            for deadline in Deadline(self._timeout or APPLY_SECONDS).tries(POLL_SECONDS):
+                written, self._now = gtid_executed(conn), self._cluster.status()
+                if self.row and self.row.error:
+                    raise RaftctlError(f"the channel has stopped: {self.row.error}")
+                if mark <= executed(self._now):
+                    if not soon.has_passed:
+                        return
+                    mark, soon = written, Deadline(_CLOSE_SECONDS)
+                deadline.note_backlog(left := (written - executed(self._now)).count())
+                self._progress(f"waiting: {left} transactions are left")
+        raise RaftctlError(f"the primary has not caught up after {deadline}")
+
     def _wait_until_followed(self) -> None:
         retried = Deadline(RETRY_SECONDS + 1)
-        for _ in Deadline(self._timeout or START_SECONDS).tries(_POLL_SECONDS):
+        for _ in Deadline(self._timeout or START_SECONDS).tries(POLL_SECONDS):
             self._now = self._cluster.status()
             if self.row and (self.row.state is SourceState.FOLLOWING or (self.row.error and retried.has_passed)):
                 break
         if not self.row or self.row.state is not SourceState.FOLLOWING:
             causes = [self.row.error] if self.row and self.row.error else []
+            self._refuse_changed_history(SourceAccess(self._cluster, self._now, self._added).changed)
             hint = f"the primary goes on trying. To give up, run `raftctl source remove {self._name}`"
             raise RaftctlError("the source is added, but its channel does not run", causes=causes, hint=hint)
 
 
-@dataclasses.dataclass(frozen=True)
-class AfterCutover:
-    """`way_back`: statements for the old source. `events`: statements for the primary."""
-
-    primary: str
-    gtids: GTIDSet
-    way_back: list[str]
-    events: list[str]
-
-
-class Cutover(SourceChange):
-    after: AfterCutover
-
-    def prepare(self, *, allow_writable: bool, allow_replica: bool) -> list[Step]:
-        source, self._allow_writable, self._allow_replica = self.source, allow_writable, allow_replica
-        self._require_primary()
-        if not source.is_loaded_in(_executed(self._now)):
-            raise RefusedError(f"the copy from {source.name} is unfinished", reason="source", hint="repeat it first")
-        self._look()
-        plan = [f"wait until the cluster has every transaction of {source.address}", "end the channel for good"]
-        return [Step(self._finish, "waiting for the source's last transactions", plan=plan)]
-
-    def _look(self, earlier: SourceFacts | None = None) -> SourceFacts:
-        """read_only alone proves too little: it stops neither administrators nor replication."""
-        source, primary = self.source, self._require_primary()
-        if isinstance(facts := self._try(source, [primary])[primary], str):
-            facts = SourceFacts(error=facts)
-        if causes := list(why_unusable(facts, {})):
-            hint = f"if it is lost for good, run `raftctl source remove {source.name}`; its last writes may be missing"
-            raise RefusedError(f"cannot tell what {source.address} has", reason="source", causes=causes, hint=hint)
-        if facts.variables.get("read_only") != "ON" and not self._allow_writable:
-            hint = "stop the applications, and set super_read_only = ON there; on RDS, read_only in its parameter group"
-            raise RefusedError(f"{source.address} still accepts writes", reason="source-writable", hint=hint)
-        if facts.upstreams and not self._allow_replica:
-            text = f"{source.address} is a replica of {', '.join(facts.upstreams)}, which may still accept writes"
-            hint = (
-                "add the source again with that address. Or close it, let the replica catch up, and use --allow-replica"
-            )
-            raise RefusedError(text, reason="source-writable", hint=hint)
-        may_move = self._allow_writable and source.databases
-        if earlier and not may_move and (more := facts.executed - earlier.executed):
-            hint = "stop what writes there, such as an account with SUPER, an event or replication, and try again"
-            text = f"{source.address} has committed {more.count()} more transactions; the cluster goes on following it"
-            raise RefusedError(text, reason="source-writable", hint=hint)
-        return facts
-
-    def _finish(self) -> None:
-        last, quiet = self._look(), Deadline(QUIET_SECONDS)
-        self._wait_for(last.executed)
-        time.sleep(quiet.left)
-        last = self._look(last)
-        self._wait_for(last.executed)
-        self.remove(epoch=self._now.epoch)
-        source, primary = self.source, self._require_primary()
-        host, port = split_address(self._state.members[primary].mysql or "")
-        host = self._state.settings.vip_address.partition("/")[0] or host
-        own = _executed(self._now) - last.executed
-        own -= own.restrict(last.variables["server_uuid"])
-        events = enabling(event for event in last.own_events if event[0] in (source.databases or event[:1]))
-        self.after = AfterCutover(primary, last.executed, way_back(host, port, source.databases, own), events)
-
-    def _wait_for(self, gtids: GTIDSet) -> None:
-        """From now on, what a failover cuts would not come again. So the primary's GTID set is not enough."""
-        for deadline in Deadline(self._timeout or APPLY_SECONDS).tries(_POLL_SECONDS):
-            self._now = now = self._cluster.status()
-            rows = [row.mysql for row in now.members if row.mysql and row.in_sync_set and row.mysql.state in _UP]
-            held = [GTIDSet.parse(row.gtid_executed or "") | GTIDSet.parse(row.gtid_received or "") for row in rows]
-            copies, left = sum(gtids <= one for one in held), (gtids - _executed(now)).count()
-            if _is_open(now) and not left and copies == len(rows) > (now.durability.required_acks or 0):
-                return
-            if left and self.row and self.row.error:
-                break
-            deadline.note_backlog(left)
-            self._progress(f"waiting: {left} transactions are left")
-        cause = (self.row and self.row.error) or f"gave up after {deadline}"
-        text = f"the cluster lacks {left} of the source's transactions" if left else "the replicas have not caught up"
-        raise RaftctlError(f"{text}, so the channel stays", causes=[cause], hint=_SEE_STATUS)
-
-
-def _is_open(now: ClusterStatus) -> bool:
+def is_open(now: ClusterStatus) -> bool:
     writable = any(row.name == now.primary and row.mysql and row.mysql.writable for row in now.members)
     return writable and now.phase == Phase.STEADY
 
 
-def _executed(now: ClusterStatus) -> GTIDSet:
+def executed(now: ClusterStatus) -> GTIDSet:
     found = (row.mysql.gtid_executed for row in now.members if row.name == now.primary and row.mysql)
     return GTIDSet.parse(next(found, None) or "")

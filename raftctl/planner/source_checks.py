@@ -71,6 +71,46 @@ def why_not_to_add(state: ClusterState, new: OutsideSource, facts: SourceFacts, 
         yield f"{purged}. {fix}"
 
 
+def why_rows_stay_away(new: OutsideSource, facts: SourceFacts) -> Iterator[str]:
+    """A channel for a database that the source lacks or does not log runs well, and brings nothing."""
+    ignores_case = facts.variables.get("lower_case_table_names", "0") != "0"
+    only, without = (
+        {name.lower() if ignores_case else name for name in names} for names in (facts.logs_only, facts.logs_not)
+    )
+    for name in new.databases:
+        is_seen = facts.databases.get(name, True) or facts.own_databases.get(name)  # release 1.3.0 does not look
+        spelt = name.lower() if ignores_case else name
+        if not is_seen and "," in name:
+            yield f"its account sees no database {name!r}. Repeat the option for each database"
+        elif not is_seen and facts.databases[name] is False:
+            yield f"it has no database {name!r}. Check the spelling, or create it there first"
+        elif only and spelt not in only:
+            yield f"its binlog_do_db keeps the writes to {name} out of its binary log. Add that database there"
+        elif not only and spelt in without:
+            yield f"its binlog_ignore_db keeps the writes to {name} out of its binary log. Remove that option there"
+
+
+def why_gtids_clash(state: ClusterState, new: OutsideSource, facts: SourceFacts, has: GTIDSet) -> Iterator[str]:
+    """The cluster skips each GTID that it has, also after a new copy."""
+    old = state.sources.get(new.name)
+    if lost := why_behind(facts.variables["server_uuid"], facts.executed, has):
+        yield f"{lost}, and will use these GTIDs again. Commit an empty transaction under each there, then copy anew"
+    elif old and new.loaded is not None and (lacking := why_behind(old.server_uuid, facts.executed, has)):
+        yield f"{lacking}. Let it catch up, or remove the source and copy anew"
+
+
+def why_behind(uuid: str, theirs: GTIDSet, has: GTIDSet) -> str:
+    """Say which transactions of the server `uuid` the cluster `has`, although the source lacks them."""
+    lacking = has.restrict(uuid) - theirs
+    return f"it lacks {lacking.count()} transactions that the cluster has got ({lacking})" if lacking else ""
+
+
+def last_of(uuid: str, has: GTIDSet) -> GTIDSet:
+    """Return that server's latest transaction without a tag, if there is one."""
+    spans = [span for span in has.restrict(uuid).intervals() if not span.tag]
+    return GTIDSet([span._replace(first=span.last) for span in spans[-1:]])
+
+
 def why_purged(facts: SourceFacts, has: GTIDSet) -> str:
     lacking = (facts.purged - has).count()
     return f"it has purged the binary logs of {lacking} transactions that the cluster lacks" if lacking else ""
@@ -86,6 +126,13 @@ def doubts(facts: SourceFacts) -> Iterator[str]:
         yield f"MySQL does not promise that {ours['version']} can replicate from {theirs['version']}"
     if "OFF" in (theirs.get("log_replica_updates"), theirs.get("log_slave_updates")):
         yield "the source's log_replica_updates is OFF: what it gets as a replica does not reach the cluster"
+    if theirs.get("sync_binlog", "1") != "1":
+        yield "the source's sync_binlog is not 1: after a crash of its host, the move may have to begin again"
+    if not facts.databases and (facts.logs_only or facts.logs_not):
+        yield "the source has binlog_do_db or binlog_ignore_db: what it does not log does not reach the cluster"
+    for name, exists in facts.databases.items():
+        if not exists:
+            yield f"the source's account sees no database {name!r}. Check the spelling, and grant it SELECT to compare"
 
 
 def _series(variables: Mapping[str, str]) -> tuple[int, ...]:

@@ -27,6 +27,10 @@ Skip = Annotated[
         "--skip", metavar="NAME", autocompletion=members, help="Leave out this replica, such as one with a filter."
     ),
 ]
+Source = Annotated[
+    str | None,
+    typer.Option("--source", metavar="NAME", help="Compare the members with this outside source, before a cutover."),
+]
 MaxLag = Annotated[
     float | None,
     typer.Option(
@@ -54,7 +58,7 @@ _KINDS = {
     "rows-extra": "has {rows} too many",
     "definition-differs": "is defined differently",
     "table-missing": "is missing",
-    "table-extra": "exists here, but not on all members",
+    "table-extra": "exists here, but not on {others}",
 }
 _HINTS = {
     "unreachable": "see `raftctl status`",
@@ -69,6 +73,7 @@ _HINTS = {
 def checksum(
     options: Options,
     patterns: Patterns = None,
+    source: Source = None,
     skip: Skip = None,
     max_lag: MaxLag = None,
     max_read: MaxRead = None,
@@ -90,7 +95,16 @@ def checksum(
     limits = Limits(max_read or STATEMENT_SECONDS, max_lag or LAG_SECONDS, options.timeout or math.inf)
     cluster = open_cluster(options)
     with shown(lines=False) as progress:
-        report = compare_cluster(cluster, patterns or (), skip or (), limits, progress)
+        if source is None:
+            report = compare_cluster(cluster, patterns or (), skip or (), limits, progress)
+        else:
+            from raftctl.client.lookup import require_administrator
+            from raftctl.operations.source_comparison import compare_source
+            from raftctl.operations.sources import SourceChange
+
+            require_administrator(cluster.inventory)
+            known = SourceChange(cluster, source, progress, None).source
+            report = compare_source(cluster, known, limits, progress, patterns or (), skip or ())
     if quiet and report.result is Result.EQUAL:
         return
     if options.output is Output.TABLE:
@@ -104,22 +118,24 @@ def _show(report: Report) -> None:
     from raftctl.client.wording import count
 
     for one in report.differences:
-        render.line(_difference(one), "red", label=f"{one.member}: ")
+        render.line(_difference(one, report.source), "red", label=f"{one.member}: ")
     for label, style, gaps in (("unsettled: ", "yellow", report.unsettled), ("skipped: ", "cyan", report.skipped)):
         for gap in gaps:
             place = ", ".join(str(part) for part in (gap.member, gap.table, gap.range) if part)
             render.line(f"{place}: {gap.text}" if place else gap.text, style, label=label)
     compared = f"{count(report.rows, 'row')} in {count(report.tables, 'table')}"
     style = "green" if report.result == "equal" else "red"
-    render.line(f"compared {compared} on {count(len(report.members), 'member')}", style, label=f"{report.result}: ")
+    sides = count(len(report.members), "member") + (f" and the source {report.source}" if report.source else "")
+    render.line(f"compared {compared} on {sides}", style, label=f"{report.result}: ")
     for text in (*report.cure, *dict.fromkeys(_HINTS[gap.reason] for gap in report.unsettled if gap.reason in _HINTS)):
         render.line(text, "cyan", label="hint: ")
 
 
-def _difference(one: Difference) -> str:
+def _difference(one: Difference, source: str | None) -> str:
     from raftctl.client.wording import count
 
-    text = f"{one.table} {_KINDS[one.kind].format(rows=count(one.rows, 'row'))}"
+    others = "the source" if source else "all members"
+    text = f"{one.table} {_KINDS[one.kind].format(rows=count(one.rows, 'row'), others=others)}"
     if one.parts:
         text += f": {'; '.join(one.parts)}"
     if one.columns:

@@ -27,7 +27,8 @@ Login = Annotated[
     ),
 ]
 Copy = Annotated[
-    list[str] | None, typer.Option("--copy", metavar="DB", help="Copy this database, then follow it. Can be repeated.")
+    list[str] | None,
+    typer.Option("--copy", metavar="DB", help="Copy, follow and compare this database. Can be repeated."),
 ]
 Only = Annotated[
     list[str] | None,
@@ -41,6 +42,12 @@ AllowWritable = Annotated[
 ]
 AllowReplica = Annotated[
     bool, typer.Option("--allow-replica", help="The source is a replica, and has all of its closed primary's writes.")
+]
+AcceptDifferences = Annotated[
+    bool,
+    typer.Option(
+        "--accept-differences", help="Go on although rows differ, or a trigger, view, routine or event would fail."
+    ),
 ]
 _COLUMNS = (
     *(Column("NAME"), Column("ADDRESS", rank=2), Column("MEMBER", rank=1), Column("STATE"), Column("LAG", right=True)),
@@ -92,7 +99,9 @@ def add(
             return
     assert addition.row is not None
     then = f"to move the applications, make the source read-only and run `raftctl source cutover {name}`"
-    result([source_text(addition.row), then], addition.row, options.output)
+    if addition.unproven:
+        warn(addition.unproven)
+    result([text for text in (source_text(addition.row), addition.proof, then) if text], addition.row, options.output)
 
 
 @app.command("list")
@@ -125,23 +134,27 @@ def cutover(
     name: Name,
     allow_writable: AllowWritable = False,
     allow_replica: AllowReplica = False,
+    accept_differences: AcceptDifferences = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
     """Take a source's last transactions, and end its channel.
 
-    Refuses while the source accepts writes. Afterwards the applications can write to the cluster. Prints the statements
-    that make the old source a replica, as a way back.
+    Refuses while the source accepts writes, if a comparison has found a difference, or if a trigger, view, routine or
+    event would fail here. Afterwards the applications can write to the cluster. Prints the statements that make the old
+    source a replica, as a way back.
 
     Example: raftctl source cutover rds
     """
-    from raftctl.operations.sources import Cutover
+    from raftctl.operations.source_cutover import Cutover
     from raftctl.runner.steps import operation
 
     cluster = _open(options)
     with operation(cluster.inventory, "source cutover", dry_run=dry_run) as runner:
         change = Cutover(cluster, name, runner.progress, options.timeout)
-        steps = change.prepare(allow_writable=allow_writable, allow_replica=allow_replica)
+        steps = change.prepare(
+            allow_writable=allow_writable, allow_replica=allow_replica, accept_differences=accept_differences, warn=warn
+        )
         if not run_approved(runner, f"Cut over from {name}?", steps, options.output, dry_run=dry_run, yes=yes):
             return
     after, address = change.after, change.source.address
@@ -152,7 +165,7 @@ def cutover(
     line(f"{cluster.name} has every transaction of {address}. The applications can write to {after.primary} now")
     for heading, statements in (
         (
-            "These scheduled events are disabled here. Enable on the primary those that ran on the old source:",
+            "These scheduled events are disabled here. To let them run, execute on the primary:",
             after.events,
         ),
         (f"For a way back, create an account with REPLICATION SLAVE here, and run on {address}:", after.way_back),

@@ -13,10 +13,15 @@ STATEMENT_BYTES = 1 << 20
 FORMS = {"number": b"%b", "bytes": b"_binary'%b'", "json": b"%b"}
 IS_NULL = ord("1")
 ONLY_PLAIN_TYPES = b"//"
-CASTS = {"UNSIGNED INTEGER": "UNSIGNED", "INTEGER": "SIGNED", "DATE": "DATE", "TIME": "TIME(6)", "DATETIME": "DATETIME(6)"}
+CASTS = {
+    "UNSIGNED INTEGER": "UNSIGNED",
+    "INTEGER": "SIGNED",
+    "DATE": "DATE",
+    "TIME": "TIME(6)",
+    "DATETIME": "DATETIME(6)",
+}
 # JSON prints bytes as `base64:typeN:...`, where N is the type of the column that they came from.
 BINARY_TYPES = {
-    "type15": "VARBINARY({bytes})",
     "type16": "BIT({bits})",
     "type249": "TINYBLOB",
     "type250": "MEDIUMBLOB",
@@ -24,6 +29,8 @@ BINARY_TYPES = {
     "type252": "BLOB",
     "type254": "BINARY({bytes})",
 }
+THROUGH_COLUMN = """(WITH RECURSIVE typed (v) AS (SELECT v FROM JSON_TABLE('0', '$' COLUMNS (v %s PATH '$.no')) AS one
+UNION ALL SELECT %s FROM typed WHERE v IS NULL) SELECT CAST(v AS JSON) FROM typed WHERE v IS NOT NULL)"""
 
 
 class Digits(str):
@@ -100,21 +107,19 @@ def scalar(value: Any, kind: str) -> str:
         return "CAST(%s AS %s)" % (string(value), CASTS[kind])
     if kind == "TIMESTAMP":
         return from_column("TIMESTAMP(6)", string(value))
-    if kind in ("BLOB", "BIT") and value.split(":")[1] in BINARY_TYPES:
+    if kind in ("BLOB", "BIT"):
         _, origin, encoded = value.split(":")
         data = base64.b64decode(encoded)
-        if origin == "type15":
-            return "_binary X'%s'" % data.hex()
-        return from_column(BINARY_TYPES[origin].format(bytes=len(data), bits=8 * len(data)), "X'%s'" % data.hex())
+        literal = "_binary X'%s'" % data.hex()
+        if origin not in BINARY_TYPES:  # a VARBINARY
+            return literal
+        return from_column(BINARY_TYPES[origin].format(bytes=len(data), bits=8 * len(data)), literal)
     return value if isinstance(value, Digits) else string(value)
 
 
 def from_column(column_type: str, literal: str) -> str:
     """For a type that CAST does not know. A recursive query stores its later rows in the types of its first one."""
-    return (
-        "(WITH RECURSIVE typed (v) AS (SELECT v FROM JSON_TABLE('0', '$' COLUMNS (v %s PATH '$.none')) AS nothing"  # noqa: S608
-        " UNION ALL SELECT %s FROM typed WHERE v IS NULL) SELECT CAST(v AS JSON) FROM typed WHERE v IS NOT NULL)"
-    ) % (column_type, literal)
+    return THROUGH_COLUMN % (column_type, literal)
 
 
 def string(text: str) -> str:

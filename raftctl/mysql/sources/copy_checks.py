@@ -12,11 +12,12 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.sources.copy_snapshot import catalogue
+from raftctl.mysql.sources.grants import OwnGrants
+from raftctl.mysql.sources.programs import ProgramCheck
 
 SYSTEM_DATABASES: Final = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
 _NAMES_SHOWN: Final = 10
 _BYTES_PER_HOUR: Final = 10 << 30  # a slow load
-_GRANT: Final = re.compile(r"(GRANT|REVOKE) ([A-Z_, ]+) ON (?:\*|`((?:[^`]|``)+)`)\.\* ")
 # Without SELECT, TRIGGER or EVENT, MySQL hides objects and gives no error.
 _TO_DUMP: Final = frozenset({"SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "LOCK TABLES"})
 _ON_ROUTINES: Final = frozenset({"CREATE ROUTINE", "ALTER ROUTINE"})
@@ -80,36 +81,14 @@ def listed(names: Iterable[object]) -> str:
     return ", ".join(ordered[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
-def privileges(grants: Iterable[str], database: str, *, has_wildcards: bool) -> set[str]:
-    """Return what the lines of SHOW GRANTS allow on the whole database; for "", on all of them.
-
-    MySQL uses only one of the patterns that match, so only what they all give is certain."""
-    everywhere, revoked, matching = set(), set(), []
-    for verb, names, scope in (found.groups("") for found in map(_GRANT.match, grants) if found):
-        given = set(_TO_DUMP | _TO_LOAD if names == "ALL PRIVILEGES" else map(str.strip, names.split(",")))
-        name = scope.replace("``", "`")
-        pattern = "".join({"%": ".*", "_": "."}.get(part, re.escape(part[-1])) for part in re.findall(r"\\?.", name))
-        if not scope:
-            everywhere |= given
-        elif verb == "REVOKE":
-            revoked |= given if name == database else set()
-        elif database and (re.fullmatch(pattern, database) if has_wildcards else name == database):
-            matching.append(given)
-    return (everywhere - revoked) | (set.intersection(*matching) if matching else set())
-
-
 class _Server:
     def __init__(self, conn: Connection) -> None:
-        conn.execute("SET SESSION sql_quote_show_create = ON")
         self.conn, self.user = conn, conn.endpoint.user
         self.variables = pairs(conn, "SHOW GLOBAL VARIABLES")
-        self._grants = column(conn, "SHOW GRANTS")
+        self.allows = OwnGrants(conn).on
 
     def has(self, variable: str) -> bool:
         return self.variables.get(variable, "OFF") not in ("OFF", "0")
-
-    def allows(self, database: str = "") -> set[str]:
-        return privileges(self._grants, database, has_wildcards=not self.has("partial_revokes"))
 
 
 class CopyCheck:
@@ -189,7 +168,9 @@ class CopyCheck:
     def _settings(self) -> None:
         there, here = self._source.variables, self._here.variables
         if int(limit := there["sql_select_limit"]) < 1 << 62:
-            self._refuse([limit], "the source's sql_select_limit would hide all but {} tables from mysqldump. Set it to DEFAULT")
+            self._refuse(
+                [limit], "the source's sql_select_limit would hide all but {} tables from mysqldump. Set it to DEFAULT"
+            )
         if int(packet := there["max_allowed_packet"]) > int(here["max_allowed_packet"]):
             self._warn([packet], "max_allowed_packet is smaller here, so a large row would not load. Raise it to {}")
         if int(pairs(self._source.conn, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").get("Com_xa_prepare", 0)):
@@ -257,6 +238,7 @@ class CopyCheck:
         here, programs = self._here, self._rows(*_PROGRAMS)
         if not programs:
             return
+        self._plan.warnings += ProgramCheck(self._source.conn, here.conn, self._databases).before_copy()
         accounts = column(here.conn, "SELECT CONCAT(user, '@', host) FROM mysql.user")
         orphans = [row for row in programs if row[2] not in accounts]
         text = "the definer {} of {} does not exist here, and accounts are not copied. Create it here, with its grants"

@@ -80,7 +80,10 @@ def load_order(user: str, password: Secret, socket: str) -> dict[str, object]:
 def _at_source(
     name: str, login: SourceLogin, password: Secret, arguments: Sequence[str], options: str = ""
 ) -> dict[str, object]:
-    files = [_login_file(login.user, password, options), *([("ssl-ca", login.authorities)] if login.authorities else [])]
+    files = [
+        _login_file(login.user, password, options),
+        *([("ssl-ca", login.authorities)] if login.authorities else []),
+    ]
     server = ("--protocol=TCP", f"--host={login.host}", f"--port={login.port}", f"--ssl-mode={login.tls}")
     return {"name": name, "files": files, "arguments": [*server, *_BOTH, *arguments]}
 

@@ -22,16 +22,18 @@ from raftctl.mysql.table_definitions import quoted
 from raftctl.secret import Secret
 
 CALL_SECONDS: Final = 5.0
+_NO_SUCH_DATABASE: Final = (1049, 1102, 1059)  # unknown; a name that none can have; too long
 _VARIABLES: Final = """SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', 'gtid_mode',
-  'log_bin', 'binlog_format', 'log_slave_updates', 'log_replica_updates', 'lower_case_table_names', 'read_only')"""
+  'log_bin', 'binlog_format', 'log_slave_updates', 'log_replica_updates', 'lower_case_table_names', 'read_only',
+  'sync_binlog')"""
 
 
 def read_variables(conn: Connection) -> dict[str, str]:
     return {row["Variable_name"]: row["Value"] for row in conn.query(_VARIABLES)}
 
 
-def survey(login: SourceLogin, password: Secret, *, in_full: bool) -> SourceFacts:
-    """Log in, and change nothing. `in_full`: also list its own sources, and ask for the binary log."""
+def survey(login: SourceLogin, password: Secret, databases: Sequence[str], *, in_full: bool) -> SourceFacts:
+    """Log in, and change nothing. `in_full`: also ask for its sources, filters, `databases` and binary log."""
     try:
         with connect_to_source(login, password, timeout=CALL_SECONDS) as conn:
             variables = read_variables(conn)
@@ -39,11 +41,34 @@ def survey(login: SourceLogin, password: Secret, *, in_full: bool) -> SourceFact
                 return SourceFacts(variables=variables)
             facts = SourceFacts(variables=variables, executed=gtid_executed(conn), purged=gtid_purged(conn))
             if in_full:
-                facts = replace(facts, upstreams=_upstreams(conn))
+                facts = replace(_with_filters(conn, facts), upstreams=_upstreams(conn))
+                facts = replace(facts, databases=find_databases(conn, databases))
                 ask_for_binary_log(conn, facts.executed)
             return facts
     except (MySQLError, OSError, ValueError, LookupError, TypeError) as error:  # anything may listen at that address
         return SourceFacts(error=str(error)[:500] or type(error).__name__)
+
+
+def find_databases(conn: Connection, names: Sequence[str]) -> dict[str, bool | None]:
+    """MySQL tells that a database does not exist only to an account that could use it."""
+    found: dict[str, bool | None] = dict.fromkeys(names, True)
+    for name in names:
+        try:
+            conn.execute(f"USE {quoted(name)}")
+        except MySQLError as error:
+            if not conn.is_open:
+                raise
+            found[name] = False if error.code in _NO_SUCH_DATABASE else None
+    return found
+
+
+def _with_filters(conn: Connection, facts: SourceFacts) -> SourceFacts:
+    try:
+        (row,) = conn.query(f"SHOW {'BINARY LOG' if conn.scalar('SELECT 0 /*!80200 + 1 */') else 'MASTER'} STATUS")
+    except AccessDenied:
+        return facts
+    only, without = (tuple(filter(None, row[key].split(","))) for key in ("Binlog_Do_DB", "Binlog_Ignore_DB"))
+    return replace(facts, logs_only=only, logs_not=without)
 
 
 def _upstreams(conn: Connection) -> dict[str, str]:

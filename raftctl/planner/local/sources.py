@@ -86,7 +86,7 @@ class Following:
         for name in allowed:
             found = next((one for one in seen.sources if one.name == name), None)
             is_due = name not in self._starts or self._starts[name].is_due(now)
-            if is_due and not (found and found.is_started):
+            if is_due and name not in context.unchecked_sources and not (found and found.is_started):
                 yield from _start(name, found, answers=name in context.answering_sources)
 
 
