@@ -9,6 +9,7 @@ import msgspec
 from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, MySQLObservation
+from raftctl.cluster.source_findings import SourceHistory
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.cluster.variables import Clientele, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
@@ -241,6 +242,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     relaxed: bool | None = None
     variables: VariablesReport | None = None
     clientele: Clientele | None = None
+    source_histories: dict[str, SourceHistory] = {}  # by channel
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one

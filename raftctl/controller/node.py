@@ -51,6 +51,7 @@ from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.source_history import SourceHistoryWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.durable_file import sync_directory
 from raftctl.hosts.services import local_services
@@ -503,7 +504,7 @@ class Node:
             outlook=self.leader.fault_tolerance(),
             executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
             primary_long_ago=self.leader.book.executed_long_ago(state.primary),
-            source_errors=self.reconciler.watcher(SourceWatch).errors if self.reconciler else {},
+            source_errors=self.reconciler.watcher(SourceHistoryWatch).errors if self.reconciler else {},
             kept=self.reconciler.keeper.kept if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
         )

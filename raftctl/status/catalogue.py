@@ -664,7 +664,8 @@ class IssueCode(enum.StrEnum):
         "channel still runs, but that member could not start it. Failovers work as usual",
         topics=(Topic.SOURCE, Topic.REPLICATION),
         advice="remove the cause before the source purges its binary logs; raftctl goes on trying, except "
-        "after error 1236. For a new password or address, add the source again",
+        "if the source's history has changed: then copy it again. "
+        "For a new password or address, add the source again",
         begun="a source cannot be followed",
         ended="the source can be followed again",
     )

@@ -75,6 +75,8 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "POST /v1/access/revoke": ADMINISTRATOR_ONLY,
     "POST /v1/access/recovered": ADMINISTRATOR_ONLY,
     "POST /v1/sources/try": ADMINISTRATOR_ONLY,
+    "POST /v1/sources/record": ADMINISTRATOR_ONLY,
+    "POST /v1/sources/compared": ADMINISTRATOR_ONLY,
     "POST /v1/sources/set": ADMINISTRATOR_ONLY,
     "POST /v1/sources/remove": ADMINISTRATOR_ONLY,
     "POST /v1/pre-stop": frozenset({Caller.OWN_HOST}),  # before a planned stop

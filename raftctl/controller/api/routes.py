@@ -24,6 +24,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberFacts
 from raftctl.cluster.request_bodies import (
     AddRequest,
+    ComparedRequest,
     DrainRequest,
     FailoverRequest,
     GrantRequest,
@@ -38,6 +39,7 @@ from raftctl.cluster.request_bodies import (
     SetRequest,
     SetSourceRequest,
     SettingsRequest,
+    SourceRecordRequest,
     SwitchoverRequest,
     TrySourceRequest,
     UndrainRequest,
@@ -64,6 +66,7 @@ from raftctl.controller.coordination.messages import (
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.source_history import SourceHistoryWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import MySQLError
@@ -136,6 +139,8 @@ class Api:
                 web.post("/v1/access/revoke", self._commits(RevokeRequest, _revoke)),
                 web.post("/v1/access/recovered", self._commits(RecoveredRequest, self._recovered)),
                 web.post("/v1/sources/try", self.try_source),
+                web.post("/v1/sources/record", self.source_record),
+                web.post("/v1/sources/compared", self.source_compared),
                 web.post("/v1/sources/set", self._commits(SetSourceRequest, lambda r: c.SetSource(**asdict(r)))),
                 web.post(
                     "/v1/sources/remove", self._commits(RemoveSourceRequest, lambda r: c.RemoveSource(**asdict(r)))
@@ -350,6 +355,23 @@ class Api:
         if self._node.reconciler is None:
             return _answer(409, reason="no-mysqld", text="a witness follows no source")
         return _json(await self._node.reconciler.watcher(SourceWatch).try_source(body.source, Secret(body.password)))
+
+    async def source_record(self, request: web.Request) -> web.Response:
+        _refuse_parameters(request)
+        body: SourceRecordRequest = await read_body(request, SourceRecordRequest)
+        source = next((one for one in self._node.state.sources.values() if one.channel == body.channel), None)
+        if (mysqld := self._node.reconciler) is None or source is None:
+            return _answer(409, reason="source", text="this member does not know this source")
+        changed = await mysqld.watcher(SourceHistoryWatch).why_changed(source)
+        return _json(mysqld.watcher(SourceWatch).record(source, changed))
+
+    async def source_compared(self, request: web.Request) -> web.Response:
+        _refuse_parameters(request)
+        body: ComparedRequest = await read_body(request, ComparedRequest)
+        mysqld = self._node.reconciler
+        if mysqld is None or not await mysqld.watcher(SourceWatch).keep_compared(body.channel, body.compared):
+            return _answer(409, reason="source", text="this member does not know this source, or cannot write its file")
+        return _json({})
 
     async def pre_stop(self, request: web.Request) -> web.Response:
         """Ask the leader to do without this member, because this host's mysqld is about to stop."""

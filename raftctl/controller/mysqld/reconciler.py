@@ -50,6 +50,7 @@ from raftctl.controller.watchers.relaxed import RelaxedWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.session_drain import SessionDrain
+from raftctl.controller.watchers.source_history import SourceHistoryWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.controller.watchers.unsynced import RelayLogWatch
 from raftctl.controller.watchers.variables import VariablesWatch
@@ -98,6 +99,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     high_water.HighWaterWatch,
     KeptDataWatch,
     SourceWatch,
+    SourceHistoryWatch,
     VariablesWatch,
     ClienteleWatch,
     ScheduledEventsWatch,
@@ -194,6 +196,7 @@ class MysqldReconciler:
             schema_change=self.watcher(GaugeWatch).schema_change,
             variables=self.watcher(VariablesWatch).report,
             clientele=self.watcher(ClienteleWatch).report,
+            source_histories=self.watcher(SourceHistoryWatch).histories,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),

@@ -114,6 +114,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     is_draining: bool = False
     failed_paths: dict[str, PathFailure] = {}
     answering_sources: frozenset[str] = frozenset()
+    unchecked_sources: frozenset[str] = frozenset()
 
     @property
     def heard(self) -> dict[str, MemberReport]:
@@ -338,6 +339,7 @@ class Memory:
             outside_acks=self.outside_acks.extra,
             outsiders_in_the_way=self.outside_acks.in_the_way,
             answering_sources=known.answering_sources,
+            unchecked_sources=known.unchecked_sources,
             held_up=self._lock_wait or self._applier.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,

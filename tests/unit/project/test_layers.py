@@ -38,7 +38,7 @@ MAY_IMPORT = {
     "backup": {"cluster", "planner", "mysql", "hosts", "member_files", "untrusted_files"},
     "runner": {"client", "hosts", "inventory"},
     "bootstrap": {*_DECISIONS, *_REACH, "backup", "runner", "controller", "tls", "socket_owner"},
-    "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "controller", "tls"},
+    "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "checksum", "controller", "tls"},
     "checksum": {"client", "cluster", "inventory", "mysql", "status"},
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},

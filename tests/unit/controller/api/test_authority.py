@@ -102,6 +102,8 @@ ROUTES = {
     "GET /v1/access": {"administrator"},
     "POST /v1/access/grant": {"administrator"},
     "POST /v1/access/revoke": {"administrator"},
+    "POST /v1/sources/record": {"administrator"},
+    "POST /v1/sources/compared": {"administrator"},
     "POST /v1/sources/try": {"administrator"},
     "POST /v1/sources/set": {"administrator"},
     "POST /v1/sources/remove": {"administrator"},
