@@ -1,4 +1,4 @@
-"""Follow docs/operate/replication.md as it is written: from MySQL 8.0 under sysbench into an 8.4 cluster."""
+"""Follow docs/start/move-from-rds.md as it is written: from MySQL 8.0 under sysbench into an 8.4 cluster."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ TABLES = ("shop.sbtest1", "shop.sbtest2")
 
 
 def blocks(language: str) -> list[str]:
-    page = (ROOT / "docs/operate/replication.md").read_text().partition("\n## Move in from")[2]
+    page = (ROOT / "docs/start/move-from-rds.md").read_text()
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
 
 
