@@ -1,4 +1,4 @@
-"""What an outside source adds to a failover, and `source add --copy` beside `mysqldump | mysql`."""
+"""What an outside source adds to a failover, `source add --copy` beside `mysqldump | mysql`, and the cutover."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ from tests.support.stage import SideClient, Stage, stage_of
 from tests.support.waiting import wait_until
 
 COPY_SECONDS: Final = 3600.0
+SMALL_GIGABYTES: Final = 0.01
 _COLUMNS: Final = "id INT PRIMARY KEY, k INT NOT NULL, c CHAR(120) NOT NULL, pad CHAR(60) NOT NULL, KEY (k)"
 
 
@@ -34,13 +35,32 @@ def measure(choices: Choices) -> Iterator[Samples]:
     for number in range(choices.rounds):
         for name in in_turn(["with", "without"], number):
             yield {f"killed {name}": _failovers(choices, follows=name == "with")}
-    with outside_source() as source:
-        _fill(source, min(choices.gigabytes))
-        for number in range(choices.rounds):
-            for name in in_turn(["copy", "pipe"], number):
+    yield from moves(min(choices.gigabytes), choices.rounds)
+
+
+def moves(gigabytes: float, rounds: int) -> Iterator[Samples]:
+    with outside_source() as large, outside_source() as small:
+        _fill(large, gigabytes)
+        _fill(small, SMALL_GIGABYTES)
+        for number in range(rounds):
+            for name in in_turn(["copy", "pipe", "small"], number):
                 with planned(Shape(3)) as sandbox:
-                    found = _copy(stage_of(sandbox), source, by_hand=name == "pipe")
+                    stage, source = stage_of(sandbox), small if name == "small" else large
+                    found = _copy(stage, source, by_hand=name == "pipe")
+                    if name != "pipe":
+                        found["cutover"] = _cutover(stage, source)
                 yield {f"{key} {name}": [value] for key, value in found.items()}
+
+
+def _cutover(stage: Stage, source: OutsideSource) -> float:
+    """Return for how long the applications can write nowhere."""
+    began = time.monotonic()
+    source.sql("SET GLOBAL super_read_only = ON")
+    done = stage.raftctl("source", "cutover", "old", "--yes")
+    seconds = time.monotonic() - began
+    assert (done.returncode, done.stderr.count("warning")) == (0, 0), done.stderr  # it warns unless all was compared
+    source.sql("SET GLOBAL read_only = OFF")
+    return seconds
 
 
 def _failovers(choices: Choices, *, follows: bool) -> list[float]:
@@ -104,10 +124,12 @@ def _megabytes(root: int) -> float:
 
 
 def _fill(source: OutsideSource, gigabytes: float) -> None:
-    numbers = f"WITH RECURSIVE n (id) AS (SELECT 1 UNION SELECT id + 1 FROM n WHERE id < {sysbench.ROWS}) TABLE n"
+    rows = int(gigabytes * 1e9 / ROW_BYTES / sysbench.TABLES)
+    step = min(rows, sysbench.ROWS)
+    numbers = f"WITH RECURSIVE n (id) AS (SELECT 1 UNION SELECT id + 1 FROM n WHERE id < {step}) TABLE n"
     source.sql("CREATE DATABASE moved", "CREATE DATABASE t")
     source.sql(f"SET cte_max_recursion_depth = {sysbench.ROWS}", f"CREATE TABLE t.numbers {numbers}")
-    steps = range(0, int(gigabytes * 1e9 / ROW_BYTES / sysbench.TABLES), sysbench.ROWS)
+    steps = range(0, rows, step)
     for table in (f"moved.sbtest{number}" for number in range(sysbench.TABLES)):
         source.sql(f"CREATE TABLE {table} ({_COLUMNS})", *(MORE_ROWS.format(table=table, rows=at) for at in steps))
     source.sql("FLUSH BINARY LOGS")

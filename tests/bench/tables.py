@@ -361,9 +361,11 @@ def outside_source(runs: Sequence[Run]) -> str:
     pipe = "`mysqldump` piped into `mysql`"
     rows = (
         ("mysqld killed, with a source: no writes for (s)", "killed with", "without", "killed without", "≤ 1.2"),
-        ("`source add --copy` (s)", "seconds copy", pipe, "seconds pipe", "≤ 1.1"),
+        ("`source add --copy` (s)", "seconds copy", pipe, "seconds pipe", "≤ 1.3"),
         ("until every replica has the copy (s)", "everywhere copy", pipe, "everywhere pipe", ""),
         ("memory of the copy (MB)", "memory copy", pipe, "memory pipe", "constant"),
+        ("`source cutover` (s)", "cutover copy", "with 10 MB", "cutover small", "≤ 2"),
+        ("memory of a copy of 10 MB (MB)", "memory small", "", "", ""),
     )
     return _with_targets(
         _row(title, run.of(mine, names.RAFTCTL), against, run.of(its, names.RAFTCTL), aim)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftctl.mysql.sources.copy_checks import privileges
+from raftctl.mysql.sources.grants import privileges
 
 
 @pytest.mark.parametrize(

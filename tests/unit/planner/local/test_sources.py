@@ -76,6 +76,11 @@ def test_a_receiver_whose_history_does_not_fit_stays_stopped(code, is_retried) -
     assert actions(STEADY, a_source(sources=(stopped,))) == ((FOLLOW,) if is_retried else ())
 
 
+@pytest.mark.parametrize("channels", [(), (ENDED,)])
+def test_nothing_starts_while_the_history_is_being_checked(channels) -> None:
+    assert actions(STEADY, a_source(sources=channels), unchecked_sources=frozenset({OLD.channel})) == ()
+
+
 def test_the_gate_wants_the_same_state_and_a_lease() -> None:
     step = LocalStep(a_memory(), Lease(0.0), 0.0, was_primary=False)
     assert step.turn(FOLLOW, STEADY, STEADY, {}, 0.0) is Turn.REST
