@@ -10,6 +10,7 @@ from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.clocks import ClockFacts, ClockStamp
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
+from raftctl.cluster.source_findings import SourceHistory
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
 from raftctl.cluster.variables import ClientUsage, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
@@ -248,6 +249,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     relaxed: bool | None = None
     variables: VariablesReport | None = None
     clientele: ClientUsage | None = None
+    source_histories: dict[str, SourceHistory] = {}  # by channel
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
