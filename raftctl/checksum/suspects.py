@@ -24,7 +24,7 @@ Version = tuple[str, ...] | None  # a text for each column; None if there is no 
 
 
 @dataclasses.dataclass(frozen=True)
-class Verdict:
+class Mismatch:
     """`columns`: the positions of those that differ; none if the row is unsettled.
 
     `has`, `expected`: the member's values in these columns, and those of the other side."""
@@ -56,10 +56,10 @@ class _Suspect:
                 self._open[at] = (theirs, ours)
         return not self._open
 
-    def verdict(self) -> Verdict:
+    def mismatch(self) -> Mismatch:
         columns = tuple(at for at, sides in self._open.items() if min(map(len, sides)) == 1)
         expected, has = (tuple(version[at] for at in columns) if version else None for version in self._last)
-        return Verdict(columns, has, expected)
+        return Mismatch(columns, has, expected)
 
 
 class Suspects(Generic[Item]):
@@ -76,7 +76,7 @@ class Suspects(Generic[Item]):
 
     @property
     def has_unsettled(self) -> bool:
-        return not all(suspect.verdict().columns for suspect in self._open.values())
+        return not all(suspect.mismatch().columns for suspect in self._open.values())
 
     def __len__(self) -> int:
         return len(self._open)
@@ -101,14 +101,14 @@ class Suspects(Generic[Item]):
             if not suspect.is_cleared_by(seen[self._primary].get(item), seen[member].get(item))
         }
 
-    def close(self, members: Collection[str]) -> dict[tuple[str, Item], Verdict]:
+    def close(self, members: Collection[str]) -> dict[tuple[str, Item], Mismatch]:
         """Judge and forget the rest. If all other `members`, at least two, agree on a row, it is the primary's."""
-        verdicts = {which: suspect.verdict() for which, suspect in self._open.items()}
+        mismatches = {which: suspect.mismatch() for which, suspect in self._open.items()}
         others = [name for name in members if name != self._primary]
         found = {}
-        for (member, item), one in verdicts.items():
-            if one.columns and len(others) > 1 and all(verdicts.get((other, item)) == one for other in others):
-                found[self._primary, item] = Verdict(one.columns, one.expected, one.has)
+        for (member, item), one in mismatches.items():
+            if one.columns and len(others) > 1 and all(mismatches.get((other, item)) == one for other in others):
+                found[self._primary, item] = Mismatch(one.columns, one.expected, one.has)
             else:
                 found[member, item] = one
         self._open = {}

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from raftctl.backoff import Backoff
 from raftctl.checksum.members import Disturbed, Members, ReadFailed
 from raftctl.checksum.report import Difference, Gap, KeyRange, Kind, Reason
-from raftctl.checksum.suspects import Suspects, Verdict, Version
+from raftctl.checksum.suspects import Mismatch, Suspects, Version
 from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooMuch
 from raftctl.mysql.table_definitions import Definition, TableName
 from raftctl.waiting import Deadline
@@ -116,19 +116,19 @@ class TableComparison:
         if len(suspects) < suspected or suspects.has_unsettled:
             raise Disturbed("the table's definition changes")
         self.require_unchanged(found)
-        for (member, _), verdict in suspects.close(self.judges(found)).items():
-            kind = _kind(verdict, Kind.TABLE_MISSING, Kind.TABLE_EXTRA, Kind.DEFINITION_DIFFERS)
-            self.differences.append(Difference(member, str(self.name), kind, parts=_differing_parts(verdict)))
+        for (member, _), mismatch in suspects.close(self.judges(found)).items():
+            kind = _kind(mismatch, Kind.TABLE_MISSING, Kind.TABLE_EXTRA, Kind.DEFINITION_DIFFERS)
+            self.differences.append(Difference(member, str(self.name), kind, parts=_differing_parts(mismatch)))
 
 
 def _as_text(defined: Definition) -> str:
     return json.dumps([("", defined.shape), *sorted(defined.rules)])
 
 
-def _differing_parts(verdict: Verdict) -> tuple[str, ...]:
-    if verdict.has is None or verdict.expected is None:
+def _differing_parts(mismatch: Mismatch) -> tuple[str, ...]:
+    if mismatch.has is None or mismatch.expected is None:
         return ()
-    has, expected = (set(map(tuple, json.loads(side[0]))) for side in (verdict.has, verdict.expected))
+    has, expected = (set(map(tuple, json.loads(side[0]))) for side in (mismatch.has, mismatch.expected))
     return tuple(sorted({part for part, _ in has ^ expected if part})) or ("engine, or order of columns",)
 
 
@@ -226,10 +226,10 @@ class _Scan:
         if not self._suspects:
             return
         self._table.require_unchanged(self._definitions)
-        groups: dict[tuple[str, _Bounds, Kind | None], dict[RowId, Verdict]] = collections.defaultdict(dict)
-        for (member, row), verdict in self._suspects.close(self._table.judges(self._readers)).items():
-            kind = _kind(verdict, Kind.ROWS_MISSING, Kind.ROWS_EXTRA, Kind.ROWS_DIFFER) if verdict.columns else None
-            groups[member, found_in[row], kind][row] = verdict
+        groups: dict[tuple[str, _Bounds, Kind | None], dict[RowId, Mismatch]] = collections.defaultdict(dict)
+        for (member, row), mismatch in self._suspects.close(self._table.judges(self._readers)).items():
+            kind = _kind(mismatch, Kind.ROWS_MISSING, Kind.ROWS_EXTRA, Kind.ROWS_DIFFER) if mismatch.columns else None
+            groups[member, found_in[row], kind][row] = mismatch
         for (member, bounds, kind), rows in groups.items():
             if kind is None:
                 self._add_gap(Reason.CHANGING, "some rows change all the time", member, bounds)
@@ -244,9 +244,9 @@ class _Scan:
         if self._members.primary not in self._readers:
             self._readers.clear()
 
-    def _add_difference(self, kind: Kind, rows: Mapping[RowId, Verdict], member: str, bounds: _Bounds) -> None:
+    def _add_difference(self, kind: Kind, rows: Mapping[RowId, Mismatch], member: str, bounds: _Bounds) -> None:
         keys = tuple(map(self._order.text, list(dict.fromkeys(key for key, _ in rows if key))[:_KEYS_SHOWN]))
-        places = sorted({at for verdict in rows.values() for at in verdict.columns})
+        places = sorted({at for mismatch in rows.values() for at in mismatch.columns})
         names = tuple(self._columns[at].name for at in places if self._order.unique and kind is Kind.ROWS_DIFFER)
         found = Difference(member, str(self._table.name), kind, self._range(bounds), len(rows), keys, names)
         self._table.differences.append(found)
@@ -262,5 +262,5 @@ class _Scan:
         return KeyRange(*(self._order.text(key) if key else None for key in bounds))
 
 
-def _kind(verdict: Verdict, missing: Kind, extra: Kind, differs: Kind) -> Kind:
-    return missing if verdict.has is None else extra if verdict.expected is None else differs
+def _kind(mismatch: Mismatch, missing: Kind, extra: Kind, differs: Kind) -> Kind:
+    return missing if mismatch.has is None else extra if mismatch.expected is None else differs

@@ -26,7 +26,13 @@ from raftctl.operations.source_access import SourceAccess
 from raftctl.operations.source_comparison import compare_source
 from raftctl.operations.source_copy import SourceCopy
 from raftctl.planner.local.sources import RETRY_SECONDS
-from raftctl.planner.source_checks import doubts, why_gtids_clash, why_not_to_add, why_rows_stay_away, why_unusable
+from raftctl.planner.source_checks import (
+    warnings_about,
+    why_gtids_clash,
+    why_not_to_add,
+    why_rows_stay_away,
+    why_unusable,
+)
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus, SourceRow, SourceState
@@ -190,7 +196,7 @@ class Addition(SourceChange):
         self._refuse(why_not_to_add(self._state, new, facts, executed(self._now)))
         self._refuse(why_rows_stay_away(new, facts))
         self._refuse(why_gtids_clash(self._state, new, facts, executed(self._now)))
-        self.warnings += doubts(facts)
+        self.warnings += warnings_about(facts)
         for name in self._state.data_members:
             if name in found and found[name].error:
                 self.warnings.append(f"after a failover, {name} could not follow it: {found[name].error}")

@@ -120,7 +120,7 @@ def _continues(facts: SourceFacts, uuid: str) -> bool:
     return uuid == facts.variables.get("server_uuid") or bool(facts.executed.restrict(uuid))
 
 
-def doubts(facts: SourceFacts) -> Iterator[str]:
+def warnings_about(facts: SourceFacts) -> Iterator[str]:
     theirs, ours = facts.variables, facts.own_variables
     if any(_series(theirs) < between < _series(ours) for between in _SERIES):
         yield f"MySQL does not promise that {ours['version']} can replicate from {theirs['version']}"

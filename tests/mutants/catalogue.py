@@ -522,7 +522,7 @@ MUTANTS += [
     Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
     Mutant("R22: follow without a lease", STEP, "FollowSource) and not ", "FollowSource) and 0 and not ", SOURCES),
     Mutant("R22: acknowledge to the source", FOLLOWING, "seen.semi_sync.replica_enabled or ", "", SOURCES),
-    Mutant("R22: follow without the whole copy", FOLLOWING, " if one.is_loaded_in(seen.gtid_executed)", "", SOURCES),
+    Mutant("R22: follow without the whole copy", FOLLOWING, " if source.is_loaded_in(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: follow an unchecked history", FOLLOWING, " and name not in context.unchecked_sources", "", SOURCES),
     Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: count as fenced beside an applier", "cluster/observation.py", "any(one.applies ", "any(0 ", SOURCES),

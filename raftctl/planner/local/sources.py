@@ -62,7 +62,7 @@ class Following:
         allowed = allowed_channels(state, self._me, seen, context)
         self._starts = {name: pauses for name, pauses in self._starts.items() if name in allowed}
         actions = plan.actions
-        if any(one.runs and one.name not in allowed for one in seen.sources):
+        if any(channel.runs and channel.name not in allowed for channel in seen.sources):
             actions = tuple(takewhile(lambda action: not isinstance(action, _AFTER_THE_END), actions))
             first = tuple(takewhile(lambda action: isinstance(action, do.Fence | do.RaiseAcks), actions))
             actions = (*first, do.EndChannels(keep=allowed), *actions[len(first) :])
@@ -75,8 +75,8 @@ class Following:
     def _keep(
         self, state: ClusterState, seen: MySQLObservation, context: LocalContext, allowed: Collection[str], now: float
     ) -> Iterator[do.Action]:
-        own = [one.channel for one in state.sources.values()] if state.primary == self._me else []
-        left = tuple(one.name for one in seen.sources if one.name not in own)
+        own = [source.channel for source in state.sources.values()] if state.primary == self._me else []
+        left = tuple(channel.name for channel in seen.sources if channel.name not in own)
         if left and now - self._forgot_at >= RETRY_SECONDS:
             yield do.ForgetChannels(left)
         if seen.semi_sync.replica_enabled or seen.channel is not None or context.commits is not Commits.FLOWING:
@@ -84,7 +84,7 @@ class Following:
         if not state.copied_gtids <= seen.gtid_executed:
             return
         for name in allowed:
-            found = next((one for one in seen.sources if one.name == name), None)
+            found = next((channel for channel in seen.sources if channel.name == name), None)
             is_due = name not in self._starts or self._starts[name].is_due(now)
             if is_due and name not in context.unchecked_sources and not (found and found.is_started):
                 yield from _start(name, found, answers=name in context.answering_sources)
@@ -111,9 +111,9 @@ def allowed_channels(state: ClusterState, me: str, seen: MySQLObservation, conte
     if not seen.writable or (seen.group is not None and not seen.group.is_primary):
         return ()
     if not context.authority.is_confirmed:
-        return tuple(one.name for one in seen.sources)
+        return tuple(channel.name for channel in seen.sources)
     sources = state.sources.values() if state.primary == me else ()
-    return tuple(one.channel for one in sources if one.is_loaded_in(seen.gtid_executed))
+    return tuple(source.channel for source in sources if source.is_loaded_in(seen.gtid_executed))
 
 
 def _lacks_copy(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
@@ -124,4 +124,4 @@ def _lacks_copy(state: ClusterState, seen: MySQLObservation, context: LocalConte
 
 def _still_follows(report: MemberReport | None) -> bool:
     seen = report.observation if report else None
-    return seen is not None and any(one.runs for one in seen.sources)
+    return seen is not None and any(channel.runs for channel in seen.sources)
