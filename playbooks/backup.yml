@@ -5,7 +5,7 @@
 # mysqld's user can write in the directory of the copy. So only that user works there, never root: a planted link then leads
 # only to places that this user can reach anyway. Root keeps the archives in its own directory.
 #
-# docs/operate/backups.md says how to restore it. MySQL must have the same version.
+# docs/reference/backups.md says how to restore it. MySQL must have the same version.
 - name: Choose a replica
   hosts: localhost
   connection: local

@@ -60,7 +60,8 @@ def page(home, distribution, tmp_path):
     for name, script in scripts.items():
         (tmp_path / name).write_text(f'#!/bin/sh\n{script} "$@"\n')
         (tmp_path / name).chmod(0o755)
-    text = (ROOT / "docs/operate/backups.md").read_text().replace("/tmp/b", str(home))
+    guide, clean_up = (ROOT / "docs/operate/backups.md").read_text().split("To remove the sandbox:")
+    text = f"{guide}{(ROOT / 'docs/reference/backups.md').read_text()}{clean_up}".replace("/tmp/b", str(home))
     (tmp_path / "page.md").write_text(text.replace("sandbox up ", f"sandbox up --set {CALM[0]} "))
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TZ": "IST-5:30"}
     with page_commands(tmp_path / "page.md", tmp_path, environment, home_ssh=tmp_path, seconds=1100) as commands:

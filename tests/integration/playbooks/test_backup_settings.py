@@ -148,7 +148,7 @@ def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: My
         login = [*loader, str(Path(client).with_name(name)), "--no-defaults", "-uroot", f"--socket={home}/my.sock"]
         script(home / "bin" / name, f'MYSQL_PWD={PASSWORD} exec {shlex.join(login)} "$@"')
     script(home / "bin/restorecon", f'test -f "$2/mysql.ibd" && touch {home}/relabelled')
-    page = (PLAYBOOKS.parent / "docs/operate/backups.md").read_text().partition("## Archives of backup.yml")[2]
+    page = (PLAYBOOKS.parent / "docs/reference/backups.md").read_text().partition("## Archives of backup.yml")[2]
     recipe = "".join(re.findall(r"(?s)```\n(.*?)```", page)[:2]).replace("/var/lib", str(var))
     recipe = re.sub(r"/var/backups/\S+", f"{home}/archives/*", re.sub(r"( -[ogu]) mysql", rf"\1 {USER}", recipe))
     fetch, unpack, replay = re.split(r"systemctl \w+ mysql", recipe)
