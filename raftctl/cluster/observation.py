@@ -91,6 +91,7 @@ class Channel(msgspec.Struct, frozen=True):
     source_user: str = ""
     is_in_transaction: bool = False
     source_ip: str = ""  # MySQL's SOURCE_HOST, if the controller has put the member's host name into `source_host`
+    heard_mark: str = ""  # changes whenever the source is heard; only between the probe and `SilenceMeter`
 
     @property
     def source(self) -> str:

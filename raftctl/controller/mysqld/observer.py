@@ -24,6 +24,7 @@ from raftctl.mysql.observe.readers import identify
 from raftctl.mysql.observe.running_facts import with_replication_options
 from raftctl.mysql.replication.clone import CloneProgress, clone_progress
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.silence import SilenceMeter
 from raftctl.planner.verdict import FROZEN_SECONDS_MIN
 
 PROBE_SECONDS: Final = 1.0
@@ -62,6 +63,7 @@ class Observer:
         self._may_move = False  # the open one began before that port was known
         self._purged = PurgedCache(self.clock)
         self._readers: tuple[Reader, ...] = ()
+        self._silence = SilenceMeter()
         self.files: ServerFiles | None = None  # the files of the mysqld that this observer last connected to
         self.clone: CloneProgress | None = None  # the progress of the last CLONE, if the last probe asked for it
         self.pid: int | None = None  # of the mysqld that answered last, until it is gone
@@ -135,9 +137,11 @@ class Observer:
         self.prepare(conn)
         # Read the group's view before read_only: a server first leaves its group, and then becomes read-only.
         group = read_view(conn) if self.with_group() else None
+        asked = self.clock()
         seen = self._purged.observe(conn)
+        channel = seen.channel and self._silence.corrected(seen.channel, asked=asked, answered=self.clock())
         self._readers = identify(conn, seen.readers, known=self._readers)
-        channel = seen.channel and self._with_large_transaction(conn, seen.channel)
+        channel = channel and self._with_large_transaction(conn, channel)
         seen = msgspec.structs.replace(seen, group=group, readers=self._readers, channel=channel)
         return seen if self.with_group() else with_replication_options(conn, seen)
 

@@ -53,6 +53,8 @@ SELECT JSON_OBJECT(
              'queued_s', UNIX_TIMESTAMP(receiver.LAST_QUEUED_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP),
              'heard_s', UNIX_TIMESTAMP(GREATEST(receiver.LAST_HEARTBEAT_TIMESTAMP,
                                                 receiver.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP)),
+             'heard_mark', CONCAT_WS(' ', receiver.LAST_HEARTBEAT_TIMESTAMP,
+                                     receiver.LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP),
              'is_in_transaction', receiver.QUEUEING_TRANSACTION <> '',
              'applier_state', applier.SERVICE_STATE,
              'coordinator_error_code', coordinator.LAST_ERROR_NUMBER,
@@ -291,6 +293,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
         applier_error=without_passwords(text),
         apply_lag_seconds=_lag(rows, running=running, all_applied=all_applied),
         heard_seconds=max(0.0, float(first["now_s"] - first["heard_s"])) if first["heard_s"] else None,
+        heard_mark=first["heard_mark"],
         is_in_transaction=bool(first.get("is_in_transaction")),
     )
 
