@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from raftctl.checksum.members import Limits, Members, Roles
 from raftctl.checksum.report import Report
@@ -14,7 +14,7 @@ from raftctl.cluster.state import OutsideSource
 from raftctl.errors import UsageError
 from raftctl.mysql.checksum import set_up_session
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.stored_values import labels, may_hide_labels
+from raftctl.mysql.stored_values import TO_READ_LABELS, labels, may_hide_labels
 from raftctl.mysql.table_definitions import Definition, TableName, shown
 
 
@@ -24,7 +24,7 @@ def side_of(source: OutsideSource) -> str:
 
 
 class WithSource(Members):
-    """`databases`: the followed ones. `with_triggers`: those whose triggers the source's account can see."""
+    """`databases`: the followed ones, each with the privileges of the source's account on it."""
 
     is_source = True
 
@@ -34,12 +34,11 @@ class WithSource(Members):
         log_in: Callable[[str], Connection],
         ask: Callable[[], Roles],
         limits: Limits,
-        databases: Collection[str],
-        with_triggers: Collection[str],
+        databases: Mapping[str, Collection[str]],
     ) -> None:
         super().__init__(names, log_in, ask, limits)
         self._members = frozenset(names)
-        self._databases, self._with_triggers = databases, with_triggers
+        self._databases = databases
         self._followed: list[TableName] = []
         self._chosen: list[TableName] = []
 
@@ -53,14 +52,16 @@ class WithSource(Members):
         return self._chosen
 
     def definition(self, member: str, table: TableName) -> Definition | None:
-        """Rows are compared by the number of an ENUM's label, so the labels must be equal to the byte."""
+        """Compare as much as the source's account can see."""
         if (found := super().definition(member, table)) is None:
             return None
-        rules = set(found.rules)
-        if table.database not in self._with_triggers:
+        rules, allowed = set(found.rules), self._databases[table.database]
+        if "TRIGGER" not in allowed:
             rules = {(part, text) for part, text in rules if not part.startswith("trigger ")}
-        for column in filter(may_hide_labels, found.columns if found.has_durable_rows else ()):
-            rules.add((f"labels of {shown(column.name)}", ",".join(labels(self.sessions[member], table, column))))
+        for column in filter(
+            may_hide_labels, found.columns if found.has_durable_rows and TO_READ_LABELS in allowed else ()
+        ):
+            rules.add((f"labels of {shown(column.name)}", repr(labels(self.sessions[member], table, column))))
         return dataclasses.replace(found, rules=frozenset(rules))
 
     def added_to(self, earlier: Compared, report: Report, primary: str) -> Compared:

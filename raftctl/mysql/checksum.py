@@ -19,7 +19,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, AccessDenied
-from raftctl.mysql.stored_values import json_types
+from raftctl.mysql.stored_values import json_types, may_hide_labels
 from raftctl.mysql.table_definitions import PRIMARY, Column, Definition, Index, TableName, quoted, shown
 from raftctl.waiting import WATCHED_SECONDS
 
@@ -120,7 +120,7 @@ class Order:
 class Reader:
     """Reads one table on one server. Each method raises TooMuch or another MySQLError.
 
-    `with_json_types`: also tell a DECIMAL in JSON from a DOUBLE of the same text. Only a dump confuses them.
+    `is_from_dump`: also hash what only a dump changes: the types inside JSON, and the bytes of a label.
     `busy_seconds`: about how long mysqld worked on the last read, without the time on the network."""
 
     conn: Connection
@@ -128,7 +128,7 @@ class Reader:
     columns: tuple[Column, ...]
     order: Order
     limit_seconds: float
-    with_json_types: bool = False
+    is_from_dump: bool = False
     busy_seconds: float = 0.0
 
     def key_after(self, after: Key | None, rows: int) -> Key | None:
@@ -170,8 +170,10 @@ class Reader:
         return _joined([f"IFNULL(CONCAT({self._cell(column)}), 'N')" for column in self.columns])
 
     def _cell(self, column: Column) -> str:
-        if column.kind == "json" and self.with_json_types:
+        if column.kind == "json" and self.is_from_dump:
             return f"{_exact(column)}, {_hashed(json_types(f'compared.{quoted(column.name)}'))}"
+        if self.is_from_dump and may_hide_labels(column):
+            return f"{_exact(column)}, {_hashed(quoted(column.name))}"
         return _exact(column)
 
     @property

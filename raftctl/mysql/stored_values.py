@@ -1,14 +1,16 @@
-"""Read what MySQL stores, where its usual text leaves something out. SELECT is the only privilege needed."""
+"""Read what MySQL stores, where its usual text leaves something out."""
 
 from __future__ import annotations
 
 import re
 from typing import Final
 
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.table_definitions import Column, TableName, quoted
 
 LABEL: Final = r"x?'(?:[^']|'')*'"  # of an ENUM or SET, as MySQL prints it
+TO_READ_LABELS: Final = "CREATE TEMPORARY TABLES"
+_FIRST_ROWS: Final = 1_000_000
 _PLAIN_TYPES: Final = "'OBJECT', 'ARRAY', 'STRING', 'BOOLEAN', 'NULL'"
 
 
@@ -30,19 +32,47 @@ def json_types(column: str) -> str:
 
 def may_hide_labels(column: Column) -> bool:
     """MySQL prints the labels in utf8mb3: an emoji becomes `?`, and two codes of Shift JIS can become one character."""
-    return column.kind in ("enum", "set") and ("?" in column.type or "x'" in column.type or not column.type.isascii())
+    if column.kind not in ("enum", "set"):
+        return False
+    converts_back = column.collation.startswith(("utf", "ucs2", "latin"))
+    is_plain = column.type.isascii() and "\\" not in column.type
+    return "?" in column.type or not (converts_back or is_plain)
 
 
-def labels(conn: Connection, table: TableName, column: Column) -> list[str]:
-    """Return the labels of an ENUM or SET in hex, also those that no row uses.
+def labels(conn: Connection, table: TableName, column: Column) -> dict[int, str]:
+    """Return all labels of an ENUM or SET in hex, by their position. Needs TO_READ_LABELS.
 
-    A recursive query takes its column types from its first part. So MySQL turns the later numbers into labels."""
-    count, number = len(re.findall(LABEL, column.type)), "n + 1" if column.kind == "enum" else "1 << n"
-    conn.execute("SET SESSION cte_max_recursion_depth = 70000")
-    rows = conn.query(
-        f"WITH RECURSIVE labels (n, label) AS (SELECT 0, typed.{quoted(column.name)}"  # noqa: S608 (quoted names)
-        f" FROM (SELECT 1) AS one LEFT JOIN {'.'.join(map(quoted, table))} AS typed ON FALSE"
-        f" UNION ALL SELECT n + 1, {number} FROM labels WHERE n < {count})"
-        " SELECT HEX(label) AS label FROM labels WHERE n > 0 ORDER BY n"
+    Only a value shows a label's bytes, so a temporary table gets one of each. MySQL logs none of this."""
+    positions = range(len(re.findall(LABEL, column.type)))
+    values = ", ".join(f"({at}, {at + 1 if column.kind == 'enum' else 1 << at})" for at in positions)
+    scratch, setting = (
+        f"{quoted(table.database)}.raftctl_labels",
+        "SET SESSION transaction_read_only = %s, sql_mode = %s",
     )
-    return [row["label"] for row in rows]
+    (before,) = conn.query("SELECT @@transaction_read_only, @@sql_mode")
+    with temporarily(conn, setting, (0, ""), tuple(before.values())):
+        conn.execute(
+            f"CREATE TEMPORARY TABLE {scratch} (n INT PRIMARY KEY)"  # noqa: S608 (quoted names)
+            f" SELECT 0 AS n, {quoted(column.name)} AS label FROM {'.'.join(map(quoted, table))} LIMIT 0"
+        )
+        conn.execute(f"INSERT INTO {scratch} (n, label) VALUES {values}")  # noqa: S608
+        rows = conn.query(f"SELECT n, HEX(label) AS label FROM {scratch} ORDER BY n")  # noqa: S608
+        conn.execute(f"DROP TEMPORARY TABLE {scratch}")
+    return {row["n"]: row["label"] for row in rows}
+
+
+def labels_in_use(conn: Connection, table: TableName, column: Column) -> dict[int, str]:
+    """Like `labels`, with SELECT alone. It finds only those that the table's first rows have."""
+    name, found = quoted(column.name), dict[int, str]()
+    rows = conn.query(
+        f"SELECT DISTINCT n, text FROM (SELECT CAST({name} AS UNSIGNED) AS n, HEX({name}) AS text"  # noqa: S608
+        f" FROM {'.'.join(map(quoted, table))} LIMIT {_FIRST_ROWS}) AS first_rows WHERE n > 0"
+    )
+    if column.kind == "enum":
+        return {row["n"] - 1: row["text"] for row in rows}
+    comma = conn.scalar(f"SELECT CAST(CONVERT(',' USING {quoted(column.collation.partition('_')[0])}) AS BINARY)")
+    for row in rows:
+        positions, parts = [at for at in range(64) if row["n"] >> at & 1], bytes.fromhex(row["text"]).split(comma)
+        if len(positions) == len(parts):
+            found |= {at: part.hex() for at, part in zip(positions, parts, strict=True)}
+    return found

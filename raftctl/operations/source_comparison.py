@@ -49,7 +49,7 @@ def compare_source(
         return access.source(primary) if name == side else access.member(name)
 
     with access.source(primary) as conn:
-        sides = WithSource(names, log_in, ask, limits, *_readable(conn, source))
+        sides = WithSource(names, log_in, ask, limits, _readable(conn, source))
     report = compare(sides, patterns, progress, skipped, sides.choose)
     latest = SourceAccess(cluster, cluster.status(), source)  # another comparison may have ended meanwhile
     latest.keep(source, sides.added_to(latest.compared, report, primary))
@@ -67,14 +67,14 @@ def followed(conn: Connection, source: OutsideSource) -> list[str]:
     return [name.lower() if ignores_case else name for name in source.databases]
 
 
-def _readable(conn: Connection, source: OutsideSource) -> tuple[list[str], list[str]]:
-    """Return the followed databases, and those whose triggers show. MySQL hides what an account may not read."""
+def _readable(conn: Connection, source: OutsideSource) -> dict[str, set[str]]:
+    """Return the privileges on each followed database. MySQL hides what an account may not read."""
     grants, names = OwnGrants(conn), followed(conn, source)
     needed = names if source.databases else ["", *names]
     if hidden := [name for name in needed if "SELECT" not in grants.on(name)]:
         text = f"the source's account {source.login.user} lacks SELECT on {hidden[0] or '*'}.*, so nothing is compared"
         raise RefusedError(text, reason="source", hint="grant SELECT and TRIGGER on the source")
-    return names, [name for name in names if "TRIGGER" in grants.on(name)]
+    return {name: grants.on(name) for name in names}
 
 
 def _cure(report: Report, name: str, primary: str) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.sources.copy_snapshot import catalogue
 from raftctl.mysql.sources.grants import OwnGrants
 from raftctl.mysql.sources.programs import ProgramCheck
+from raftctl.mysql.stored_values import TO_READ_LABELS
 
 SYSTEM_DATABASES: Final = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
 _NAMES_SHOWN: Final = 10
@@ -196,6 +197,12 @@ class CopyCheck:
         self._warn(
             self._rows(_TABLES + _OF_ONLINE_CHANGE),
             "{} looks like the work of an online schema change, whose last step would fail the copy. Let it end first",
+        )
+        unclear = self._rows(_COLUMNS + "DATA_TYPE IN ('enum', 'set') AND INSTR(COLUMN_TYPE, '?')")
+        self._warn(
+            (row for row in unclear if TO_READ_LABELS not in self._source.allows(row[0])),
+            "MySQL prints a label of {} as '?', and the copy may keep that if few rows use it. Grant {} on the source",
+            TO_READ_LABELS,
         )
         if "PROCESS" in self._source.allows():
             self._refuse(

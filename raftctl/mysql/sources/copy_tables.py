@@ -10,7 +10,8 @@ from typing import Final
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, temporarily
-from raftctl.mysql.stored_values import LABEL, json_types, labels, may_hide_labels
+from raftctl.mysql.sources.grants import OwnGrants
+from raftctl.mysql.stored_values import LABEL, TO_READ_LABELS, json_types, labels, labels_in_use, may_hide_labels
 from raftctl.mysql.table_definitions import Column, TableName, column_of, quoted
 
 _COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, COLUMN_TYPE AS type, COLLATION_NAME AS collation,
@@ -30,7 +31,8 @@ def table_order(conn: Connection, table: TableName) -> dict[str, object]:
     create = _show_create(conn, f"TABLE {name}")
     for column in map(column_of, rows):
         if may_hide_labels(column):
-            create = _with_labels(create, column, labels(conn, table, column))
+            read = labels if TO_READ_LABELS in OwnGrants(conn).on(table.database) else labels_in_use
+            create = _with_labels(create, column, read(conn, table, column))
         elif column.kind == "float":
             create = _with_exact_default(conn, name, create, column)
     columns = [column_of(row) for row in rows if not row["is_generated"]]
@@ -67,11 +69,12 @@ def _show_create(conn: Connection, what: str) -> str:
     return statement.decode(errors="surrogateescape")
 
 
-def _with_labels(create: str, column: Column, in_hex: list[str]) -> str:
+def _with_labels(create: str, column: Column, in_hex: dict[int, str]) -> str:
     found = re.search(rf"(?m)^  {re.escape(quoted(column.name))} {column.kind}\(({LABEL}(?:,{LABEL})*)\)", create)
     if found is None:
         raise MySQLError(f"cannot find the labels of {column.name} in {create[:200]!r}", hint="make it a VARCHAR")
-    return create[: found.start(1)] + ",".join(f"X'{label}'" for label in in_hex) + create[found.end(1) :]
+    exact = (f"X'{in_hex[at]}'" if at in in_hex else text for at, text in enumerate(re.findall(LABEL, found[1])))
+    return create[: found.start(1)] + ",".join(exact) + create[found.end(1) :]
 
 
 def _with_exact_default(conn: Connection, table: str, create: str, column: Column) -> str:

@@ -112,6 +112,7 @@ def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) ->
     move.add("--database shop")
     assert "no rows were compared" in move.cut_over("--dry-run").stderr
     wait_followed(move.stage, move.source)
+    move.here("UPDATE shop.j SET j = NULL")  # MySQL skips an update to a document that compares as equal
     move.here("UPDATE shop.j SET j = '[1.5]'", "ALTER TABLE shop.j MODIFY e ENUM('?')", "DELETE FROM shop.t")
     move.stage.wait_equal(move.stage.healthy_primary())
     expected = {("shop.j", "rows-differ"), ("shop.j", "definition-differs"), ("shop.t", "rows-missing")}
@@ -123,6 +124,7 @@ def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) ->
     assert move.differences("shop.t", code=0) == set()
     assert "differences in shop.j." in move.cut_over(code=1).stderr
     move.cut_over("--accept-differences --dry-run")
+    move.here("UPDATE shop.j SET j = NULL")
     move.here("UPDATE shop.j SET j = JSON_ARRAY(1.5)", "ALTER TABLE shop.j MODIFY e ENUM('😀')")
     assert move.differences(code=0) == set()
     move.cut_over()
@@ -130,8 +132,11 @@ def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) ->
 
 def test_a_copy_that_differs_fails(move: Move) -> None:
     table = "CREATE TABLE shop.z (at TIMESTAMP PRIMARY KEY, hour INT AS (HOUR(at)) STORED)"
+    move.source.sql(f"REVOKE CREATE TEMPORARY TABLES ON *.* FROM {USER}")  # the labels then come from the rows
+    move.source.sql("CREATE TABLE shop.e (e ENUM('a', '😀'), s SET('😀', '😁'))", "INSERT INTO shop.e VALUES (2, 3)")
     move.source.sql("SET time_zone = '+05:00'", table, "INSERT INTO shop.z (at) VALUES (NOW())")
-    assert "shop.z" in move.add(code=1).stderr
+    assert "the source in shop.z (" in move.add(code=1).stderr
+    assert move.here("TABLE shop.e") == "😀 😀,😁"
     move.run("checksum --source old", code=1)
     move.cut_over(code=1)
     move.cut_over("--accept-differences")
