@@ -81,65 +81,69 @@ def stage() -> Iterator[Stage]:
 def move(stage: Stage) -> Iterator[Move]:
     with outside_source(binlog_ignore_db="unlogged") as source:
         create_ledger(source, "shop")
+        source.sql("ALTER DATABASE shop CHARSET utf8mb4")
         (move := Move(stage, source)).insert(1, 0)
         yield move
         stage.raftctl("source", "remove", "old", "--yes")
         move.here("DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS audit", "DROP USER IF EXISTS app")
 
 
-def test_values_that_a_dump_would_change_arrive_while_the_source_takes_writes(move: Move) -> None:
+def test_a_database_that_would_bring_no_rows_is_refused(move: Move) -> None:
+    move.source.sql("CREATE DATABASE crm", "CREATE DATABASE unlogged")
+    for option, name in itertools.product(["--database", "--copy"], ["shop,crm", "Shop", "unlogged"]):
+        assert name in move.add(f"{option} {name}", code=1).stderr
+    move.source.sql(f"REVOKE {PRIVILEGES} ON *.* FROM {USER}", f"GRANT REPLICATION SLAVE ON *.* TO {USER}")
+    move.add("--database shop,crm", code=1)
+    assert move.stage.status().sources == ()
+    assert "sees no database 'shpo'" in move.add("--database shpo").stderr
+    assert "lacks SELECT" in move.run("checksum --source old", code=1).stderr
+    assert "'shpo' does not exist here" in move.cut_over(code=1).stderr
+
+
+def test_what_would_fail_is_named_before_the_cutover(move: Move) -> None:
+    create_ledger(move.source, "audit")
+    trigger = "TRIGGER shop.{} BEFORE INSERT ON shop.t FOR EACH ROW "
+    move.source.sql(f"CREATE {trigger.format('logs')} INSERT INTO audit.t (v) VALUES (NEW.v)")
+    assert "audit.t" in move.add().stderr
     move.source.sql(
-        "SET sql_mode = 'ALLOW_INVALID_DATES'",
-        """CREATE TABLE shop.odd (f FLOAT DEFAULT 1.2345678, e ENUM('😀', '😁', '😎'), g TEXT CHARSET gbk, j JSON,
-           s TEXT CHARSET sjis, c TEXT CHARSET cp932, d DATE DEFAULT '2023-02-31', b BIT(9), o BLOB, at TIMESTAMP NULL,
-           made VARCHAR(20) AS (CONCAT(d, 'ä')) STORED, CHECK (e <> 'ö'))""",
-        "INSERT INTO shop.odd (e, g, s, c, b, o, at) VALUES (2, X'A140', X'815F5C', X'8790', 5, X'FF00', NOW())",
-        "UPDATE shop.odd SET j = JSON_ARRAY(12345678901234567890.1234567890, b, o, at, f)",
+        *("CREATE USER app", "GRANT ALL ON shop.* TO app", "USE shop"),
+        f"CREATE DEFINER = app {trigger.format('later')} SET NEW.v = 1",
+        "CREATE DEFINER = app VIEW v AS SELECT n FROM t",
+        "CREATE DEFINER = app PROCEDURE p() DELETE FROM t",
+        "CREATE DEFINER = app EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
+        *("SET sql_log_bin = 0", "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1"),
     )
-    with writing_to(move.source, "shop"):
-        assert "equal to the source" in move.add().stdout
-        move.source.sql("SET sql_mode = 'ALLOW_INVALID_DATES'", "UPDATE shop.odd SET b = 6")  # found by all its values
-        assert move.differences(code=0) == set()
-    assert move.cut_over().stderr.count("warning") == 0
-    assert_same_rows(move.stage, move.source, "shop.t", "shop.odd")
-    unused_label = "SET sql_mode = 'ALLOW_INVALID_DATES'", "UPDATE shop.odd SET e = 3"
-    assert move.here(*unused_label, "SELECT e, f = DEFAULT(f) FROM shop.odd") == "😎 1"
-
-
-def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) -> None:
-    move.source.sql("CREATE TABLE shop.j (id INT PRIMARY KEY, j JSON, e ENUM('😀'))")
-    move.source.sql("INSERT INTO shop.j (id, j) VALUES (1, JSON_ARRAY(1.5))")
-    move.add("--database shop")
-    assert "no rows were compared" in move.cut_over("--dry-run").stderr
     wait_followed(move.stage, move.source)
-    move.here("UPDATE shop.j SET j = NULL")  # MySQL skips an update to a document that compares as equal
-    move.here("UPDATE shop.j SET j = '[1.5]'", "ALTER TABLE shop.j MODIFY e ENUM('?')", "DELETE FROM shop.t")
-    move.stage.wait_equal(move.stage.healthy_primary())
-    expected = {("shop.j", "rows-differ"), ("shop.j", "definition-differs"), ("shop.t", "rows-missing")}
-    assert move.differences(code=1) == expected
-    move.add("")  # a new login
-    move.restart_controllers()
-    move.switch_over()
-    move.here("INSERT INTO shop.t VALUES (1, 0)")
-    assert move.differences("shop.t", code=0) == set()
-    assert "differences in shop.j." in move.cut_over(code=1).stderr
-    move.cut_over("--accept-differences --dry-run")
-    move.here("UPDATE shop.j SET j = NULL")
-    move.here("UPDATE shop.j SET j = JSON_ARRAY(1.5)", "ALTER TABLE shop.j MODIFY e ENUM('😀')")
-    assert move.differences(code=0) == set()
+    refusal = move.run("source cutover old --dry-run", code=1).stderr  # the source is still writable
+    for named in (
+        "audit.t",
+        "trigger shop.later",
+        "view shop.v",
+        "procedure shop.p",
+        "event shop.e",
+        "function shop.f",
+    ):
+        assert named in refusal
+    move.here("CREATE DATABASE audit", "CREATE TABLE audit.t (n SERIAL, v INT)", "CREATE USER app")
+    assert "lacks the privilege TRIGGER" in move.cut_over(code=1).stderr
+    move.here("GRANT ALL ON shop.* TO app")
+    assert "function shop.f" in move.cut_over(code=1).stderr
+    move.here("CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1")
     move.cut_over()
+    assert move.here("CALL shop.p()", "INSERT INTO shop.t VALUES (5, 5)", "SELECT n FROM shop.v") == "5"
 
 
-def test_a_copy_that_differs_fails(move: Move) -> None:
-    table = "CREATE TABLE shop.z (at TIMESTAMP PRIMARY KEY, hour INT AS (HOUR(at)) STORED)"
-    move.source.sql(f"REVOKE CREATE TEMPORARY TABLES ON *.* FROM {USER}")  # the labels then come from the rows
-    move.source.sql("CREATE TABLE shop.e (e ENUM('a', '😀'), s SET('😀', '😁'))", "INSERT INTO shop.e VALUES (2, 3)")
-    move.source.sql("SET time_zone = '+05:00'", table, "INSERT INTO shop.z (at) VALUES (NOW())")
-    assert "the source in shop.z (" in move.add(code=1).stderr
-    assert move.here("TABLE shop.e") == "😀 😀,😁"
-    move.run("checksum --source old", code=1)
-    move.cut_over(code=1)
-    move.cut_over("--accept-differences")
+def test_a_heartbeat_does_not_prevent_the_cutover_and_a_disabled_event_stays_off(move: Move) -> None:
+    event = "CREATE EVENT shop.{} ON SCHEDULE AT '2037-01-01' {} DO DELETE FROM shop.t".format
+    move.source.sql("CREATE TABLE mysql.t (n SERIAL, v INT)", event("early", "DISABLE"), event("stopped", ""))
+    with writing_to(move.source, "mysql"):
+        move.add()
+        move.source.sql(event("late", "DISABLE"), event("runs", ""), "ALTER EVENT shop.stopped DISABLE")
+        with writing_to(move.source, "shop"):
+            assert "more transactions" in move.cut_over(code=1).stderr
+        offered = json.loads(move.cut_over("-o json").stdout)["enable_events"]
+    assert offered == ["ALTER DEFINER = `root`@`localhost` EVENT `shop`.`runs` ENABLE;"]
+    assert_same_rows(move.stage, move.source, "shop.t")
 
 
 @contextlib.contextmanager
@@ -224,59 +228,56 @@ def test_a_crash_without_a_loss_and_a_skipped_transaction_are_no_change(move: Mo
     assert_same_rows(move.stage, move.source, "shop.t")
 
 
-def test_a_database_that_would_bring_no_rows_is_refused(move: Move) -> None:
-    move.source.sql("CREATE DATABASE crm", "CREATE DATABASE unlogged")
-    for option, name in itertools.product(["--database", "--copy"], ["shop,crm", "Shop", "unlogged"]):
-        assert name in move.add(f"{option} {name}", code=1).stderr
-    move.source.sql(f"REVOKE {PRIVILEGES} ON *.* FROM {USER}", f"GRANT REPLICATION SLAVE ON *.* TO {USER}")
-    move.add("--database shop,crm", code=1)
-    assert move.stage.status().sources == ()
-    assert "sees no database 'shpo'" in move.add("--database shpo").stderr
-    assert "lacks SELECT" in move.run("checksum --source old", code=1).stderr
-    assert "'shpo' does not exist here" in move.cut_over(code=1).stderr
-
-
-def test_what_would_fail_is_named_before_the_cutover(move: Move) -> None:
-    create_ledger(move.source, "audit")
-    trigger = "TRIGGER shop.{} BEFORE INSERT ON shop.t FOR EACH ROW "
-    move.source.sql(f"CREATE {trigger.format('logs')} INSERT INTO audit.t (v) VALUES (NEW.v)")
-    assert "audit.t" in move.add().stderr
+def test_values_that_a_dump_would_change_arrive_while_the_source_takes_writes(move: Move) -> None:
     move.source.sql(
-        *("CREATE USER app", "GRANT ALL ON shop.* TO app", "USE shop"),
-        f"CREATE DEFINER = app {trigger.format('later')} SET NEW.v = 1",
-        "CREATE DEFINER = app VIEW v AS SELECT n FROM t",
-        "CREATE DEFINER = app PROCEDURE p() DELETE FROM t",
-        "CREATE DEFINER = app EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
-        *("SET sql_log_bin = 0", "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1"),
+        "SET sql_mode = 'ALLOW_INVALID_DATES'",
+        """CREATE TABLE shop.odd (f FLOAT DEFAULT 1.2345678, e ENUM('😀', '😁', '😎'), g TEXT CHARSET gbk, j JSON,
+           s TEXT CHARSET sjis, c TEXT CHARSET cp932, d DATE DEFAULT '2023-02-31', b BIT(9), o BLOB, at TIMESTAMP NULL,
+           made VARCHAR(20) AS (CONCAT(d, 'ä')) STORED, CHECK (e <> 'ö'))""",
+        "INSERT INTO shop.odd (e, g, s, c, b, o, at) VALUES (2, X'A140', X'815F5C', X'8790', 5, X'FF00', NOW())",
+        "UPDATE shop.odd SET j = JSON_ARRAY(12345678901234567890.1234567890, b, o, at, f)",
     )
+    with writing_to(move.source, "shop"):
+        assert "equal to the source" in move.add().stdout
+        move.source.sql("SET sql_mode = 'ALLOW_INVALID_DATES'", "UPDATE shop.odd SET b = 6")  # found by all its values
+        assert move.differences(code=0) == set()
+    assert move.cut_over().stderr.count("warning") == 0
+    assert_same_rows(move.stage, move.source, "shop.t", "shop.odd")
+    unused_label = "SET sql_mode = 'ALLOW_INVALID_DATES'", "UPDATE shop.odd SET e = 3"
+    assert move.here(*unused_label, "SELECT e, f = DEFAULT(f) FROM shop.odd") == "😎 1"
+
+
+def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) -> None:
+    move.source.sql("CREATE TABLE shop.j (id INT PRIMARY KEY, j JSON, e ENUM('😀'))")
+    move.source.sql("INSERT INTO shop.j (id, j) VALUES (1, JSON_ARRAY(1.5))")
+    move.add("--database shop")
+    assert "no rows were compared" in move.cut_over("--dry-run").stderr
     wait_followed(move.stage, move.source)
-    refusal = move.run("source cutover old --dry-run", code=1).stderr  # the source is still writable
-    for named in (
-        "audit.t",
-        "trigger shop.later",
-        "view shop.v",
-        "procedure shop.p",
-        "event shop.e",
-        "function shop.f",
-    ):
-        assert named in refusal
-    move.here("CREATE DATABASE audit", "CREATE TABLE audit.t (n SERIAL, v INT)", "CREATE USER app")
-    assert "lacks the privilege TRIGGER" in move.cut_over(code=1).stderr
-    move.here("GRANT ALL ON shop.* TO app")
-    assert "function shop.f" in move.cut_over(code=1).stderr
-    move.here("CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1")
+    move.here("UPDATE shop.j SET j = NULL")  # MySQL skips an update to a document that compares as equal
+    move.here("UPDATE shop.j SET j = '[1.5]'", "ALTER TABLE shop.j MODIFY e ENUM('?')", "DELETE FROM shop.t")
+    move.stage.wait_equal(move.stage.healthy_primary())
+    expected = {("shop.j", "rows-differ"), ("shop.j", "definition-differs"), ("shop.t", "rows-missing")}
+    assert move.differences(code=1) == expected
+    move.add("")  # a new login
+    move.restart_controllers()
+    move.switch_over()
+    move.here("INSERT INTO shop.t VALUES (1, 0)")
+    assert move.differences("shop.t", code=0) == set()
+    assert "differences in shop.j." in move.cut_over(code=1).stderr
+    move.cut_over("--accept-differences --dry-run")
+    move.here("UPDATE shop.j SET j = NULL")
+    move.here("UPDATE shop.j SET j = JSON_ARRAY(1.5)", "ALTER TABLE shop.j MODIFY e ENUM('😀')")
+    assert move.differences(code=0) == set()
     move.cut_over()
-    assert move.here("CALL shop.p()", "INSERT INTO shop.t VALUES (5, 5)", "SELECT n FROM shop.v") == "5"
 
 
-def test_a_heartbeat_does_not_prevent_the_cutover_and_a_disabled_event_stays_off(move: Move) -> None:
-    event = "CREATE EVENT shop.{} ON SCHEDULE AT '2037-01-01' {} DO DELETE FROM shop.t".format
-    move.source.sql("CREATE TABLE mysql.t (n SERIAL, v INT)", event("early", "DISABLE"), event("stopped", ""))
-    with writing_to(move.source, "mysql"):
-        move.add()
-        move.source.sql(event("late", "DISABLE"), event("runs", ""), "ALTER EVENT shop.stopped DISABLE")
-        with writing_to(move.source, "shop"):
-            assert "more transactions" in move.cut_over(code=1).stderr
-        offered = json.loads(move.cut_over("-o json").stdout)["enable_events"]
-    assert offered == ["ALTER DEFINER = `root`@`localhost` EVENT `shop`.`runs` ENABLE;"]
-    assert_same_rows(move.stage, move.source, "shop.t")
+def test_a_copy_that_differs_fails(move: Move) -> None:
+    table = "CREATE TABLE shop.z (at TIMESTAMP PRIMARY KEY, hour INT AS (HOUR(at)) STORED)"
+    move.source.sql(f"REVOKE CREATE TEMPORARY TABLES ON *.* FROM {USER}")  # the labels then come from the rows
+    move.source.sql("CREATE TABLE shop.e (e ENUM('a', '😀'), s SET('😀', '😁'))", "INSERT INTO shop.e VALUES (2, 3)")
+    move.source.sql("SET time_zone = '+05:00'", table, "INSERT INTO shop.z (at) VALUES (NOW())")
+    assert "the source in shop.z (" in move.add(code=1).stderr
+    assert move.here("TABLE shop.e") == "😀 😀,😁"
+    move.run("checksum --source old", code=1)
+    move.cut_over(code=1)
+    move.cut_over("--accept-differences")
