@@ -259,9 +259,10 @@ def _losses(lost: dict[str, MemberRow], status: ClusterStatus) -> set[Loss]:
     dead = {name for name in data & lost.keys() if _lacks_mysqld(lost[name])}
     silent = sum(row.raft.state is None and row.is_voter for row in lost.values())
     spare_votes = status.quorum.voters - status.quorum.required - silent
-    passive = {row.name for row in status.members if row.passive}
+    unable = {row.name for row in status.members if row.passive}
+    unable |= {str(issue.member) for issue in status.issues if issue.code is IssueCode.UNFIT}
     zones_left = {row.zone for row in status.members if row.name in data - dead}
-    spare_replicas = len(data - dead - passive - {status.primary}) - (status.durability.required_acks or 0)
+    spare_replicas = len(data - dead - unable - {status.primary}) - (status.durability.required_acks or 0)
     lacks_replica = bool(dead - {status.primary})
     are_others_well = not any(
         Topic.REPLICATION in issue.code.entry.topics and Loss.REDUNDANCY not in issue.code.entry.follows
@@ -302,10 +303,13 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
     if Loss.QUORUM in losses:
         return (
             "If they are only cut off, they may have a primary. If the majority is lost for good, see "
-            "`raftctl force-members --help`"
+            "`raftctl force-members --help`; it can lose writes"
         )
     if Loss.PRIMARY in losses and (Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes):
-        return "If no failover follows and the primary is lost for good, see `raftctl force-members --help`"
+        return (
+            "If no failover follows and the primary is lost for good, see `raftctl force-members --help`; it can lose "
+            "writes"
+        )
     if Loss.PRIMARY in losses and status.primary and (status.pause or status.failover_automatic is False):
         return "No failover follows by itself: to promote a replica now, run `raftctl failover`"
     if Loss.PRIMARY in losses:

@@ -213,7 +213,7 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         hinders_writes=True,
-        advice="let a large commit on {member} finish: a GRANT or ALTER USER that waits for it blocks all logins. If "
+        advice="if a large commit runs on {member}, let it finish: a GRANT that waits for it blocks all logins. If "
         "you cannot wait, `raftctl failover --even-if-healthy` ends its sessions and promotes a replica",
         begun="the primary {member} is too busy to answer",
         ended="the primary answers again",

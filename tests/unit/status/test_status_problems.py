@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.cli.views import advised, nagios, render
 from raftctl.cli.views.status import draw
-from raftctl.cluster.facts import Kept, MySQLState
+from raftctl.cluster.facts import Fitness, Kept, MySQLState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
 from raftctl.status.advice import advice, problems
@@ -127,6 +127,12 @@ def test_less_durability_is_not_offered_in_the_first_seconds_after_a_promotion(s
 def test_of_two_writable_members_the_one_to_fence_is_named():
     first, *_ = problems(status_of(mysqlds(WELL, db3=f.primary_mysqld())))
     assert re.findall(r"super_read_only = ON on (\w+)", first.step) == ["db3"]
+
+
+def test_a_new_primary_that_waits_for_its_only_fit_replica_is_not_the_cause():
+    answers = in_state(in_state(WELL, "db1", MySQLState.JOINING), "db2")
+    answers["db3"] = f.with_mysql(answers["db3"], answers["db3"].report.mysql, fitness=Fitness(unfit="has a filter"))
+    assert [(issue.code, issue.member) for issue in problems(status_of(answers))[0].causes] == [("mysqld-down", "db2")]
 
 
 LONG = "to skip the wait, create skip-pre-start; " * 30
