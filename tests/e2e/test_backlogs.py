@@ -5,11 +5,13 @@ The backlogs are updates of a table without a key, so a replica scans it for eac
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 
 import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from tests.support.dba import dba_of
@@ -57,7 +59,9 @@ class Scene:
         return sandbox_sql(self.stage.sandbox)(member, f"USE `{self.stage.database}`; {statements}")
 
     def seen(self, member):
-        with connect(self.stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as conn:
+        """A promotion ends the other sessions of the controller's account, except a watcher's."""
+        endpoint = dataclasses.replace(self.stage.own_endpoint(member), program=WATCHER)
+        with connect(endpoint, connect_timeout=10.0, timeout=10.0) as conn:
             return observe(conn)
 
     def fsyncs(self, member):
