@@ -17,7 +17,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.connection.certificates import expect
 from raftctl.mysql.connection.client import Endpoint, connect, connect_aside
 from raftctl.mysql.connection.errors import ConnectTimeout, TooManyConnections
-from raftctl.mysql.observe.progress import stuck_in_init_connect
+from raftctl.mysql.observe.progress import in_init_connect
 from raftctl.planner.local.logins import HangingLogins, are_suspect
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 
@@ -61,7 +61,7 @@ class LoginWatch(Watcher):
             self.logins.hang(began)
             self.poke()  # a login is always under way, so the end of the hang shows at once
         else:
-            self.logins.answered(await self._in_thread(self._in_init_connect) if is_primary else 0, began)
+            self.logins.answered(await self._in_thread(self._in_init_connect) if is_primary else {}, began)
 
     def _login_hangs(self) -> bool:
         """An error is an answer. It has a cause that a person has chosen, or an issue of its own."""
@@ -80,9 +80,9 @@ class LoginWatch(Watcher):
             return isinstance(error, ConnectTimeout)
         return False
 
-    def _in_init_connect(self) -> int:
+    def _in_init_connect(self) -> dict[int, int]:
         """raftctl's accounts skip `init_connect`, so only the applications' sessions show whether it ends."""
         try:
-            return stuck_in_init_connect(self._looking.open())
+            return in_init_connect(self._looking.open())
         except MySQLError:
-            return 0
+            return {}

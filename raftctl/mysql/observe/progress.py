@@ -34,9 +34,9 @@ WITH sessions AS (
   SELECT USER, ID, TIME, STATE,
          (LOCATE(NULLIF(CAST(INFO AS BINARY), ''), CAST(@@init_connect AS BINARY)) > 0) IS TRUE AS is_inside
   FROM performance_schema.processlist)
-SELECT COUNT(*)
+SELECT ID AS id, TIME AS seconds
 FROM sessions JOIN (SELECT USER, MAX(IF(is_inside, 0, ID)) AS last_through FROM sessions GROUP BY USER) u USING (USER)
-WHERE ID > last_through AND TIME >= 10 AND STATE NOT REGEXP ' lock$|commit|ACK'
+WHERE ID > last_through AND STATE NOT REGEXP ' lock$|commit|ACK'
 """
 _LOCK_HOLDERS: Final = """
 SELECT GROUP_CONCAT(PROCESSLIST_ID, ' (', PROCESSLIST_USER, '@', PROCESSLIST_HOST, ')' SEPARATOR ', ')
@@ -50,9 +50,10 @@ def count_sessions(conn: Connection) -> Row:
     return conn.query(_SESSIONS, (ADMIN_USER,) * _SESSIONS.count("%s"))[0]
 
 
-def stuck_in_init_connect(conn: Connection) -> int:
-    """Count the sessions that hang in `init_connect`, unless a later one of their account has got through."""
-    return int(conn.scalar(_IN_INIT_CONNECT)) if conn.scalar("SELECT @@init_connect <> ''") else 0
+def in_init_connect(conn: Connection) -> dict[int, int]:
+    """Return the seconds of each session in `init_connect`, unless a later one of its account has got through."""
+    rows = conn.query(_IN_INIT_CONNECT) if conn.scalar("SELECT @@init_connect <> ''") else ()
+    return {row["id"]: row["seconds"] for row in rows}
 
 
 def commits_finish(conn: Connection, gtids: GTIDSet) -> bool:

@@ -14,6 +14,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.rehearsal import unanswered_by
 
 STUCK_SESSIONS_MIN: Final = 3  # one session may hang for a reason of its own
+STUCK_SECONDS: Final = 3  # MySQL may end a session after 5 s if its client has given up
 INHERITED_SECONDS: Final = 30.0  # an init_connect that hangs so soon after a promotion would hang on the next host too
 
 
@@ -27,19 +28,24 @@ class HangingLogins:
     def __init__(self) -> None:
         self._since: float | None = None
         self._is_init_connect = False
+        self._stuck: set[int] = set()  # also ended ones, since the last look that found none in init_connect
         self._excused_until = self._replica_at = -math.inf
 
     def was_replica(self, now: float) -> None:
-        self._since, self._replica_at = None, now
+        self._since, self._replica_at, self._stuck = None, now, set()
 
     def hang(self, began: float, *, is_init_connect: bool = False) -> None:
         """Record a login that has not finished."""
         self._since = began if self._since is None else self._since
         self._is_init_connect = is_init_connect
 
-    def answered(self, stuck: int, now: float) -> None:
-        """Record that raftctl's logins work. `stuck`: how many of the applications' hang in `init_connect`."""
-        if stuck >= STUCK_SESSIONS_MIN:
+    def answered(self, in_init_connect: Mapping[int, int], now: float) -> None:
+        """Record that raftctl's logins work. `in_init_connect`: the applications' sessions, with their seconds."""
+        if not in_init_connect:
+            self._stuck.clear()
+        elif len(self._stuck) < STUCK_SESSIONS_MIN:
+            self._stuck |= {session for session, seconds in in_init_connect.items() if seconds >= STUCK_SECONDS}
+        if len(self._stuck) >= STUCK_SESSIONS_MIN:
             self.hang(now, is_init_connect=True)
         else:
             self._since = None

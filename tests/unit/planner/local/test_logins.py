@@ -49,7 +49,7 @@ def test_only_a_large_commit_excuses_them(signs, seconds):
 
 
 def test_a_slow_login_is_an_answer():
-    assert replaced_after(lambda logins, now: logins.hang(now) if now % 25 else logins.answered(0, now)) is None
+    assert replaced_after(lambda logins, now: logins.hang(now) if now % 25 else logins.answered({}, now)) is None
 
 
 def test_the_primary_stays_if_logins_hang_everywhere():
@@ -57,12 +57,24 @@ def test_the_primary_stays_if_logins_hang_everywhere():
 
 
 def test_one_session_in_init_connect_proves_nothing():
-    assert replaced_after(lambda logins, now: logins.answered(1, now)) is None
-    assert replaced_after(lambda logins, now: logins.answered(3, now)) == 30
+    assert replaced_after(lambda logins, now: logins.answered({1: 10}, now)) is None
+    assert replaced_after(lambda logins, now: logins.answered({1: 10, 2: 10, 3: 10}, now)) == 30
+
+
+@pytest.mark.parametrize(
+    ("sessions", "seconds"),
+    [(lambda now: {now: 4}, 32), (lambda now: {now: 1}, None), (lambda now: {now: 4} if now < 25 else {}, None)],
+    ids=["clients give up", "it is slow", "it is repaired"],
+)
+def test_short_lived_sessions_in_init_connect(sessions, seconds):
+    assert replaced_after(lambda logins, now: logins.answered(sessions(now), now)) == seconds
 
 
 def test_an_init_connect_that_hangs_on_the_next_primary_too_causes_no_further_failover():
-    assert replaced_after(lambda logins, now: logins.answered(now // 4, now) if now else logins.was_replica(0)) is None
+    assert (
+        replaced_after(lambda logins, now: logins.answered({now // 4: 4}, now) if now else logins.was_replica(0))
+        is None
+    )
 
 
 def test_one_replicas_broken_path_is_no_suspicion():
