@@ -162,7 +162,7 @@ def test_a_cluster_that_was_never_bootstrapped_answers_like_one_of_several(order
     (issue,) = found["issues"]
     assert "run `raftctl bootstrap`" in issue["text"]
     done = raftctl("status")
-    assert (done.returncode, "run `raftctl bootstrap`" in done.stdout) == (3, True)
+    assert (done.returncode, "run `raftctl bootstrap`" in " ".join(done.stdout.split())) == (3, True)
     assert "force-members" not in done.stdout
 
 
