@@ -41,9 +41,12 @@ _LOGIN_HINT: Final = (
 
 @dataclasses.dataclass(frozen=True)
 class Limits:
+    """`rests`: after each read, for as long as the slowest server has worked on it."""
+
     statement_seconds: float
     lag_seconds: float
     total_seconds: float = math.inf
+    rests: bool = True
 
 
 @dataclasses.dataclass(frozen=True)

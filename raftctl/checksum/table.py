@@ -192,10 +192,11 @@ class _Scan:
         return seconds
 
     def _read(self, read: Callable[[Reader], T], names: Sequence[str] = ()) -> dict[str, T]:
-        """Read on these members or on all, then rest as long as the slowest has worked."""
+        """Read on these members or on all."""
         names = names or list(self._readers)
         found = self._members.each(lambda name: read(self._readers[name]), names)
-        time.sleep(self._busy_seconds(names))
+        if self._members.limits.rests:
+            time.sleep(self._busy_seconds(names))
         return found
 
     def _busy_seconds(self, names: Sequence[str]) -> float:

@@ -167,7 +167,7 @@ class Reader:
 
     @property
     def _cells(self) -> str:
-        return _joined([f"IFNULL(CONCAT({self._cell(column)}), 'N')" for column in self.columns])
+        return _row([self._cell(column) for column in self.columns])
 
     def _cell(self, column: Column) -> str:
         if column.kind == "json" and self.is_from_dump:
@@ -178,7 +178,8 @@ class Reader:
 
     @property
     def _hash(self) -> str:
-        return _hashed(self._cells)
+        """SHA2 is dear for each call and cheap for each byte, so short strings go into the row's hash as they are."""
+        return _hashed(_row([_with_length(one) if one.kind in _STRINGS else self._cell(one) for one in self.columns]))
 
     def _source(self, where: str) -> str:
         index = f" FORCE INDEX ({quoted(self.order.index)})" if self.order.columns else ""
@@ -208,7 +209,7 @@ def digest_at_rest(conn: Connection, name: TableName, columns: Sequence[Column])
 
     CRC32 notices an accident as well as SHA-2 does, in a fraction of the time. It is linear, so changes in two rows
     could cancel out in a sum: the second CRC32, of the first one's digits, prevents that."""
-    cells = _joined([f"IFNULL(CONCAT({_exact(column, 'CRC32({})'.format)}), 'N')" for column in columns])
+    cells = _row([_exact(column, "CRC32({})".format) for column in columns])
     source = f"FROM {quoted(name.database)}.{quoted(name.table)}"
     (row,) = conn.query(f"SELECT COUNT(*) AS n, SUM(CRC32(CRC32({cells}))) AS sum {source}", timeout=WATCHED_SECONDS)
     return row["n"], str(row["sum"])
@@ -216,6 +217,15 @@ def digest_at_rest(conn: Connection, name: TableName, columns: Sequence[Column])
 
 def _joined(parts: Sequence[str]) -> str:
     return f"CONCAT_WS(',', {', '.join(parts)})" if parts else "''"
+
+
+def _row(cells: Sequence[str]) -> str:
+    return _joined([f"IFNULL(CONCAT({cell}), 'N')" for cell in cells])
+
+
+def _with_length(column: Column) -> str:
+    """The length tells a comma in the value from one between two values."""
+    return f"LENGTH({quoted(column.name)}), ':', CAST({quoted(column.name)} AS BINARY)"
 
 
 def _hashed(expression: str) -> str:

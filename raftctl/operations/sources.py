@@ -42,7 +42,8 @@ CALL_SECONDS: Final = 30.0
 START_SECONDS: Final = 60.0
 APPLY_SECONDS: Final = Patience(600.0)
 # A read aims at 20 ms. Only a table without a key takes longer, and the copy has held that one for longer still.
-AFTER_COPY: Final = Limits(statement_seconds=60.0, lag_seconds=60.0)
+# Like the copy, the comparison keeps one session of the source busy.
+AFTER_COPY: Final = Limits(statement_seconds=60.0, lag_seconds=60.0, rests=False)
 _CLOSE_SECONDS: Final = 10.0  # a lag with which the comparison can begin
 POLL_SECONDS: Final = 0.2
 SEE_STATUS: Final = "see `raftctl status`"

@@ -189,6 +189,14 @@ def test_the_smallest_difference_of_each_type_is_found(servers: Servers) -> None
     assert (one.member, one.columns, one.rows) == ("db2", tuple(f"c{n}" for n, _ in cases), len(cases))
 
 
+def test_text_that_has_moved_to_the_next_column_is_found(servers: Servers) -> None:
+    servers.everywhere(
+        "CREATE TABLE a (id INT PRIMARY KEY, l VARCHAR(9), r VARCHAR(9))", "INSERT INTO a VALUES (1, 'a,:b', 'c')"
+    )
+    servers.only_on("db2", "UPDATE a SET l = 'a', r = 'b,:c'")
+    assert [(one.member, one.columns) for one in servers.compare().differences] == [("db2", ("l", "r"))]
+
+
 def test_a_document_that_mysql_truncates_is_unsettled_and_the_rest_is_compared(servers: Servers) -> None:
     rows = "(1, '1'), (2, JSON_ARRAY(REPEAT('a', 2000000))), (3, '1')"
     servers.everywhere("CREATE TABLE a (id INT PRIMARY KEY, j JSON)", f"INSERT INTO a VALUES {rows}")
