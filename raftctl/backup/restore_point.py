@@ -43,18 +43,18 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """`time`: when the cluster had that state. `left_out`: what its history has archived after it.
 
-    `doubts`: why its rows may not be those that the cluster had."""
+    `caveats`: why its rows may not be those that the cluster had."""
 
     route: Route
     time: float
     left_out: GTIDSet
-    doubts: tuple[str, ...] = ()
+    caveats: tuple[str, ...] = msgspec.field(default=(), name="doubts")  # an unfinished restore stores its plan
 
     @property
     def warnings(self) -> list[str]:
         names = ", ".join(self.route.base.emptied)
         emptied = f"tables that do not use InnoDB lack the rows from before the base backup: {names}"
-        return [*([emptied] if names else []), *self.doubts]
+        return [*([emptied] if names else []), *self.caveats]
 
 
 def plan_restore(repository: Repository, target: Target) -> Plan:
@@ -91,7 +91,7 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         texts = [warning.text for warning in found] + (
             [] if target.time is None else corrections(catalog, history, time)
         )
-        return Plan(route=route, time=time, left_out=left_out, doubts=tuple(texts))
+        return Plan(route=route, time=time, left_out=left_out, caveats=tuple(texts))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
         text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
     else:

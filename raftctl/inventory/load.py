@@ -147,8 +147,8 @@ def _inventory_from(tree: GroupTree, path: Path) -> Inventory:
         )
     clusters, warnings = {}, near
     for name in names:
-        clusters[name], doubts = _checked_cluster(name, tree, path)
-        warnings += doubts
+        clusters[name], own_warnings = _checked_cluster(name, tree, path)
+        warnings += own_warnings
     relations.check(clusters)
     unique = tuple(dict.fromkeys([*tree.warnings, *warnings]))
     clusters = {name: msgspec.structs.replace(cluster, warnings=unique) for name, cluster in clusters.items()}

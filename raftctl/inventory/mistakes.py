@@ -62,7 +62,7 @@ def misplaced(
 
     `variables` are those that have the name of a setting. One is misplaced if it would be valid in `section` and would
     change the cluster there. `build` makes a cluster from a section."""
-    found, doubts = [], []
+    found, warnings = [], []
     for name, origin in variables.items():
         try:
             if name in (section or {}) or build({**(section or {}), name: origin.value}) == cluster:
@@ -70,7 +70,7 @@ def misplaced(
         except UsageError:
             continue
         if name in _COMMON_NAMES:
-            doubts.append(f"{' -> '.join(origin.path)} -> {name}: is not under `raftctl:`, so raftctl ignores it")
+            warnings.append(f"{' -> '.join(origin.path)} -> {name}: is not under `raftctl:`, so raftctl ignores it")
         else:
             found.append(name)
     if found:
@@ -80,7 +80,7 @@ def misplaced(
             hint="indent the settings below `raftctl:`. If such a variable is not meant for raftctl, keep it, "
             "and set the same key under `raftctl:` too",
         )
-    return doubts
+    return warnings
 
 
 def without_effect(variables: Mapping[str, Origin]) -> Iterator[str]:

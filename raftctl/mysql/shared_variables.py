@@ -155,7 +155,7 @@ def lacks_room(name: str, shown: str, known: Mapping[str, str]) -> str:
 
 def _check_statements(conn: Connection, text: str) -> None:
     """A mistake in init_connect shuts all applications out. raftctl's own login is exempt, and would not notice."""
-    reader, start, parts = Statement(text, doubts=False), 0, []
+    reader, start, parts = Statement(text, checks_versions=False), 0, []
     while not reader.has_ended:
         if reader.upcoming == ";":
             parts.append(reader.text[start : reader.offset])

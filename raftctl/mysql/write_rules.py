@@ -110,7 +110,7 @@ def _expression(value: str | bytes | None) -> str:
 
 def _words(body: str) -> Iterator[str]:
     """Leave out comments and spacing: some clients strip them when they load a dump."""
-    statement = Statement(body, doubts=False)
+    statement = Statement(body, checks_versions=False)
     while not statement.has_ended:
         yield statement.upcoming
         statement.skip()

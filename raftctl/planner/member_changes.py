@@ -139,5 +139,5 @@ def switchover_target(
     fit = [m for m in candidates if refusals[m] is None]
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
-    doubts = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
-    return min(fit, key=lambda m: (doubts[m], rank(state, m), m))
+    drawbacks = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
+    return min(fit, key=lambda m: (drawbacks[m], rank(state, m), m))

@@ -109,7 +109,7 @@ class _Backups:
             text = "the archive has a gap: no restore reaches the present until there is a new base backup"
             yield Issue(IssueCode.ARCHIVE_GAP, None, text)
         if summary:
-            yield from self._doubts(summary, row)
+            yield from self._restorability(summary, row)
         if self._is_stalled(row):  # the other jobs then fail too, usually for the same reason
             what = f"is stalled at {_utc(summary.complete_to)}" if summary else "is stalled"
             why = "the repository is slow or does not answer" if row.archiver else "no member archives"
@@ -134,7 +134,7 @@ class _Backups:
             )
         return ""
 
-    def _doubts(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:
+    def _restorability(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:
         verified = summary.verified
         if text := self._why_outdated(summary):
             yield Issue(IssueCode.BACKUP_OUTDATED, None, text)

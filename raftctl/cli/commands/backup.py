@@ -269,7 +269,7 @@ def verify(
         job = Verify(route=plan.route, options=tuple(mysqld_options or ()))
         trial, holder = replace(job, dry_run=True), plan.route.base.key_holder
         place, _ = places.first(trial, progress, replicas_first=True, unless=("no-room", "busy"), prefer=holder)
-    for text in (*views.what_it_lacks(plan.route.base), *plan.doubts):
+    for text in (*views.what_it_lacks(plan.route.base), *plan.caveats):
         warn(text)
     if dry_run:
         show_plan([*views.plan_lines(plan, name_of(place)), "check all tables, and remove the copy"], options.output)

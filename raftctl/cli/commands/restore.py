@@ -171,7 +171,7 @@ def _beside(
         _report_damage(places, plan)
     for text in built.notes:
         warn(text)
-    plan = replace(plan, route=built.route, doubts=(*plan.doubts, *built.notes, *built.unreadable))
+    plan = replace(plan, route=built.route, caveats=(*plan.caveats, *built.notes, *built.unreadable))
     _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
     if built.unreadable:
         partly = UnreadableTables(built.route, built.unreadable)

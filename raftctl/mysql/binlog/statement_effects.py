@@ -60,7 +60,7 @@ def format_table(table: Name) -> str:
 
 def effect_of(text: str, schema: str) -> Effect:
     # In its log, MySQL turns the version comments that it has skipped into plain ones.
-    read = partial(Statement, text, schema=schema, doubts=False)
+    read = partial(Statement, text, schema=schema, checks_versions=False)
     statement, summary = read(), _summary(read())
     verb = _verb_after_with(read()) if statement.take("WITH") else _take_any(statement, *_DDL, *_DML, *_MAINTENANCE)
     if verb in _DML:

@@ -34,17 +34,19 @@ class _Token(NamedTuple):
 
 
 _END: Final = _Token("end", "")
-_DOUBT: Final = _Token("doubt", "")  # a version comment that may or may not have been executed; nothing follows it
+_UNDECIDED: Final = _Token(
+    "undecided", ""
+)  # a version comment that may or may not have been executed; nothing follows it
 
 
 class Statement:
     """Reads a statement from left to right, without its comments. `info` is the column of SHOW BINLOG EVENTS."""
 
-    def __init__(self, info: str, *, schema: str = "", doubts: bool = True) -> None:
-        """Without `doubts`, every version comment counts as executed."""
+    def __init__(self, info: str, *, schema: str = "", checks_versions: bool = True) -> None:
+        """Without `checks_versions`, every version comment counts as executed."""
         use = _USE.match(info)
         self.schema = use[1].replace("``", "`") if use else schema
-        self._doubts = doubts
+        self._checks_versions = checks_versions
         self.text = info[use.end() :] if use else info
         self._at = 0
         self._next = self._read()
@@ -76,7 +78,7 @@ class Statement:
 
     def skip(self) -> bool:
         """Go past one word, name, string or sign. Return False if there is none."""
-        if self._next in (_END, _DOUBT):
+        if self._next in (_END, _UNDECIDED):
             return False
         self._next = self._read()
         return True
@@ -98,8 +100,8 @@ class Statement:
     def _read(self) -> _Token:
         while match := _TOKEN.match(self.text, self._at):
             self._at = match.end()
-            if self._doubts and match["opens"] and int(match["version"][:7] or 0) > _OLDEST_SERVER:
-                return _DOUBT
+            if self._checks_versions and match["opens"] and int(match["version"][:7] or 0) > _OLDEST_SERVER:
+                return _UNDECIDED
             if match.lastgroup in ("quoted", "word", "sign"):
                 return _Token(match.lastgroup, match[0])
         return _END

@@ -78,7 +78,7 @@ class Findings:
 
 def uses(program: Program) -> Iterator[tuple[Name, str]]:
     """Yield each name that may be a table or routine, and the privilege for it; "" if it may as well be a column."""
-    statement = Statement(program.text, doubts=False)
+    statement = Statement(program.text, checks_versions=False)
     while not statement.has_ended:
         privilege = next((needs for words, needs in _VERBS.items() if statement.take(*words)), "")
         while privilege and statement.take("("):  # as MySQL prints the joins of a view

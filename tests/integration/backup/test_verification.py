@@ -57,7 +57,7 @@ def test_rows_that_the_binary_log_lacks_are_noticed_with_one_copy_on_disk(one):
     one.sql(UNLOGGED, "UPDATE t.`o``dd` SET f = 0.10000001 WHERE id = 2", "INSERT INTO t.t VALUES (7, 7)")
     found = one.verify()
     assert (found.outcome, "t.`o``dd`" in found.why, "t.t " in found.why) == (Outcome.DIFFERENT, True, True)
-    assert (one.verified().passed_at, one.plan().doubts, len(one.plan(base=first.copy).doubts)) == (passed.at, (), 1)
+    assert (one.verified().passed_at, one.plan().caveats, len(one.plan(base=first.copy).caveats)) == (passed.at, (), 1)
 
     one.sql(UNLOGGED, "INSERT INTO t.t VALUES (8, 8)", "SET sql_log_bin = 1", "UPDATE t.t SET v = 9")
     assert [one.verify().outcome for _ in range(2)] == [Outcome.FAILED, Outcome.PASSED]
@@ -79,7 +79,7 @@ def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_rep
     first = one.back_up()
     one.rebuilt = time.time()
     one.archive()
-    assert len(one.plan().doubts) == 1
+    assert len(one.plan().caveats) == 1
     with pytest.raises(RefusedError, match=first.copy[:8]):
         one.plan(own=first.history)
     damaged_base(one)
