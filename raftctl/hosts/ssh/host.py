@@ -35,6 +35,9 @@ _KILLED: Final = (137, _NO_STATUS)
 # Runs a command, then reads the rest of its input. So sshd closes the channel only after our last data and EOF. If it
 # closed first, paramiko's reply could overtake them, and sshd would end the whole connection.
 _TO_END_OF_INPUT: Final = '"$@"; status=$?; cat > /dev/null; exit $status'
+# sudo may warn and still run the command, as on a host whose name does not resolve. This line tells the two apart.
+_STARTED: Final = "raftctl-started"
+_ANNOUNCE: Final = ("sh", "-c", f'echo {_STARTED} >&2; exec "$@"', "sh")
 _READ: Final = f'test -e "$1" || exit {_ABSENT}; exec cat -- "$1"'
 # Atomic and durable, as Host.write_file requires.
 _WRITE: Final = """set -eu
@@ -87,7 +90,7 @@ class SSHHost:
     def run(self, argv: Sequence[str], *, data: bytes = b"", timeout: float, check: bool = True) -> CommandResult:
         program = argv[0]
         # `timeout` kills the command and its children even if the connection is gone
-        guarded = ["timeout", "--signal=KILL", f"{timeout:.3f}", *argv]
+        guarded = [*_ANNOUNCE, "timeout", "--signal=KILL", f"{timeout:.3f}", *argv]
         allowed = Deadline(timeout)
         result = self._exec(guarded, data=data, deadline=Deadline(timeout + _GRACE_SECONDS), what=program)
         if result.status in _KILLED and allowed.has_passed:
@@ -112,8 +115,7 @@ class SSHHost:
                 connection.sessions.release()
         if result is None:
             raise HostError(f"{self.name}: {what} did not answer in time")
-        self._check_sudo(result)
-        return result
+        return self._of_the_command(result)
 
     def _open_session(self, deadline: Deadline, what: str) -> tuple[SSHConnection, paramiko.Channel]:
         """Open a session. If the shared connection has ended, reconnect and retry once.
@@ -137,13 +139,17 @@ class SSHHost:
         needed = self._access.become and connection.user != "root"
         return ["sudo", "-n", "--"] if needed else []
 
-    def _check_sudo(self, result: CommandResult) -> None:
-        line = result.last_error
-        if result.status == _SUDO_FAILED and line.startswith("sudo: "):
+    def _of_the_command(self, result: CommandResult) -> CommandResult:
+        """Leave out what the login and sudo have said. Raises HostError if sudo has refused."""
+        _, started, errors = result.stderr.partition(f"{_STARTED}\n".encode())
+        if started:
+            return CommandResult(result.status, result.stdout, errors)
+        if result.status == _SUDO_FAILED:
             raise HostError(
-                f"{self.name}: {line}",
+                f"{self.name}: {result.last_error or 'the login runs no commands'}",
                 hint="raftctl needs sudo without a password (NOPASSWD: ALL), or a login as root",
             )
+        return result
 
     # --- files -----------------------------------------------------------------------------------------
 

@@ -56,6 +56,18 @@ def test_run_passes_input_and_returns_output(host: SSHHost) -> None:
     assert (result.status, result.stdout, result.stderr) == (3, b"secret", b"oops\n")
 
 
+def test_a_warning_of_sudo_is_no_refusal(host: SSHHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    def with_sudo(script: str) -> None:
+        monkeypatch.setattr(host, "_prefix", lambda _: ["sh", "-c", script, "sudo"])
+
+    with_sudo('echo "sudo: unable to resolve host db1" >&2; exec "$@"')
+    result = host.run(["false"], timeout=30, check=False)
+    assert (result.status, result.stderr) == (1, b"")
+    with_sudo('echo "dba is not in the sudoers file." >&2; exit 1')
+    with pytest.raises(HostError, match="sudoers"):
+        host.run(["false"], timeout=30, check=False)
+
+
 def test_a_connection_that_ends_before_a_command_is_made_again(
     host: SSHHost, connections: SSHConnections, monkeypatch: pytest.MonkeyPatch
 ) -> None:
