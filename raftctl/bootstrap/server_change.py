@@ -32,7 +32,7 @@ from raftctl.mysql.replication import existing_setup, replica
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
-from raftctl.waiting import COMMAND_SECONDS, WATCHED_SECONDS, Deadline, Patience, in_background
+from raftctl.waiting import COMMAND_SECONDS, WATCHED_SECONDS, Deadline, Patience, in_background, retry
 
 RESTART_SECONDS: Final = Patience(3600.0)  # the unit's commands before a stop and a start show no progress
 _SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
@@ -273,6 +273,11 @@ class ServerChange:
                 closed = {name: "ON" for name in ("read_only", "super_read_only") if self.before.is_on(name)}
                 existing_setup.set_variables(conn, closed)
                 self._set_again(conn, self.before.dynamic - {*NEVER_PERSISTED})
+
+    def require_answer(self, timeout: float = 0.0) -> None:
+        """Raise MySQLError unless mysqld answers within `timeout` seconds, or has nothing to put back."""
+        if self._is_touched:
+            retry(self.connect, MySQLError, timeout=timeout).close()
 
     def put_values_back(self) -> None:
         """Restore the variables that do not depend on the server's role."""

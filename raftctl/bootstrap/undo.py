@@ -67,7 +67,7 @@ def put_back(
         return failed
 
     def replication_back() -> None:
-        each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
+        each(ServerChange.put_replication_back, present)  # first: the primary's commits may wait for them
         each(ServerChange.put_replication_back, [primary])
 
     # The primary may be closed now. So a slow host gets its full time only when writes go on again.
@@ -91,19 +91,35 @@ def put_back(
         each(ServerChange.put_options_back, replicas)
     else:
         each(ServerChange.put_options_back, servers)
-    each(ServerChange.put_values_back, replicas)
+    earlier = len(problems)
+    absent = each(ServerChange.require_answer, replicas)
+    del problems[earlier:]  # these get a second attempt, too
+    present = [server for server in replicas if server not in absent]
+    each(ServerChange.put_values_back, present)
     if not has_other_primary:
         replication_back()
     each(ServerChange.put_values_back, [primary])
     if not has_other_primary:
         if each(lambda _: _plugins_back(primary, replicas), [primary]):
             replication_back()  # the failed step may have left semi-sync off, and the receivers stopped
-        each(ServerChange.reopen, servers)
+        each(ServerChange.reopen, [primary, *present])
+    each(partial(_put_back_on_return, primary=primary, with_replication=not has_other_primary), absent)
     each(ServerChange.tidy_up, servers)
     left = [plan.host.name for plan in each(uninstall, late)]
     states = [*map(_state, servers)]
     each(lambda plan: remove_runtime(plan.host, plan.system), [plan for plan in hosts if plan.host.name not in left])
     return [*(problems or ["bootstrap has put back what it had changed"]), *states]
+
+
+def _put_back_on_return(replica: ServerChange, *, primary: ServerChange, with_replication: bool) -> None:
+    """Its crash may be why bootstrap has failed, and systemd is about to start it again."""
+    replica.require_answer(ANSWER_SECONDS)
+    replica.put_values_back()
+    if with_replication:
+        if replica.before.has_source:
+            replica.require_follower(primary, is_certain=False)
+        replica.put_replication_back()
+        replica.reopen()
 
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:

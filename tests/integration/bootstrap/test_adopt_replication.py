@@ -13,6 +13,7 @@ import pytest
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import failures
 from raftctl.bootstrap.run import bootstrap, examine
+from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.set_up import stop_units
 from raftctl.bootstrap.undo import restore_settings
 from raftctl.client.waiting import on_all
@@ -20,6 +21,7 @@ from raftctl.cluster.state import Engine
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
+from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.dba_files import OptionFile
 from tests.support import hand_made
 from tests.support.program import run_program
@@ -271,6 +273,27 @@ def test_a_failure_at_any_step_puts_everything_back(distribution, monkeypatch):
         assert len(failed) >= 15, failed
         assert bootstrap(site.cluster).primary == "db2"
         site.require_working()
+
+
+def test_a_replica_whose_crash_ends_bootstrap_is_put_back_when_it_returns(distribution, monkeypatch):
+    with site_of(distribution) as site:
+
+        def crash(step):
+            if step == "db2: changing mysqld's settings":
+                site.sandbox.kill("db3", Target.MYSQLD, restart=False)
+                raise HostError("db3 has crashed")
+
+        def start_it_after_the_primary_is_open(server, real=ServerChange.reopen):
+            real(server)
+            if server.host.name == "db2":
+                site.sandbox.start("db3", Target.MYSQLD)
+
+        before = site.snapshot()
+        monkeypatch.setattr(ServerChange, "reopen", start_it_after_the_primary_is_open)
+        with pytest.raises(HostError) as caught:
+            bootstrap(site.cluster, progress=crash)
+        site.require_working()
+        assert site.snapshot() ^ before == set(), caught.value.__notes__
 
 
 @pytest.mark.parametrize("moment", ["db3: changing mysqld's settings", "db2: starting the controller"])
