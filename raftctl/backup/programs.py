@@ -40,7 +40,9 @@ def as_user(owner: int | None) -> dict[str, Any]:
 
 
 class Child:
-    """A running program. Use it in a `with` block, and in one thread. `ending` is the signal that ends it early."""
+    """A running program. Use it in a `with` block, and in one thread. `ending` is the signal that ends it early.
+
+    `errors`: a readable file for its standard error, which is closed with it."""
 
     def __init__(
         self,
@@ -50,11 +52,12 @@ class Child:
         environment: Mapping[str, str] | None = None,
         stdin: Stream = subprocess.DEVNULL,
         stdout: Stream = subprocess.DEVNULL,
+        errors: IO[bytes] | None = None,
         ending: signal.Signals = signal.SIGKILL,
         directory: Path = Path("/"),
     ) -> None:
         self.name, self._ending = Path(argv[0]).name, ending
-        self._errors = in_memory()
+        self._errors = errors or in_memory()
         self._moved, self._blind = 0, Deadline(BLIND_SECONDS)
         try:
             self.process = subprocess.Popen(

@@ -108,7 +108,7 @@ class ScratchServer:
     def new_file(self, path: Path) -> IO[bytes]:
         with self.as_owner():
             path.unlink(missing_ok=True)
-            return open(path, "xb", buffering=_PIPE_BYTES, opener=lambda name, flags: os.open(name, flags, 0o600))
+            return open(path, "x+b", buffering=_PIPE_BYTES, opener=lambda name, flags: os.open(name, flags, 0o600))
 
     def read(self, path: Path, limit: int = 4 << 20) -> bytes:
         """Return the end of a file, nothing if there is none."""
@@ -165,7 +165,9 @@ class ScratchServer:
             file.write(copies.account_statements(password).encode())
         endpoint = Endpoint(user=copies.RESTORE_USER, password=password, unix_socket=str(self.socket), dial=self._dial)
         argv = self.command([*options, f"--init-file={init_file}"])
-        with Child(argv, owner=self.mysqld.owner, environment=server_environment(self.time_zone)) as self.server:
+        environment = server_environment(self.time_zone)
+        errors = self.directory / "mysqld.err.early"  # SELinux lets mysqld inherit no file in memory
+        with Child(argv, owner=self.mysqld.owner, environment=environment, errors=self.new_file(errors)) as self.server:
             with self._connect(self.server, endpoint) as conn:
                 try:
                     yield conn
@@ -177,6 +179,7 @@ class ScratchServer:
                 raise self._failure("did not shut down cleanly", self.server.errors)
         with self.as_owner():
             init_file.unlink()
+            errors.unlink()
 
     def has_server(self) -> bool:
         """InnoDB locks its files."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -59,6 +60,12 @@ def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use:
         yield (warning if is_in_use else failure)(name, "work_dir", room, fix)
     else:
         yield passed(name, "work_dir", room)
+    if directory.is_mislabelled:
+        path = found.settings.work_dir
+        label = (
+            f"semanage fcontext -a -t mysqld_db_t {shlex.quote(f'{path}(/.*)?')} && restorecon -R {shlex.quote(path)}"
+        )
+        yield warning(name, "work_dir", f"SELinux may forbid mysqld to write to {what}", f"run `{label}`")
     if directory.is_exposed:
         text = f"{what} lies within secure_file_priv, so an account with FILE can read every table during a backup"
         yield warning(name, "work_dir", text, "set backup.work_dir to a directory outside it")

@@ -26,6 +26,9 @@ from raftctl.waiting import COMMAND_SECONDS
 
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
 _READ_PLATFORM: Final = program_source("read_platform")
+# Under SELinux, a new file gets the label of its directory, and systemd may refuse to start a unit with that one.
+_LABEL: Final = f"""PATH=$PATH:/usr/sbin:/sbin
+! selinuxenabled 2>/dev/null || restorecon -iR {runtime.DIRECTORY}/ {UNIT_DIRECTORY}/raftctl-*.service"""
 
 
 class Platform(msgspec.Struct, frozen=True, kw_only=True):
@@ -218,6 +221,8 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
     for file in plan.files:
         machine.make_dir(file.path.rpartition("/")[0], mode=0o755)
         machine.write_file(file.path, file.data, mode=file.mode)
+    if plan.changes:
+        machine.run(["sh", "-c", _LABEL], timeout=COMMAND_SECONDS, check=False)  # some file systems take no labels
     if plan.enable:
         machine.run(["systemctl", "enable", "--no-reload", *plan.enable], timeout=COMMAND_SECONDS)
     if plan.reload or plan.enable:

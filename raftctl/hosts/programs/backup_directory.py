@@ -12,6 +12,15 @@ import sys
 from typing import Dict
 
 
+def selinux_type(path: str) -> str:
+    """Return "" unless SELinux is enforcing."""
+    try:
+        with open("/sys/fs/selinux/enforce") as mode:
+            return os.getxattr(path, "security.selinux").decode().split(":")[2] if mode.read() == "1" else ""
+    except (OSError, IndexError):
+        return ""
+
+
 def main() -> None:
     path = found = os.path.realpath(sys.argv[1])
     while not os.path.exists(found):
@@ -27,6 +36,8 @@ def main() -> None:
         answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
     for datadir in sys.argv[2:3]:
         answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
+        if found == path and selinux_type(datadir) == "mysqld_db_t":  # a new directory gets its label later
+            answer["is_mislabelled"] = selinux_type(path) != "mysqld_db_t"
         if os.geteuid() == 0:
             owner = pwd.getpwuid(os.stat(datadir).st_uid)
             os.initgroups(owner.pw_name, owner.pw_gid)
