@@ -12,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs packages
 
-.PHONY: help demo test shards shard test-all coverage lint types unit search quick journeys core integration durations server older long simulate mutants \
+.PHONY: help demo test shards shard test-all machines coverage lint types unit search quick journeys core integration durations server older long simulate mutants \
   bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock packages release add-release clean
 
 help: ## list the targets
@@ -62,6 +62,9 @@ shard: $(READY) ## run the shard N, and record its result and its coverage; as r
 test-all: $(READY) ## run the shards that have not passed on this code; as `make shard`
 	@pending=$$($(SHARDS) pending) && { [ -z "$$pending" ] || .ci/shard $(BIN)/python $$pending; }
 	@$(SHARDS) show
+
+machines: $(READY) ## run the shards with a virtual machine: Linux 6.1, AppArmor, SELinux; as `make shard`
+	.ci/shard $(BIN)/python $$($(SHARDS) machines)
 
 coverage: $(READY) ## the lines of raftctl that the shards' last runs did not execute
 	@$(SHARDS) coverage

@@ -25,6 +25,12 @@ def numbers() -> int:
     return 0
 
 
+def machines() -> int:
+    """Print the numbers of the shards with virtual machines."""
+    print(*(shard.number for shard in SHARDS if shard.patterns[0].startswith("machines/")))
+    return 0
+
+
 def pending() -> int:
     """Print the numbers of the shards that have not passed on this code."""
     print(*(shard.number for shard in SHARDS if not results.has_passed_on_this_code(shard, PROJECT)))
@@ -68,7 +74,7 @@ def coverage() -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.shards", description=__doc__)
     commands = parser.add_subparsers(required=True)
-    for command in (show, numbers, pending, run, coverage):
+    for command in (show, numbers, machines, pending, run, coverage):
         own = commands.add_parser(command.__name__, help=command.__doc__)
         own.set_defaults(command=command)
         if command is run:

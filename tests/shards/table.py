@@ -80,6 +80,10 @@ SHARDS = (
         ("integration/bootstrap/*", "integration/playbooks/*", "integration/packages/*"),
     ),
     Shard(11, "SQL, Raft, SSH and the other parts, the other container hosts", ("integration/*", "containers/*")),
+    # An emulated machine takes both cores.
+    Shard(12, "a virtual machine under AppArmor", ("machines/test_under_apparmor.py",), workers=1),
+    Shard(13, "a virtual machine under SELinux", ("machines/test_under_selinux.py",), workers=1),
+    Shard(14, "an upgrade and a MySQL group with a virtual machine", ("machines/*",), workers=1),
 )
 
 

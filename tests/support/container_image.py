@@ -46,11 +46,11 @@ def make_images(*, also: str = IMAGE) -> None:
         if not is_there(BASE):
             _make_base()
         if not is_there(IMAGE):
-            _build(HOST_FILE.read_bytes(), f"BASE={BASE}", IMAGE)
+            build(HOST_FILE.read_bytes(), f"BASE={BASE}", IMAGE)
         if also == BARE_IMAGE and not is_there(BARE_IMAGE):
-            _build(BARE_FILE.read_bytes(), f"HOST={IMAGE}", BARE_IMAGE)
+            build(BARE_FILE.read_bytes(), f"HOST={IMAGE}", BARE_IMAGE)
         if also == NO_PYTHON_IMAGE and not is_there(NO_PYTHON_IMAGE):
-            _build(WITHOUT_PYTHON, f"HOST={IMAGE}", NO_PYTHON_IMAGE)
+            build(WITHOUT_PYTHON, f"HOST={IMAGE}", NO_PYTHON_IMAGE)
 
 
 def _make_base() -> None:
@@ -63,9 +63,9 @@ def _make_base() -> None:
         assert tar.wait(CALL_SECONDS) == 0
 
 
-def _build(dockerfile: bytes, argument: str, tag: str) -> None:
-    build = ["build", "--network", "host", "--build-arg", argument, "--tag", tag, "-"]
-    docker(*build, timeout=BUILD_SECONDS, data=dockerfile)
+def build(dockerfile: bytes, argument: str, tag: str) -> None:
+    command = ["build", "--network", "host", "--build-arg", argument, "--tag", tag, "-"]
+    docker(*command, timeout=BUILD_SECONDS, data=dockerfile)
 
 
 if __name__ == "__main__":

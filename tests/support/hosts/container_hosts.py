@@ -78,12 +78,16 @@ class ContainerHosts:
     `inventory` has some of them as the cluster orders. A user with sudo reaches them over SSH.
     `layouts` says how MySQL is installed on a host, if not from Debian's package."""
 
+    network_options: tuple[str, ...] = ()
+    command_seconds = COMMAND_SECONDS
+
     def __init__(self, directory: Path, *, subnet: str, layouts: Mapping[str, Layout] | None = None) -> None:
         self.layouts = dict(layouts or {})
         self.directory = directory
         self.inventory = directory / "inventory.yaml"
         self._subnet = subnet
         self._network = f"raftctl-test-{os.getpid()}-{subnet}"
+        self._bridge = f"t{subnet}"
         self._running: list[str] = []
 
     def up(self, names: Sequence[str], *, image: str = IMAGE) -> None:
@@ -92,8 +96,17 @@ class ContainerHosts:
         # An interrupted run leaves its bridge behind, and a second one would not get these addresses.
         # With a fixed name, the next run uses the old one.
         _remove_leftovers(self._subnet)
-        bridge = f"com.docker.network.bridge.name=t{self._subnet}"
-        docker("network", "create", "--subnet", f"{self._subnet}.8/29", "--opt", bridge, self._network)
+        bridge = f"com.docker.network.bridge.name={self._bridge}"
+        docker(
+            "network",
+            "create",
+            "--subnet",
+            f"{self._subnet}.8/29",
+            "--opt",
+            bridge,
+            *self.network_options,
+            self._network,
+        )
         self.add(*names, image=image)
         self.write_inventory(names)
 
@@ -110,7 +123,7 @@ class ContainerHosts:
                 *("--volume", "/sys/fs/cgroup:/sys/fs/cgroup:rw", "--cgroupns", "host"),
                 # CLONE renames directories, which overlayfs refuses for those of the image
                 *("--volume", layout.datadir, *layout.mounts, "--cpu-shares", CPU_SHARES),
-                *("--memory", "3g"),  # with its data, which `.ci/run` keeps in memory
+                *("--memory", "5g"),  # with its data and a CLONE's copy of them, which `.ci/run` keeps in memory
                 # as on a host of its own: for the priority of the units, for memory that is locked, and for a VIP
                 *("--cap-add", "SYS_NICE", "--cap-add", "IPC_LOCK", "--cap-add", "NET_ADMIN", own_image),
             )
@@ -266,7 +279,7 @@ class ContainerHosts:
         command = ["ansible-playbook", "-i", str(self.inventory), str(PLAYBOOKS / playbook)]
         command += ["-e", json.dumps({"cluster": "orders", "mysql_packages": PACKAGES, **variables})]
         done = subprocess.run(
-            command, capture_output=True, text=True, timeout=COMMAND_SECONDS, env=environment, check=False
+            command, capture_output=True, text=True, timeout=self.command_seconds, env=environment, check=False
         )
         assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-2000:]
         recap = done.stdout[done.stdout.index("PLAY RECAP") :]
@@ -296,7 +309,12 @@ def container_hosts(
     require_images(also=image)
     if any(layout.is_8_0 for layout in (layouts or {}).values()) and mysql_8_0() is None:
         pytest.skip("MySQL 8.0 is not here: run `make server MYSQL=8.0`, or set RAFTCTL_TEST_MYSQL_8_0")
-    hosts = ContainerHosts(directory, subnet=subnet, layouts=layouts)
+    with running(ContainerHosts(directory, subnet=subnet, layouts=layouts), names, image) as hosts:
+        yield hosts
+
+
+@contextlib.contextmanager
+def running(hosts: ContainerHosts, names: Sequence[str], image: str) -> Iterator[ContainerHosts]:
     try:
         with watched(hosts.logs):
             hosts.up(names, image=image)

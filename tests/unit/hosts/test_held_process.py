@@ -17,9 +17,9 @@ def _system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
         raise OSError(errno.ENOSYS, "Function not implemented")
 
     if request.param == "old Python":
-        monkeypatch.delattr(os, "pidfd_open")
+        monkeypatch.delattr(os, "pidfd_open", raising=False)
     elif request.param == "old kernel":
-        monkeypatch.setattr(os, "pidfd_open", missing)
+        monkeypatch.setattr(os, "pidfd_open", missing, raising=False)
 
 
 def test_it_is_killed() -> None:

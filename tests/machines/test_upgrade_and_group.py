@@ -1,0 +1,54 @@
+"""Clusters with a machine that begin otherwise than by the quick start."""
+
+from __future__ import annotations
+
+import pytest
+
+import raftctl
+from raftctl.hosts.services import UNIT_DIRECTORY
+from tests.machines import stages
+from tests.machines.life import label_the_work_directory, repository, write_inventory, writing
+from tests.support.hosts.machine_hosts import COMMAND_SECONDS, MACHINE, MEMBERS, machine_hosts
+from tests.support.hosts.virtual_machine import SECURITY
+from tests.support.releases import Release
+
+pytestmark = [pytest.mark.docker, pytest.mark.long, pytest.mark.timeout(3600)]
+
+LAST_RELEASE = "1.3.0"
+
+
+@pytest.fixture(params=SECURITY)
+def hosts(request, tmp_path):
+    with machine_hosts(tmp_path, subnet="10.213.173", security=request.param) as started:
+        yield started
+
+
+def upgrade(life):
+    def look():
+        now, pids = life.healthy(), [life.hosts.main_pid(member, "mysql") for member in MEMBERS]
+        return {row.raftctl_version for row in now.members}, (now.epoch, pids, len(life.writer.errors))
+
+    life.make_primary(MACHINE)
+    versions, undisturbed = look()
+    assert versions == {LAST_RELEASE}
+    life.run("bootstrap --yes")
+    assert look() == ({raftctl.__version__}, undisturbed)
+
+
+def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):
+    # That release takes a warning of sudo for a refusal, and does not label its units.
+    hosts.sh(MACHINE, f"echo 127.0.1.1 {MACHINE} >> /etc/hosts && mkdir -pZ {UNIT_DIRECTORY}")
+    write_inventory(hosts)
+    Release(LAST_RELEASE, tmp_path).run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
+    with writing(hosts) as life:
+        life.go_through(upgrade)
+
+
+def test_a_group_fails_over_and_is_backed_up(hosts):
+    with repository(hosts) as backup:
+        write_inventory(hosts, engine="group", backup=backup)
+        label_the_work_directory(hosts)
+        hosts.raftctl("bootstrap", "--yes")
+        with writing(hosts) as life:
+            life.go_through(stages.power_cut_as_primary)
+            life.go_through(stages.backup)
