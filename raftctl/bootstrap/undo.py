@@ -85,25 +85,27 @@ def put_back(
     if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
         advice = f"the controllers of {', '.join(left)} could take over again: run playbooks/uninstall.yml"
         return [*problems, advice, *map(_state, servers)]
-    del problems[earlier:]  # the second attempt tells
+    # A replica's crash may be why bootstrap has failed, and systemd may be about to start it again.
+    absent = each(ServerChange.require_answer, [server for server in replicas if not server.is_down])
+    present = [server for server in replicas if server not in absent]
+    del problems[earlier:]  # the second attempts tell
     if has_other_primary and primary.is_down:  # with its own options, it would start writable
         problems.append(f"{primary.host.name} stays down, and keeps raftctl's option file: it starts read-only")
-        each(ServerChange.put_options_back, replicas)
+        each(ServerChange.put_options_back, present)
     else:
-        each(ServerChange.put_options_back, servers)
-    earlier = len(problems)
-    absent = each(ServerChange.require_answer, replicas)
-    del problems[earlier:]  # these get a second attempt, too
-    present = [server for server in replicas if server not in absent]
+        each(ServerChange.put_options_back, [primary, *present])
     each(ServerChange.put_values_back, present)
     if not has_other_primary:
         replication_back()
     each(ServerChange.put_values_back, [primary])
+    if absent and not has_other_primary:
+        each(ServerChange.reopen, [primary])
+    gone = each(partial(_put_back_on_return, primary=primary, with_replication=not has_other_primary), absent)
+    present = [server for server in replicas if server not in gone]
     if not has_other_primary:
         if each(lambda _: _plugins_back(primary, replicas), [primary]):
             replication_back()  # the failed step may have left semi-sync off, and the receivers stopped
         each(ServerChange.reopen, [primary, *present])
-    each(partial(_put_back_on_return, primary=primary, with_replication=not has_other_primary), absent)
     each(ServerChange.tidy_up, servers)
     left = [plan.host.name for plan in each(uninstall, late)]
     states = [*map(_state, servers)]
@@ -112,14 +114,17 @@ def put_back(
 
 
 def _put_back_on_return(replica: ServerChange, *, primary: ServerChange, with_replication: bool) -> None:
-    """Its crash may be why bootstrap has failed, and systemd is about to start it again."""
-    replica.require_answer(ANSWER_SECONDS)
+    """It keeps raftctl's option file for its start, and so comes back read-only."""
+    try:
+        replica.require_answer(ANSWER_SECONDS)
+    finally:
+        replica.put_options_back()
     replica.put_values_back()
     if with_replication:
         if replica.before.has_source:
             replica.require_follower(primary, is_certain=False)
+        replica.is_switched = True
         replica.put_replication_back()
-        replica.reopen()
 
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:

@@ -41,7 +41,12 @@ def _rebuild(life: Life, *, donor: str, recipient: str) -> None:
     known = len(life.cluster.history())
     life.run(f"member rebuild {recipient} --yes")
     assert life.healthy().primary == donor
-    (copy,) = (entry for entry in life.cluster.history()[known:] if entry.kind == "rebuilt")
+    (copy,) = wait_until(
+        lambda: [entry for entry in life.cluster.history()[known:] if entry.kind == "rebuilt"],
+        what="the history has the copy",
+        timeout=SECONDS,
+        pause_max=3.0,
+    )
     assert (copy.member, donor in copy.why) == (recipient, True)
 
 

@@ -60,8 +60,7 @@ def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use:
         yield (warning if is_in_use else failure)(name, "work_dir", room, fix)
     else:
         yield passed(name, "work_dir", room)
-    if directory.is_mislabelled:
-        path = found.settings.work_dir
+    if path := directory.mislabelled:
         label = (
             f"semanage fcontext -a -t mysqld_db_t {shlex.quote(f'{path}(/.*)?')} && restorecon -R {shlex.quote(path)}"
         )

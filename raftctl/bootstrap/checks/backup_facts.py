@@ -53,7 +53,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True):
     is_usable: bool = True
     is_in_datadir: bool = False
     is_exposed: bool = False  # it lies within secure_file_priv
-    is_mislabelled: bool = False  # SELinux is enforcing, and it lacks the label of the data directory
+    mislabelled: str = ""  # its real path, if SELinux is enforcing and it lacks the label of the data directory
     has_keys: bool = False
     own_disk: str = ""
 

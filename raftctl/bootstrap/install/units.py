@@ -121,7 +121,8 @@ def controller_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> 
     return f"""\
 [Unit]
 Description=raftctl controller
-After=network-online.target
+# in a shutdown, the watchdog stops last
+After=network-online.target raftctl-watchdog.service
 Wants=network-online.target
 ConditionPathExists={_text(layout.config)}
 StartLimitIntervalSec=0
@@ -169,14 +170,14 @@ WantedBy=multi-user.target
 def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the systemd drop-in for MySQL's unit.
 
-    Controller and watchdog start before mysqld and stop after it: it starts and stops safely only with their help."""
+    The controller starts before mysqld and stops after it. mysqld can start or stop safely only with its help."""
     run = f"{program} controller"
     pre_stop = f'timeout {STOP_SECONDS} {run} pre-stop --config "$$0" --timeout 20'
     restart = "" if needs.restarts_always else "Restart=on-failure\n"
     stop = f'test -z "$$MAINPID" || {pre_stop} || kill -KILL "$$MAINPID"'
     return f"""\
 [Unit]
-After=raftctl-controller.service raftctl-watchdog.service network-online.target
+After=raftctl-controller.service network-online.target
 Wants=raftctl-controller.service
 # The pre-start check may wait for the network, so multi-user.target must not wait for this unit (systemd.target(5)).
 # A service's usual dependencies are named instead.

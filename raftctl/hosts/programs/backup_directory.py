@@ -37,7 +37,7 @@ def main() -> None:
     for datadir in sys.argv[2:3]:
         answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
         if found == path and selinux_type(datadir) == "mysqld_db_t":  # a new directory gets its label later
-            answer["is_mislabelled"] = selinux_type(path) != "mysqld_db_t"
+            answer["mislabelled"] = "" if selinux_type(path) == "mysqld_db_t" else path
         if os.geteuid() == 0:
             owner = pwd.getpwuid(os.stat(datadir).st_uid)
             os.initgroups(owner.pw_name, owner.pw_gid)

@@ -285,10 +285,10 @@ def test_a_replica_whose_crash_ends_bootstrap_is_put_back_when_it_returns(distri
 
         def start_it_after_the_primary_is_open(server, real=ServerChange.reopen):
             real(server)
-            if server.host.name == "db2":
-                site.sandbox.start("db3", Target.MYSQLD)
+            if server.host.name == "db2" and crashed:
+                site.sandbox.start(crashed.pop(), Target.MYSQLD)
 
-        before = site.snapshot()
+        before, crashed = site.snapshot(), ["db3"]
         monkeypatch.setattr(ServerChange, "reopen", start_it_after_the_primary_is_open)
         with pytest.raises(HostError) as caught:
             bootstrap(site.cluster, progress=crash)

@@ -21,6 +21,10 @@ MACHINE, *CONTAINERS = MEMBERS = ("db1", "db2", "db3")
 COMMAND_SECONDS = 1800.0
 _CONFINED = {"apparmor": "/usr/sbin/mysqld (enforce)", "selinux": "system_u:system_r:mysqld_t:s0"}
 _DENIED = "cat /var/log/audit/audit.log* | grep -aiE 'denied|SELINUX_ERR' || true"
+# It also fails if nothing reaches that log.
+_FLUSH_AUDIT_LOG = """mark=$(cat /proc/sys/kernel/random/uuid) && auditctl -m "$mark" &&
+timeout 120 sh -c 'until grep -qa "$0" /var/log/audit/audit.log*; do sleep 1; done' "$mark"
+"""
 
 
 class MachineHosts(ContainerHosts):
@@ -57,6 +61,7 @@ class MachineHosts(ContainerHosts):
         label = self.sh(MACHINE, f"cat /proc/{self.main_pid(MACHINE, 'mysql')}/attr/current").rstrip("\0")
         assert label == _CONFINED[self.security], label
         assert self.security != "selinux" or self.sh(MACHINE, "getenforce") == "Enforcing"
+        self.sh(MACHINE, _FLUSH_AUDIT_LOG)
         found = denials.parse(self.sh(MACHINE, _DENIED))
         new = [line for denial, line in found.items() if denial not in self._without_raftctl]
         assert not new, "\n".join(new)
