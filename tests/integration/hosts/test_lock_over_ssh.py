@@ -25,8 +25,10 @@ def test_it_excludes_survives_a_broken_connection_and_leaves_nothing(tmp_path):
             assert refusal(bob).reason == "locked"
             assert b"restart" in reach(host).read_file(str(file))
             connections[access].transport.close()
-            broken = time.time()
-            wait_until(lambda: any(sent > broken for sent in held._confirmed.values()), what="it is locked again")
+            broken = time.monotonic()
+            wait_until(
+                lambda: any(sent.monotonic > broken for sent in held._confirmed.values()), what="it is locked again"
+            )
             assert refusal(bob).reason == "locked"
             held.require()
         assert refusal(bob) is None
