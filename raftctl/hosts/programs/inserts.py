@@ -10,7 +10,7 @@ import re
 from typing import Any, Dict, Iterable, Iterator, List, Sequence
 
 STATEMENT_BYTES = 1 << 20
-FORMS = {"number": b"%b", "bytes": b"_binary'%b'", "json": b"%b"}
+FORMS = {"number": b"%b", "bytes": b"_binary'%b'", "utf8mb4": b"'%b'", "json": b"%b"}
 IS_NULL = ord("1")
 ONLY_PLAIN_TYPES = b"//"
 CASTS = {

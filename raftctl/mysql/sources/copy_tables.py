@@ -57,6 +57,8 @@ def _cell(column: Column) -> tuple[str, str]:
         return f"CAST({name} AS UNSIGNED)", "number"
     if column.kind in ("float", "double"):
         return f"CAST({name} AS DOUBLE)", "bytes"  # without quotes, -0 would lose its sign
+    if column.collation.startswith("utf8mb4_") and column.kind != "json":
+        return name, "utf8mb4"  # the loader's own character set, which MySQL parses faster than bytes
     return name, "json" if column.kind == "json" else "bytes"
 
 
