@@ -14,7 +14,7 @@ from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import failures
 from raftctl.bootstrap.run import bootstrap, examine
 from raftctl.bootstrap.server_change import ServerChange
-from raftctl.bootstrap.set_up import stop_units
+from raftctl.bootstrap.set_up import PreflightError, stop_units
 from raftctl.bootstrap.undo import restore_settings
 from raftctl.client.waiting import on_all
 from raftctl.cluster.state import Engine
@@ -225,6 +225,7 @@ def test_a_failure_at_any_step_puts_everything_back(distribution, monkeypatch):
         def fails(progress, **options):
             with pytest.raises(RaftctlError) as caught:
                 bootstrap(site.cluster, progress=progress, **options)
+            assert not isinstance(caught.value, PreflightError), (caught.value, vars(caught.value))
             site.require_working()
             assert site.snapshot() ^ before == set(), (caught.value, caught.value.__notes__)
             assert mysqld_pid(site.sandbox, "db2") == pid
