@@ -277,7 +277,8 @@ class ServerChange:
     def require_answer(self, timeout: float = 0.0) -> None:
         """Raise MySQLError unless mysqld answers within `timeout` seconds, or has nothing to put back."""
         if self._is_touched:
-            retry(self.connect, MySQLError, timeout=timeout).close()
+            with retry(self.connect, MySQLError, timeout=timeout):
+                pass
 
     def put_values_back(self) -> None:
         """Restore the variables that do not depend on the server's role."""

@@ -75,7 +75,8 @@ class Life:
         assert len(rows) == len(set(rows)), f"{member} has a row twice"
         return set(map(int, rows))
 
-    def go_through(self, stage: Callable[[Life], None]) -> None:
+    def check_stage(self, stage: Callable[[Life], None]) -> None:
+        """Run the stage, and fail if a row is lost or something was denied."""
         self.healthy()
         stage(self)
         self.require_all_rows()

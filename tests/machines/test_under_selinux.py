@@ -19,4 +19,4 @@ def life(tmp_path_factory, distribution):
 
 @pytest.mark.parametrize("stage", STAGES)
 def test_no_row_is_lost_and_nothing_is_denied(life, stage):
-    life.go_through(stage)
+    life.check_stage(stage)

@@ -41,7 +41,7 @@ def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):
     write_inventory(hosts)
     Release(LAST_RELEASE, tmp_path).run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
     with writing(hosts) as life:
-        life.go_through(upgrade)
+        life.check_stage(upgrade)
 
 
 def test_a_group_fails_over_and_is_backed_up(hosts):
@@ -50,5 +50,5 @@ def test_a_group_fails_over_and_is_backed_up(hosts):
         label_the_work_directory(hosts)
         hosts.raftctl("bootstrap", "--yes")
         with writing(hosts) as life:
-            life.go_through(stages.power_cut_as_primary)
-            life.go_through(stages.backup)
+            life.check_stage(stages.power_cut_as_primary)
+            life.check_stage(stages.backup)

@@ -76,7 +76,8 @@ def test_the_primary_stays_closed_beside_a_replica_with_unproven_transactions(mo
     assert (primary.values["read_only"], "db2" in lines[0]) == ("ON", True)
 
 
-def test_a_replica_that_is_down_does_not_keep_the_primary_closed():
+def test_a_replica_that_is_down_does_not_keep_the_primary_closed(monkeypatch):
+    monkeypatch.setattr(undo, "ANSWER_SECONDS", 0.0)
     primary, replica = Server("db1", is_replica=False, plugins=NEW), Server("db2", plugins=NEW)
     replica.connect = failing(ServerGone)
     undo.put_back([], primary, [replica], may_be_formed=False)
