@@ -18,8 +18,8 @@ from raftctl.errors import UsageError
 from raftctl.formats import FORMAT, require_readable
 from raftctl.secret import Secret
 
-# The packages' AppArmor profiles and RHEL's SELinux let mysqld keep InnoDB files in these two directories, and in its
-# data directory, where CLONE puts no copy. Accounts with FILE can read the first: it is the packages' secure_file_priv.
+# The packages' AppArmor profiles let mysqld keep InnoDB files in these two directories, and in its data directory,
+# where CLONE puts no copy. Accounts with FILE can read the first: it is the packages' secure_file_priv.
 MYSQL_FILES: Final = "/var/lib/mysql-files"
 WORK_DIR: Final = "/var/lib/mysql-keyring"
 

@@ -36,7 +36,7 @@ def main() -> None:
         answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
     for datadir in sys.argv[2:3]:
         answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
-        if found == path and selinux_type(datadir) == "mysqld_db_t":  # a new directory gets its label later
+        if found == path and selinux_type(datadir) == "mysqld_db_t":  # a missing directory has no label to check
             answer["mislabelled"] = "" if selinux_type(path) == "mysqld_db_t" else path
         if os.geteuid() == 0:
             owner = pwd.getpwuid(os.stat(datadir).st_uid)

@@ -34,9 +34,8 @@ class _Token(NamedTuple):
 
 
 _END: Final = _Token("end", "")
-_UNDECIDED: Final = _Token(
-    "undecided", ""
-)  # a version comment that may or may not have been executed; nothing follows it
+# A version comment that may or may not have been executed. Nothing follows it.
+_UNDECIDED: Final = _Token("undecided", "")
 
 
 class Statement:
