@@ -49,10 +49,87 @@ def put_back(
 
     The primary is opened only if no replica has been promoted, and no controllers could promote one later.
     `may_be_formed`: the controllers may have taken over; `hosts` are then all hosts."""
-    servers = [primary, *replicas]
-    problems: list[str] = []
+    return _Undo(hosts, primary, replicas).run(may_be_formed=may_be_formed)
 
-    def each(step: Callable[[T], None], items: Sequence[T]) -> list[T]:
+
+class _Undo:
+    """A step that fails on one host is noted, and the others go on.
+
+    The primary may be closed at the start. So a slow host gets its full time only when writes go on again."""
+
+    def __init__(self, hosts: Sequence[HostPlan], primary: ServerChange, replicas: Sequence[ServerChange]) -> None:
+        self._hosts, self._primary, self._replicas = hosts, primary, replicas
+        self._servers = [primary, *replicas]
+        self._problems: list[str] = []
+
+    def run(self, *, may_be_formed: bool) -> list[str]:
+        hosts, primary = self._hosts, self._primary
+        if may_be_formed:
+            self._each(lambda plan: stop_units(plan.host, timeout=ANSWER_SECONDS), hosts)
+        followers = [server for server in self._replicas if may_be_formed or server.before.has_source]
+        promoted = self._each(lambda server: server.require_follower(primary, is_certain=may_be_formed), followers)
+        if may_be_formed and self._problems:
+            self._each(lambda plan: start_units(plan.host), hosts)
+            return self._give_up("the controllers stay in charge: see `raftctl status`, and run the same command again")
+        earlier = len(self._problems)
+        late = self._each(partial(uninstall, timeout=ANSWER_SECONDS), hosts)
+        left = [plan.host.name for plan in late]
+        if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
+            advice = f"the controllers of {', '.join(left)} could take over again: run playbooks/uninstall.yml"
+            return self._give_up(advice)
+        # A replica's crash may be why bootstrap has failed, and systemd may be about to start it again.
+        absent = self._each(ServerChange.require_answer, [server for server in self._replicas if not server.is_down])
+        del self._problems[earlier:]  # the second attempts tell
+        if promoted:
+            self._restore_settings_only(absent)
+        else:
+            self._restore_and_open(absent)
+        return self._finish(late)
+
+    def _restore_settings_only(self, absent: Sequence[ServerChange]) -> None:
+        """Another server may be the primary now, so replication stays as it is, and no server is opened."""
+        primary, present = self._primary, self._replicas_except(absent)
+        if primary.is_down:  # with its own options, it would start writable
+            name = primary.host.name
+            self._problems.append(f"{name} stays down, and keeps raftctl's option file: it starts read-only")
+        self._each(ServerChange.put_options_back, present if primary.is_down else [primary, *present])
+        self._each(ServerChange.put_values_back, present)
+        self._each(ServerChange.put_values_back, [primary])
+        self._each(partial(_put_back_on_return, primary=primary, with_replication=False), absent)
+
+    def _restore_and_open(self, absent: Sequence[ServerChange]) -> None:
+        primary, present = self._primary, self._replicas_except(absent)
+        self._each(ServerChange.put_options_back, [primary, *present])
+        self._each(ServerChange.put_values_back, present)
+        self._restore_replication(present)
+        self._each(ServerChange.put_values_back, [primary])
+        if absent:
+            self._each(ServerChange.reopen, [primary])  # writes do not wait for a crash recovery
+            gone = self._each(partial(_put_back_on_return, primary=primary, with_replication=True), absent)
+            present = self._replicas_except(gone)
+        if self._each(lambda _: _plugins_back(primary, self._replicas), [primary]):
+            self._restore_replication(present)  # the failed step may have left semi-sync off, and the receivers stopped
+        self._each(ServerChange.reopen, [primary, *present])
+
+    def _restore_replication(self, replicas: Sequence[ServerChange]) -> None:
+        self._each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
+        self._each(ServerChange.put_replication_back, [self._primary])
+
+    def _finish(self, late: Sequence[HostPlan]) -> list[str]:
+        self._each(ServerChange.tidy_up, self._servers)
+        left = [plan.host.name for plan in self._each(uninstall, late)]
+        states = [*map(_state, self._servers)]
+        cleared = [plan for plan in self._hosts if plan.host.name not in left]
+        self._each(lambda plan: remove_runtime(plan.host, plan.system), cleared)
+        return [*(self._problems or ["bootstrap has put back what it had changed"]), *states]
+
+    def _give_up(self, advice: str) -> list[str]:
+        return [*self._problems, advice, *map(_state, self._servers)]
+
+    def _replicas_except(self, others: Sequence[ServerChange]) -> list[ServerChange]:
+        return [server for server in self._replicas if server not in others]
+
+    def _each(self, step: Callable[[T], None], items: Sequence[T]) -> list[T]:
         """Return the items for which the step has failed."""
         failed = []
 
@@ -61,56 +138,10 @@ def put_back(
                 step(item)
             except RaftctlError as error:
                 failed.append(item)
-                problems.append(f"not put back: {error}")
+                self._problems.append(f"not put back: {error}")
 
         on_all(attempt, items)
         return failed
-
-    def replication_back() -> None:
-        each(ServerChange.put_replication_back, present)  # first: the primary's commits may wait for them
-        each(ServerChange.put_replication_back, [primary])
-
-    # The primary may be closed now. So a slow host gets its full time only when writes go on again.
-    if may_be_formed:
-        each(lambda plan: stop_units(plan.host, timeout=ANSWER_SECONDS), hosts)
-    followers = [server for server in replicas if may_be_formed or server.before.has_source]
-    has_other_primary = each(lambda server: server.require_follower(primary, is_certain=may_be_formed), followers)
-    if may_be_formed and problems:
-        each(lambda plan: start_units(plan.host), hosts)
-        advice = "the controllers stay in charge: see `raftctl status`, and run the same command again"
-        return [*problems, advice, *map(_state, servers)]
-    earlier = len(problems)
-    late = each(partial(uninstall, timeout=ANSWER_SECONDS), hosts)
-    left = [plan.host.name for plan in late]
-    if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
-        advice = f"the controllers of {', '.join(left)} could take over again: run playbooks/uninstall.yml"
-        return [*problems, advice, *map(_state, servers)]
-    # A replica's crash may be why bootstrap has failed, and systemd may be about to start it again.
-    absent = each(ServerChange.require_answer, [server for server in replicas if not server.is_down])
-    present = [server for server in replicas if server not in absent]
-    del problems[earlier:]  # the second attempts tell
-    if has_other_primary and primary.is_down:  # with its own options, it would start writable
-        problems.append(f"{primary.host.name} stays down, and keeps raftctl's option file: it starts read-only")
-        each(ServerChange.put_options_back, present)
-    else:
-        each(ServerChange.put_options_back, [primary, *present])
-    each(ServerChange.put_values_back, present)
-    if not has_other_primary:
-        replication_back()
-    each(ServerChange.put_values_back, [primary])
-    if absent and not has_other_primary:
-        each(ServerChange.reopen, [primary])
-    gone = each(partial(_put_back_on_return, primary=primary, with_replication=not has_other_primary), absent)
-    present = [server for server in replicas if server not in gone]
-    if not has_other_primary:
-        if each(lambda _: _plugins_back(primary, replicas), [primary]):
-            replication_back()  # the failed step may have left semi-sync off, and the receivers stopped
-        each(ServerChange.reopen, [primary, *present])
-    each(ServerChange.tidy_up, servers)
-    left = [plan.host.name for plan in each(uninstall, late)]
-    states = [*map(_state, servers)]
-    each(lambda plan: remove_runtime(plan.host, plan.system), [plan for plan in hosts if plan.host.name not in left])
-    return [*(problems or ["bootstrap has put back what it had changed"]), *states]
 
 
 def _put_back_on_return(replica: ServerChange, *, primary: ServerChange, with_replication: bool) -> None:
