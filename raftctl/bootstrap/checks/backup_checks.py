@@ -62,7 +62,7 @@ def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use:
         yield passed(name, "work_dir", room)
     if path := directory.mislabelled:
         label = (
-            f"semanage fcontext -a -t mysqld_db_t {shlex.quote(f'{path}(/.*)?')} && restorecon -R {shlex.quote(path)}"
+            f"semanage fcontext -a -t mysqld_db_t {shlex.quote(f'{path}(/.*)?')} && restorecon -iR {shlex.quote(path)}"
         )
         yield warning(name, "work_dir", f"SELinux may forbid mysqld to write to {what}", f"run `{label}`")
     if directory.is_exposed:

@@ -222,7 +222,9 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
         machine.make_dir(file.path.rpartition("/")[0], mode=0o755)
         machine.write_file(file.path, file.data, mode=file.mode)
     if plan.changes:
-        machine.run(["sh", "-c", _LABEL], timeout=COMMAND_SECONDS, check=False)  # some file systems take no labels
+        labelling = machine.run(["sh", "-c", _LABEL], timeout=COMMAND_SECONDS, check=False)
+        if labelling.status != 0:  # no reason to stop: some file systems take no labels
+            progress(f"restorecon has failed, so SELinux may refuse to start raftctl: {labelling.last_error}")
     if plan.enable:
         machine.run(["systemctl", "enable", "--no-reload", *plan.enable], timeout=COMMAND_SECONDS)
     if plan.reload or plan.enable:

@@ -13,11 +13,17 @@ from typing import Dict
 
 
 def selinux_type(path: str) -> str:
-    """Return "" unless SELinux is enforcing."""
+    """Return "" unless SELinux is enforcing. A missing directory has the type that the policy would give it."""
     try:
         with open("/sys/fs/selinux/enforce") as mode:
-            return os.getxattr(path, "security.selinux").decode().split(":")[2] if mode.read() == "1" else ""
-    except (OSError, IndexError):
+            if mode.read() != "1":
+                return ""
+        if os.path.exists(path):
+            label = os.getxattr(path, "security.selinux")
+        else:
+            label = subprocess.check_output(["/usr/sbin/matchpathcon", "-n", "-m", "dir", path], timeout=60)
+        return label.decode().split(":")[2]
+    except (OSError, IndexError, subprocess.SubprocessError):
         return ""
 
 
@@ -36,8 +42,8 @@ def main() -> None:
         answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
     for datadir in sys.argv[2:3]:
         answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
-        if found == path and selinux_type(datadir) == "mysqld_db_t":  # a missing directory has no label to check
-            answer["mislabelled"] = "" if selinux_type(path) == "mysqld_db_t" else path
+        if selinux_type(datadir) == "mysqld_db_t" and selinux_type(path) != "mysqld_db_t":
+            answer["mislabelled"] = path
         if os.geteuid() == 0:
             owner = pwd.getpwuid(os.stat(datadir).st_uid)
             os.initgroups(owner.pw_name, owner.pw_gid)
