@@ -32,7 +32,7 @@ from raftctl.mysql.replication import existing_setup, replica
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
 from raftctl.mysql.write_gate import WriteGate, write_gate
-from raftctl.waiting import COMMAND_SECONDS, WATCHED_SECONDS, Deadline, Patience, in_background, retry
+from raftctl.waiting import COMMAND_SECONDS, UNDO_SECONDS, WATCHED_SECONDS, Deadline, Patience, in_background
 
 RESTART_SECONDS: Final = Patience(3600.0)  # the unit's commands before a stop and a start show no progress
 _SANDBOX_SECONDS: Final = 240.0  # more than the sandbox's stop command needs
@@ -68,7 +68,7 @@ class ServerChange:
         self.is_down = False  # bootstrap has stopped it, and it has not answered since
         self.is_paused = False  # bootstrap may have stopped its receiver for the sake of another server
         self._gate: WriteGate | None = None
-        self._has_stepped_back = False
+        self._has_stepped_back = self._may_have_new_plugins = False
         self._registered: frozenset[str] = frozenset()
         self._accounts: frozenset[tuple[str, str]] = frozenset()
         self._source: existing_setup.SourceOptions | None = None
@@ -162,6 +162,7 @@ class ServerChange:
 
         The receivers of this server and of its replicas must be stopped, and no commit may be waiting."""
         if self.plan.replaces_plugins:
+            self._may_have_new_plugins = True
             # What the DBA has installed with INSTALL PLUGIN stays installed without raftctl, under its new name.
             renamed = {existing_setup.CURRENT_NAMES.get(name, name) for name in self._registered}
             wanted = self.before.plugins if back else self.plan.plugins
@@ -237,15 +238,16 @@ class ServerChange:
         log = self.before.variables["log_error"]
         return f"on the host, see {f'`journalctl -u {self.host.mysql_service}`' if log == 'stderr' else log}"
 
-    def require_follower(self, primary: ServerChange, *, is_certain: bool) -> None:
+    def require_follower(self, primary: ServerChange, *, is_certain: bool, has_restarted: bool = False) -> None:
         """Raise RefusedError if somebody has promoted this replica: a controller, another tool or a person.
 
-        Without `is_certain`, a server that does not answer passes."""
+        Without `is_certain`, a server that does not answer passes. A restart alone can make a server writable."""
         with contextlib.nullcontext() if is_certain else contextlib.suppress(MySQLError):
             with self.connect() as conn:
                 seen = observe(conn)
             is_detached = self.before.has_source and seen.channel is None and not self.is_copy
-            is_opened = seen.accepts_writes and (self._has_stepped_back or self.before.is_on("read_only"))
+            was_closed = self._has_stepped_back or self.before.is_on("read_only")
+            is_opened = seen.accepts_writes and was_closed and not has_restarted
             if not (is_detached or is_opened):
                 with primary.connect() as conn:
                     source = observe(conn)
@@ -274,11 +276,43 @@ class ServerChange:
                 existing_setup.set_variables(conn, closed)
                 self._set_again(conn, self.before.dynamic - {*NEVER_PERSISTED})
 
-    def require_answer(self, timeout: float = 0.0) -> None:
-        """Raise MySQLError unless mysqld answers within `timeout` seconds, or has nothing to put back."""
+    def require_answer(self) -> None:
+        """Raise MySQLError unless mysqld answers, or has nothing to put back."""
         if self._is_touched:
-            with retry(self.connect, MySQLError, timeout=timeout):
+            with self.connect():
                 pass
+
+    def wait_for_return(self, patience: Patience) -> None:
+        """Wait for an answer while a crash recovery advances. Raises MySQLError."""
+        activity = MysqldActivity(reach(self.host), services_of(self.host))
+        limit = Deadline(UNDO_SECONDS)  # a server that works, but refuses our login, advances for ever
+        for deadline in Deadline(patience).tries():
+            with contextlib.suppress(MySQLError):
+                return self.require_answer()
+            if not limit.has_passed:
+                activity.look(deadline)
+        return self.require_answer()
+
+    def put_files_back_unseen(self) -> None:
+        """Leave files with which a mysqld that does not answer can start, read-only if SET PERSIST had said so."""
+        if self.is_copy:
+            return
+        if not self._may_have_new_plugins:  # the files must name the plugins that mysqld has
+            self._restore_files(lambda file: file.path != self.plan.option_file)
+        closed = [name for name in ("read_only", "super_read_only") if name in self.plan.unpersist]
+        lines = "".join(f"{name} = {self.before.persisted[name]}\n" for name in closed)
+        kept = f"# Left by raftctl, which could not repeat SET PERSIST.\n[mysqld]\n{lines}".encode()
+        for file in self._written:
+            if file.path == self.plan.option_file:
+                replace_file(reach(self.host), file.path, (file.old or b"") + kept if closed else file.old)
+
+    def steps_by_hand(self) -> list[str]:
+        """Return what the DBA must do on a replica that did not answer during the undo."""
+        steps = [f"SET PERSIST {name} = {self.before.persisted[name]}" for name in self.plan.unpersist]
+        steps = steps if self._is_configured else []
+        if self.is_redirected:
+            steps.append("CHANGE REPLICATION SOURCE TO your own account")
+        return [*steps, "START REPLICA"] if self.before.has_source else steps
 
     def put_values_back(self) -> None:
         """Restore the variables that do not depend on the server's role."""

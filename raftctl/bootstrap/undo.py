@@ -31,7 +31,7 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.server_config import When
-from raftctl.waiting import ANSWER_SECONDS, poll
+from raftctl.waiting import ANSWER_SECONDS, Patience, poll
 
 T = TypeVar("T")
 
@@ -95,7 +95,7 @@ class _Undo:
         self._each(ServerChange.put_options_back, present if primary.is_down else [primary, *present])
         self._each(ServerChange.put_values_back, present)
         self._each(ServerChange.put_values_back, [primary])
-        self._each(partial(_put_back_on_return, primary=primary, with_replication=False), absent)
+        self._restore_settings_on_return(absent)
 
     def _restore_and_open(self, absent: Sequence[ServerChange]) -> None:
         primary, present = self._primary, self._replicas_except(absent)
@@ -105,11 +105,30 @@ class _Undo:
         self._each(ServerChange.put_values_back, [primary])
         if absent:
             self._each(ServerChange.reopen, [primary])  # writes do not wait for a crash recovery
-            gone = self._each(partial(_put_back_on_return, primary=primary, with_replication=True), absent)
-            present = self._replicas_except(gone)
-        if self._each(lambda _: _plugins_back(primary, self._replicas), [primary]):
+            returned = self._restore_settings_on_return(absent)
+            check = partial(ServerChange.require_follower, primary=primary, is_certain=False, has_restarted=True)
+            if self._each(check, [server for server in returned if server.before.has_source]):
+                self._each(_close_again, [primary])
+                return
+            for server in returned:
+                server.is_switched = True  # its start has changed read_only, and left replication stopped
+            self._each(ServerChange.put_replication_back, returned)
+            present += returned
+        if self._each(lambda _: _plugins_back(primary, present), [primary]):
             self._restore_replication(present)  # the failed step may have left semi-sync off, and the receivers stopped
         self._each(ServerChange.reopen, [primary, *present])
+
+    def _restore_settings_on_return(self, absent: Sequence[ServerChange]) -> list[ServerChange]:
+        """Return those that have come back. They keep raftctl's option file for their start, and so are read-only."""
+        gone = self._each(lambda server: server.wait_for_return(Patience(ANSWER_SECONDS)), absent)
+        self._each(ServerChange.put_files_back_unseen, gone)
+        for server in gone:
+            if steps := server.steps_by_hand():
+                self._problems.append(f"when {server.host.name} is back, it needs: {'; '.join(steps)}")
+        returned = [server for server in absent if server not in gone]
+        self._each(ServerChange.put_options_back, returned)
+        self._each(ServerChange.put_values_back, returned)
+        return returned
 
     def _restore_replication(self, replicas: Sequence[ServerChange]) -> None:
         self._each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
@@ -144,18 +163,11 @@ class _Undo:
         return failed
 
 
-def _put_back_on_return(replica: ServerChange, *, primary: ServerChange, with_replication: bool) -> None:
-    """It keeps raftctl's option file for its start, and so comes back read-only."""
-    try:
-        replica.require_answer(ANSWER_SECONDS)
-    finally:
-        replica.put_options_back()
-    replica.put_values_back()
-    if with_replication:
-        if replica.before.has_source:
-            replica.require_follower(primary, is_certain=False)
-        replica.is_switched = True
-        replica.put_replication_back()
+def _close_again(primary: ServerChange) -> None:
+    """Take back the undo's own opening. A primary that bootstrap never closed is left to whoever has replaced it."""
+    if primary.is_switched:
+        with primary.connect() as conn:
+            primary.close(conn, timeout=_READ_ONLY_SECONDS)
 
 
 def _plugins_back(primary: ServerChange, replicas: Sequence[ServerChange]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
@@ -10,6 +11,7 @@ import pytest
 
 from raftctl.bootstrap import server_change, undo
 from raftctl.bootstrap.server_change import ServerChange
+from raftctl.bootstrap.server_plan import FileChange
 from raftctl.mysql.connection.errors import LockWaitTimeout, ServerGone, StatementTimeout
 from raftctl.mysql.replication import existing_setup
 from tests.support.builders.planner_builders import UUIDS, gtids
@@ -63,7 +65,9 @@ def simulated(monkeypatch):
     monkeypatch.setattr(existing_setup, "loaded_plugins", lambda _: NEW)
     monkeypatch.setattr(existing_setup, "set_plugins", failing(LockWaitTimeout))
     monkeypatch.setattr(server_change, "observe", observed)
-    monkeypatch.setattr(server_change, "refuse_writes", MagicMock())
+    monkeypatch.setattr(server_change, "refuse_writes", lambda server, *_, **__: server.values.update(read_only="ON"))
+    for name in ("reach", "services_of", "MysqldActivity"):
+        monkeypatch.setattr(server_change, name, MagicMock())
     monkeypatch.setattr(server_change, "write_gate", lambda server: contextlib.nullcontext(("gate", server)))
     monkeypatch.setattr(ServerChange, "tidy_up", lambda _: None)
     monkeypatch.setattr(undo, "_state", lambda server: server.host.name)
@@ -82,6 +86,44 @@ def test_a_replica_that_is_down_does_not_keep_the_primary_closed(monkeypatch):
     replica.connect = failing(ServerGone)
     undo.put_back([], primary, [replica], may_be_formed=False)
     assert primary.values["read_only"] == "OFF"
+
+
+def away(replica, attempts):
+    errors = [ServerGone("no luck")] * attempts
+    replica.connect = MagicMock(side_effect=itertools.chain(errors, itertools.repeat(replica.connect())))
+    replica.receives = False
+    return replica
+
+
+@pytest.mark.parametrize(("executed", "read_only"), [("A:1-9", "OFF"), ("A:1-9,B:1", "ON")])
+def test_a_replica_that_returns_writable_closes_the_primary_only_with_own_writes(monkeypatch, executed, read_only):
+    monkeypatch.setattr(server_change, "without_row_changes", lambda *_: gtids(""))
+    monkeypatch.setattr(
+        server_change, "observe", lambda one: SimpleNamespace(**vars(observed(one)) | {"accepts_writes": True})
+    )
+    primary = Server("db1", is_replica=False, plugins=NEW)
+    replica = away(Server("db2", plugins=NEW, executed=executed), 2)
+    undo.put_back([], primary, [replica], may_be_formed=False)
+    assert (primary.values["read_only"], replica.receives) == (read_only, read_only == "OFF")
+
+
+def test_the_undo_waits_while_a_crash_recovery_advances(monkeypatch):
+    monkeypatch.setattr(undo, "ANSWER_SECONDS", 0.5)
+    server_change.MysqldActivity().look = lambda deadline: deadline.renew()
+    replica = away(Server("db2", plugins=NEW), 15)
+    undo.put_back([], Server("db1", is_replica=False, plugins=NEW), [replica], may_be_formed=False)
+    assert replica.receives
+
+
+def test_a_replica_that_stays_down_will_start_read_only_with_its_own_plugins(monkeypatch):
+    files, replica = {}, Server("db2")
+    monkeypatch.setattr(undo, "ANSWER_SECONDS", 0.0)
+    monkeypatch.setattr(server_change, "replace_file", lambda _, path, data: files.update({path: data}))
+    replica.connect, replica.before.persisted = failing(ServerGone), {"super_read_only": "ON"}
+    replica.plan.option_file, replica.plan.unpersist = "own", ("super_read_only",)
+    replica._written = [FileChange(path="own", old=None, new=b"ours"), FileChange(path="my", old=b"old", new=b"new")]
+    undo.put_back([], Server("db1", is_replica=False, plugins=NEW), [replica], may_be_formed=False)
+    assert (files["my"], files["own"].splitlines()[1:]) == (b"old", [b"[mysqld]", b"super_read_only = ON"])
 
 
 def test_semi_sync_works_again_if_the_old_plugins_cannot_be_put_back():
