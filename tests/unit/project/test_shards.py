@@ -89,7 +89,7 @@ def test_the_pages_whose_commands_a_shard_runs_are_among_its_dependencies() -> N
     shard = shard_of(Path("tests/e2e/backups/test_backup_commands.py"))
     depends_on = set(map(str, digest.dependencies(shard, PROJECT)))
     assert {"docs/operate/backups.md", "tests/e2e/conftest.py"} <= depends_on
-    assert "CHANGELOG.md" not in depends_on
+    assert not {"CHANGELOG.md", "docs/understand/performance.json", "docs/pictures/web.png"} & depends_on
 
 
 @pytest.mark.parametrize(
