@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from pathlib import Path
 
 from tests.support.container_image import CALL_SECONDS
@@ -63,6 +64,12 @@ class VirtualMachine:
             timeout=SECONDS,
             pause_max=5.0,
         )
+        self._set_clock()
+
+    def _set_clock(self) -> None:
+        """It has no time server, and a boot reads only whole seconds. Of several readings, the quickest is the best."""
+        ahead = max(float(self.sh("date +%s.%N")) - time.time() for _ in range(5))
+        self.sh(f"date --set='{-ahead:+.3f} seconds'")
 
     def log_in_with_terminal(self) -> None:
         self._ssh("-tt", self._address, "true").check_returncode()
