@@ -37,6 +37,7 @@ def run(seed, focus, script=None):
 
 
 @pytest.mark.search
+@pytest.mark.timeout(1800)  # all seeds in one test: a quarter of a core needs more than the usual limit
 def test_no_seed_breaks_a_rule_with_backlogs():
     counted = sum((run(seed, LAGGING).counted for seed in SEEDS), Counter())
     assert set(counted) == {"backlog kept", "replica relaxed", "primary relaxed", "spoiled"}
