@@ -50,7 +50,7 @@ class PeerClocks:
         self._me = me
         self._arrivals: dict[str, tuple[float, ClockStamp]] = {}
         self._readings: dict[str, _Reading] = {}
-        self._first_heard = math.inf
+        self._settling_since = math.inf
         self._booted: float | None = None  # of the last comparison
 
     def stamp(self, uptime: float, booted: float) -> ClockStamp:
@@ -59,7 +59,7 @@ class PeerClocks:
 
     def heard(self, peer: str, stamp: ClockStamp | None, uptime: float) -> None:
         """Releases up to 1.3.0 send no stamp, so their clocks neither count nor are judged."""
-        self._first_heard = min(self._first_heard, uptime)
+        self.begin_to_settle(uptime)
         if stamp is None:
             return
         self._arrivals[peer] = uptime, stamp
@@ -74,9 +74,12 @@ class PeerClocks:
         """Return the bounds of the peer's uptime now."""
         return self._readings[peer].ahead_at(uptime).plus(uptime) if peer in self._readings else None
 
+    def begin_to_settle(self, uptime: float) -> None:
+        self._settling_since = min(self._settling_since, uptime)
+
     def is_settled(self, members: Collection[str], uptime: float) -> bool:
         """Whether a wrong clock of this host would have shown by now."""
-        return uptime - self._first_heard >= SETTLE_SECONDS or set(members) <= {self._me, *self._readings}
+        return uptime - self._settling_since >= SETTLE_SECONDS or set(members) <= {self._me, *self._readings}
 
     def compare(self, members: Collection[str], uptime: float, booted: float) -> Comparison:
         """Unless this host's clock is proven wrong, it tells the cluster's time itself."""

@@ -28,6 +28,10 @@ class ClusterClock:
     def uptime_of(self, peer: str) -> ClockOffset | None:
         return self._peers.uptime_of(peer, clock.now())
 
+    def begin_to_settle(self) -> None:
+        """For a leader: it has a majority, but after `force-members` no other member may ever report."""
+        self._peers.begin_to_settle(clock.now())
+
     def is_settled(self) -> bool:
         """False just after the start. Then nothing may end or be deleted because of its date."""
         return self._peers.is_settled(self._members(), clock.now())

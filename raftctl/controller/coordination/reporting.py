@@ -64,6 +64,8 @@ class Reporter:
         while True:
             await wait_for(self._due, self.leader.pace.report_interval)
             self._due.clear()
+            if not self.wall.is_settled() and self.raft.status().leader == self.me:
+                self.wall.begin_to_settle()
             self._send(self.leader.attend())
             self.raft.heartbeat()  # send it together with the report, so that each peer wakes up only once
             if self.leader.misses_primary():
