@@ -3,6 +3,7 @@
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -52,4 +53,12 @@ int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex, co
     struct timespec true_deadline = *deadline;
     if (deadline->tv_sec > 1000000000 && deadline->tv_sec < INT64_MAX / 2) true_deadline.tv_sec -= *ahead_seconds;
     return real(condition, mutex, &true_deadline);
+}
+
+/* A Python that is built for glibc before 2.30 waits for its locks with this. */
+int sem_timedwait(sem_t *semaphore, const struct timespec *deadline) {
+    static int (*real)(sem_t *, const struct timespec *);
+    if (!real) real = dlsym(RTLD_NEXT, "sem_timedwait");
+    struct timespec true_deadline = {deadline->tv_sec - *ahead_seconds, deadline->tv_nsec};
+    return real(semaphore, &true_deadline);
 }

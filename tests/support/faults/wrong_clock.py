@@ -49,7 +49,7 @@ class Clocks:
         environment = os.environ | self._environment("administrator", "")
         command = [sys.executable, "-m", "raftctl", "-i", inventory, *arguments, "-o", "json"]
         with self.ahead("administrator", seconds):
-            return json.loads(subprocess.check_output(command, env=environment))
+            return json.loads(subprocess.check_output(command, env=environment, timeout=600))
 
     def _environment(self, name: str, preloaded: str) -> dict[str, str]:
         if not (control := self._directory / name).exists():
