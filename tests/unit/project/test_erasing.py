@@ -25,6 +25,7 @@ NO_DATA = {
     ("mysql/copies.py", "TRUNCATE"),  # the member's replication channels, on a backup's copy
     ("mysql/copies.py", "CHANGE"),  # a new channel, on a restored copy
     ("mysql/sources/survey.py", "CHANGE"),  # only printed, as the way back
+    ("bootstrap/server_change.py", "CHANGE"),  # only printed, for a replica that the undo has not reached
     ("mysql/binlog/reader.py", "os.ftruncate"),  # for `erasing.cut`
     ("mysql/binlog/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
 }
