@@ -13,7 +13,7 @@ from typing import Final
 
 from raftctl.bootstrap.checks.startup import printed_options, replace_file
 from raftctl.bootstrap.formation import refuse_writes
-from raftctl.bootstrap.install.mysqld_options import overridden
+from raftctl.bootstrap.install.mysqld_options import include_lines, overridden
 from raftctl.bootstrap.seed import without_row_changes
 from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import despite_brief_locks, log_in
@@ -263,6 +263,11 @@ class ServerChange:
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"
             raise RefusedError(what, reason="other-primary", hint="stop the tool that did this")
 
+    def accepts_writes(self) -> bool:
+        with contextlib.suppress(MySQLError), self.connect() as conn:
+            return observe(conn).accepts_writes
+        return False
+
     # --- back ------------------------------------------------------------------------------------------
 
     def put_options_back(self) -> None:
@@ -297,22 +302,34 @@ class ServerChange:
         """Leave files with which a mysqld that does not answer can start, read-only if SET PERSIST had said so."""
         if self.is_copy:
             return
-        if not self._may_have_new_plugins:  # the files must name the plugins that mysqld has
-            self._restore_files(lambda file: file.path != self.plan.option_file)
-        closed = [name for name in ("read_only", "super_read_only") if name in self.plan.unpersist]
+        closed = self._persisted_read_only()
         lines = "".join(f"{name} = {self.before.persisted[name]}\n" for name in closed)
         kept = f"# Left by raftctl, which could not repeat SET PERSIST.\n[mysqld]\n{lines}".encode()
         for file in self._written:
             if file.path == self.plan.option_file:
                 replace_file(reach(self.host), file.path, (file.old or b"") + kept if closed else file.old)
+            elif not self._may_have_new_plugins:  # the files must name the plugins that mysqld has
+                include, old = include_lines(self.plan.option_file), file.old or b""
+                needs_include = closed and include in file.new and include not in old
+                replace_file(reach(self.host), file.path, old + include if needs_include else file.old)
 
-    def steps_by_hand(self) -> list[str]:
+    def steps_by_hand(self, primary: str) -> list[str]:
         """Return what the DBA must do on a replica that did not answer during the undo."""
-        steps = [f"SET PERSIST {name} = {self.before.persisted[name]}" for name in self.plan.unpersist]
-        steps = steps if self._is_configured else []
+        steps = []
+        if self._is_configured:
+            for name in self.plan.unpersist:
+                value = existing_setup.as_literal(self.before.persisted[name])
+                steps.append(f"SET PERSIST {name} = {value}")
+            if self._persisted_read_only():
+                steps.append(f"remove what raftctl has left in {self.plan.option_file}, and any !include of that file")
         if self.is_redirected:
             steps.append("CHANGE REPLICATION SOURCE TO your own account")
-        return [*steps, "START REPLICA"] if self.before.has_source else steps
+        if self.before.has_source:
+            steps.append(f"START REPLICA, if {primary} is still the primary")
+        return steps
+
+    def _persisted_read_only(self) -> list[str]:
+        return [name for name in ("read_only", "super_read_only") if name in self.plan.unpersist]
 
     def put_values_back(self) -> None:
         """Restore the variables that do not depend on the server's role."""

@@ -47,7 +47,8 @@ def put_back(
 ) -> list[str]:
     """Remove raftctl from `hosts`, and restore the servers. Return lines that say how far that got.
 
-    The primary is opened only if no replica has been promoted, and no controllers could promote one later.
+    The primary is opened only if no replica that answers has been promoted, and no controllers could promote one later.
+    It is closed again if another replica returns as a primary.
     `may_be_formed`: the controllers may have taken over; `hosts` are then all hosts."""
     return _Undo(hosts, primary, replicas).run(may_be_formed=may_be_formed)
 
@@ -70,7 +71,8 @@ class _Undo:
         promoted = self._each(lambda server: server.require_follower(primary, is_certain=may_be_formed), followers)
         if may_be_formed and self._problems:
             self._each(lambda plan: start_units(plan.host), hosts)
-            return self._give_up("the controllers stay in charge: see `raftctl status`, and run the same command again")
+            advice = "see `raftctl status`, and run the same command again when all servers answer"
+            return self._give_up(f"the controllers may have taken over, and run on: {advice}")
         earlier = len(self._problems)
         late = self._each(partial(uninstall, timeout=ANSWER_SECONDS), hosts)
         left = [plan.host.name for plan in late]
@@ -107,9 +109,11 @@ class _Undo:
             self._each(ServerChange.reopen, [primary])  # writes do not wait for a crash recovery
             returned = self._restore_settings_on_return(absent)
             check = partial(ServerChange.require_follower, primary=primary, is_certain=False, has_restarted=True)
-            if self._each(check, [server for server in returned if server.before.has_source]):
+            diverged = self._each(check, [server for server in returned if server.before.has_source])
+            if any(server.accepts_writes() for server in diverged):
                 self._each(_close_again, [primary])
                 return
+            returned = [server for server in returned if server not in diverged]
             for server in returned:
                 server.is_switched = True  # its start has changed read_only, and left replication stopped
             self._each(ServerChange.put_replication_back, returned)
@@ -123,7 +127,7 @@ class _Undo:
         gone = self._each(lambda server: server.wait_for_return(Patience(ANSWER_SECONDS)), absent)
         self._each(ServerChange.put_files_back_unseen, gone)
         for server in gone:
-            if steps := server.steps_by_hand():
+            if steps := server.steps_by_hand(self._primary.host.name):
                 self._problems.append(f"when {server.host.name} is back, it needs: {'; '.join(steps)}")
         returned = [server for server in absent if server not in gone]
         self._each(ServerChange.put_options_back, returned)

@@ -73,7 +73,7 @@ def plan_files(startup: Startup, version: tuple[int, int, int], settings: Sequen
         0
     ]
     text = without_include(renamed.get(last, startup.files.get(last, b"")), path)
-    files = {path: content} | renamed | {last: text + _include(path)}
+    files = {path: content} | renamed | {last: text + include_lines(path)}
     if names := overridden(settings, startup.options(version, files)):
         what = f"mysqld's command line sets {', '.join(names)}, so raftctl's option file cannot"
         hint = "move these options from the systemd unit to an option file, and restart mysqld"
@@ -101,10 +101,10 @@ def overridden(settings: Iterable[Setting], options: Sequence[Option]) -> list[s
 
 def without_include(text: bytes, path: str) -> bytes:
     """Return a DBA's option file without the lines that include raftctl's file at `path`."""
-    return text.replace(_include(path), b"")
+    return text.replace(include_lines(path), b"")
 
 
-def _include(path: str) -> bytes:
+def include_lines(path: str) -> bytes:
     return f"\n{_INCLUDE_NOTE}\n!include {path}\n".encode()
 
 

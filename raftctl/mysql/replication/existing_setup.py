@@ -163,8 +163,17 @@ def unpersist(conn: Connection, names: Collection[str]) -> None:
         conn.execute(f"RESET PERSIST IF EXISTS `{_checked(name)}`")
 
 
+def as_literal(value: str) -> str:
+    """Return a variable's value for a statement that a person is to run."""
+    return value if _is_number(value) else "'{}'".format(value.replace("\\", "\\\\").replace("'", "''"))
+
+
+def _is_number(value: str) -> bool:
+    return re.fullmatch(r"-?[0-9]+(\.[0-9]+)?", value) is not None
+
+
 def _assign(conn: Connection, scope: str, name: str, value: str) -> None:
-    number = re.fullmatch(r"-?[0-9]+(\.[0-9]+)?", value)
+    number = _is_number(value)
     conn.execute(f"SET {scope} {_checked(name)} = {value if number else '%s'}", () if number else (value,))
 
 

@@ -10,6 +10,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from raftctl.bootstrap import server_change, undo
+from raftctl.bootstrap.install.mysqld_options import include_lines
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import FileChange
 from raftctl.mysql.connection.errors import LockWaitTimeout, ServerGone, StatementTimeout
@@ -107,6 +108,25 @@ def test_a_replica_that_returns_writable_closes_the_primary_only_with_own_writes
     assert (primary.values["read_only"], replica.receives) == (read_only, read_only == "OFF")
 
 
+@pytest.mark.parametrize("reading", [lambda *_: gtids(""), failing(StatementTimeout)], ids=["errant", "unreadable"])
+def test_a_replica_that_returns_read_only_never_closes_the_primary(monkeypatch, reading):
+    monkeypatch.setattr(server_change, "without_row_changes", lambda _, extra: reading() if extra else extra)
+    primary = Server("db1", is_replica=False, plugins=NEW)
+    diverged, other = away(Server("db2", plugins=NEW, executed="A:1-9,B:1"), 2), away(Server("db3", plugins=NEW), 2)
+    lines = undo.put_back([], primary, [diverged, other], may_be_formed=False)
+    assert (primary.values["read_only"], diverged.receives, other.receives) == ("OFF", False, True)
+    assert "db2" in lines[0]
+
+
+def test_the_steps_by_hand_quote_values_and_name_the_file_that_is_left():
+    replica = Server("db2")
+    replica._is_configured, replica.plan.option_file = True, "/etc/own.cnf"
+    replica.plan.unpersist = replica.before.persisted = {"read_only": "ON", "sync_binlog": "0", "init_replica": "a'b"}
+    steps = replica.steps_by_hand("db1")
+    assert [step.partition(" = ")[2] for step in steps[:3]] == ["'ON'", "0", "'a''b'"]
+    assert "/etc/own.cnf" in steps[3]
+
+
 def test_the_undo_waits_while_a_crash_recovery_advances(monkeypatch):
     monkeypatch.setattr(undo, "ANSWER_SECONDS", 0.5)
     server_change.MysqldActivity().look = lambda deadline: deadline.renew()
@@ -115,15 +135,19 @@ def test_the_undo_waits_while_a_crash_recovery_advances(monkeypatch):
     assert replica.receives
 
 
-def test_a_replica_that_stays_down_will_start_read_only_with_its_own_plugins(monkeypatch):
+@pytest.mark.parametrize("include", [b"", include_lines("own")], ids=["includedir", "include"])
+def test_a_replica_that_stays_down_will_start_read_only_with_its_own_plugins(monkeypatch, include):
     files, replica = {}, Server("db2")
     monkeypatch.setattr(undo, "ANSWER_SECONDS", 0.0)
     monkeypatch.setattr(server_change, "replace_file", lambda _, path, data: files.update({path: data}))
     replica.connect, replica.before.persisted = failing(ServerGone), {"super_read_only": "ON"}
     replica.plan.option_file, replica.plan.unpersist = "own", ("super_read_only",)
-    replica._written = [FileChange(path="own", old=None, new=b"ours"), FileChange(path="my", old=b"old", new=b"new")]
+    replica._written = [
+        FileChange(path="own", old=None, new=b"ours"),
+        FileChange(path="my", old=b"old", new=b"new" + include),
+    ]
     undo.put_back([], Server("db1", is_replica=False, plugins=NEW), [replica], may_be_formed=False)
-    assert (files["my"], files["own"].splitlines()[1:]) == (b"old", [b"[mysqld]", b"super_read_only = ON"])
+    assert (files["my"], files["own"].splitlines()[1:]) == (b"old" + include, [b"[mysqld]", b"super_read_only = ON"])
 
 
 def test_semi_sync_works_again_if_the_old_plugins_cannot_be_put_back():
