@@ -50,6 +50,7 @@ from raftctl.mysql import kept_settings
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.secret import Secret, derive_password, fingerprint
+from raftctl.timed_waits import guard_timed_waits
 
 logger = logging.getLogger(__name__)
 
@@ -448,4 +449,5 @@ def main(settings: WatchdogSettings) -> None:
 
 
 if __name__ == "__main__":
+    guard_timed_waits()
     main(WatchdogSettings(**json.loads(sys.argv[1])))

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from pathlib import Path
 from typing import IO, Any, Dict, Iterator, List
 
@@ -180,13 +181,20 @@ def next_line() -> bytes:
     return sys.stdin.buffer.readline()
 
 
+def wait_for(event: threading.Event, seconds: float) -> None:
+    """In an old Python, the timeout of `Event.wait` follows the wall clock."""
+    end = time.monotonic() + seconds
+    while not event.is_set() and time.monotonic() < end:
+        time.sleep(0.005)
+
+
 def copy(commands: Dict[str, List[str]]) -> None:
     os.write(1, b"+")
     order = json.loads(next_line().decode())
     work = Copy(commands, order)
     try:
         threading.Thread(target=work.run, daemon=True).start()
-        work.news.wait(order["snapshot_seconds"])
+        wait_for(work.news, order["snapshot_seconds"])
         while True:
             work.news.clear()
             report = work.report()
@@ -198,7 +206,7 @@ def copy(commands: Dict[str, List[str]]) -> None:
                 work.tables.append(json.loads(line.decode()))
             else:
                 work.may_load.set()
-                work.news.wait(REPORT_SECONDS)
+                wait_for(work.news, REPORT_SECONDS)
     finally:
         for client in reversed(work.clients):
             client.process.kill()

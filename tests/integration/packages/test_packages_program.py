@@ -19,6 +19,7 @@ from raftctl import __version__
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.layout import Shape
 from tests.bench.sandboxes import planned
+from tests.support.faults.wrong_clock import Clocks
 from tests.support.packages import built_bundle, emulated_bundle, need
 from tests.support.programs.receivers import a_webhook
 from tests.support.sandboxes import CALM_SETTINGS
@@ -41,6 +42,30 @@ try:
     signal.pidfd_send_signal(handle, signal.SIGKILL)
 except ProcessLookupError:
     print("gone")
+"""
+WAITS_OVER_A_STEP = """
+import contextlib, os, queue, sys, threading, time
+from concurrent.futures import Future
+from raftctl.__main__ import main
+
+sys.argv[1:] = ["--version"]
+with contextlib.suppress(SystemExit):
+    main()
+
+def wait(call):
+    began = time.monotonic()
+    with contextlib.suppress(TimeoutError, queue.Empty):
+        call(timeout=3)
+    os.write(1, b"whole\\n" if time.monotonic() - began > 2.9 else b"short\\n")
+
+def set_clock_right():
+    with open(os.environ["WRONG_CLOCK"], "r+b") as clock:
+        clock.write(bytes(8))
+
+for call in (queue.SimpleQueue().get, Future().result):
+    threading.Thread(target=wait, args=(call,)).start()
+threading.Timer(1, set_clock_right).start()
+wait(threading.Event().wait)
 """
 # zsh completes only on a terminal, so `_arguments` prints what it would offer.
 COMPLETE = {
@@ -157,3 +182,11 @@ def test_a_sandbox_backs_up_fails_over_notifies_and_runs_a_hook(tmp_path: Path, 
         status = json.loads(raftctl("status", "-o", "json", "--timeout", "60s"))
         sandbox.kill(status["primary"], Target.MYSQLD, restart=False)
         wait_until(lambda: "failover" in events.read_text() and chat.accepted, what="a failover is told", timeout=120)
+
+
+def test_a_step_back_of_the_clock_lengthens_no_wait(tmp_path):
+    clocks, command = Clocks(tmp_path), [built_bundle() / "python/bin/python3", "-I", "-B", "-c", WAITS_OVER_A_STEP]
+    environment = os.environ | clocks.environment("host", "")
+    with clocks.ahead("host", 3600):
+        said = subprocess.check_output(command, env=environment, text=True, timeout=60)
+    assert said.splitlines().count("whole") == 3

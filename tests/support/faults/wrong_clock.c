@@ -1,6 +1,7 @@
 /* A preloaded library that shifts a process's wall clock. See wrong_clock.py. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <semaphore.h>
@@ -55,10 +56,14 @@ int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex, co
     return real(condition, mutex, &true_deadline);
 }
 
-/* A Python that is built for glibc before 2.30 waits for its locks with this. */
+/* A Python that is built for glibc before 2.30 waits for its locks with this. A step moves the end of such a wait. */
 int sem_timedwait(sem_t *semaphore, const struct timespec *deadline) {
     static int (*real)(sem_t *, const struct timespec *);
     if (!real) real = dlsym(RTLD_NEXT, "sem_timedwait");
-    struct timespec true_deadline = {deadline->tv_sec - *ahead_seconds, deadline->tv_nsec};
-    return real(semaphore, &true_deadline);
+    for (;;) {
+        int64_t ahead = *ahead_seconds;
+        struct timespec true_deadline = {deadline->tv_sec - ahead, deadline->tv_nsec};
+        int result = real(semaphore, &true_deadline);
+        if (!result || errno != ETIMEDOUT || ahead == *ahead_seconds) return result;
+    }
 }

@@ -30,7 +30,7 @@ class Clocks:
         power_on = SandboxHost.power_on
 
         def with_clock(host: SandboxHost, *, timeout: float, environment: dict[str, str]) -> None:
-            own = self._environment(host.name, environment.get("LD_PRELOAD", ""))
+            own = self.environment(host.name, environment.get("LD_PRELOAD", ""))
             power_on(host, timeout=timeout, environment=environment | own)
 
         with mock.patch.object(SandboxHost, "power_on", with_clock):
@@ -46,12 +46,12 @@ class Clocks:
 
     def answer_from_ahead(self, seconds: int, inventory: Path, *arguments: str) -> Any:
         """Run a command whose own clock is shifted, and return its JSON. A forked one would not load the library."""
-        environment = os.environ | self._environment("administrator", "")
+        environment = os.environ | self.environment("administrator", "")
         command = [sys.executable, "-m", "raftctl", "-i", inventory, *arguments, "-o", "json"]
         with self.ahead("administrator", seconds):
             return json.loads(subprocess.check_output(command, env=environment, timeout=600))
 
-    def _environment(self, name: str, preloaded: str) -> dict[str, str]:
+    def environment(self, name: str, preloaded: str) -> dict[str, str]:
         if not (control := self._directory / name).exists():
             control.write_bytes(bytes(8))
         return {"LD_PRELOAD": f"{preloaded} {self._library}".strip(), "WRONG_CLOCK": str(control)}
