@@ -58,6 +58,7 @@ class ServerChange:
         self.before = plan.server.state
         self.is_copy = False  # a CLONE has begun to replace its data, which cannot be undone
         self.empty_errant = GTIDSet()  # its errant transactions that changed no data
+        self.was_seen_writable = False  # by `require_follower`
         self._login = login
         self._progress = progress
         self._written: list[FileChange] = []
@@ -245,6 +246,7 @@ class ServerChange:
         with contextlib.nullcontext() if is_certain else contextlib.suppress(MySQLError):
             with self.connect() as conn:
                 seen = observe(conn)
+            self.was_seen_writable = seen.accepts_writes
             is_detached = self.before.has_source and seen.channel is None and not self.is_copy
             was_closed = self._has_stepped_back or self.before.is_on("read_only")
             is_opened = seen.accepts_writes and was_closed and not has_restarted
@@ -262,11 +264,6 @@ class ServerChange:
                     return
             what = f"{self.host.name} seems to have taken over from {primary.host.name}"
             raise RefusedError(what, reason="other-primary", hint="stop the tool that did this")
-
-    def accepts_writes(self) -> bool:
-        with contextlib.suppress(MySQLError), self.connect() as conn:
-            return observe(conn).accepts_writes
-        return False
 
     # --- back ------------------------------------------------------------------------------------------
 
@@ -319,7 +316,7 @@ class ServerChange:
         if self._is_configured:
             for name in self.plan.unpersist:
                 value = existing_setup.as_literal(self.before.persisted[name])
-                steps.append(f"SET PERSIST {name} = {value}")
+                steps.append(f"SET PERSIST_ONLY {name} = {value}")
             if self._persisted_read_only():
                 steps.append(f"remove what raftctl has left in {self.plan.option_file}, and any !include of that file")
         if self.is_redirected:

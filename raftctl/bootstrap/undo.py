@@ -110,9 +110,12 @@ class _Undo:
             returned = self._restore_settings_on_return(absent)
             check = partial(ServerChange.require_follower, primary=primary, is_certain=False, has_restarted=True)
             diverged = self._each(check, [server for server in returned if server.before.has_source])
-            if any(server.accepts_writes() for server in diverged):
+            if any(server.was_seen_writable for server in diverged):
                 self._each(_close_again, [primary])
                 return
+            for server in diverged:
+                advice = "compare it with the primary before it replicates again, with your own account"
+                self._problems.append(f"{server.host.name} may have diverged: {advice}")
             returned = [server for server in returned if server not in diverged]
             for server in returned:
                 server.is_switched = True  # its start has changed read_only, and left replication stopped
