@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import logging
 import math
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -22,6 +23,8 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.observe.serving import Peer, Peers
 from raftctl.waiting import Deadline
+
+logger = logging.getLogger(__name__)
 
 _CALL_SECONDS: Final = 1.0
 _ROUND_SECONDS_MAX: Final = 0.2  # then the sessions are listed again
@@ -103,6 +106,8 @@ class SessionCloser:
             for one in (one for one in todo.end if is_wanted()):
                 kill(conn, one.id, only_query=not one.writes)
                 ended[one.id] = one
+            if now >= until and (left := [one for one in sessions if one.is_client and one.id in routed]):
+                logger.info("the drain ends after %.1f s, and has not closed %s", now - began, clients.named(left))
             closing_since = min(closing_since, now) if todo.close else closing_since
             routed -= self._close_idle(conn, todo.close, is_wanted, after_ping=now - closing_since >= _PING_SECONDS)
             if not unseen and not todo.waited_for & routed:
