@@ -39,7 +39,10 @@ def _watch_clock(tgkill: int, offset: float) -> None:
         time.sleep(_LOOK_SECONDS)
         before, offset = offset, _wall_offset()
         if offset < before - _LOOK_SECONDS:
-            _interrupt_threads(tgkill)
+            try:
+                _interrupt_threads(tgkill)
+            except (ImportError, OSError):  # out of descriptors, or acting as another user: the next look tries again
+                offset = before
 
 
 def _interrupt_threads(tgkill: int) -> None:

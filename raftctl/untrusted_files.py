@@ -91,7 +91,7 @@ def put(directory: Path, name: str, data: bytes, *, owner: int) -> os.stat_resul
 def acting_as(user: int) -> Iterator[None]:
     """Run the body of the `with` statement with the rights of `user`, not root's.
 
-    Only for a process with one thread."""
+    Only for a process with one working thread."""
     if os.geteuid() != 0 or user == 0:
         yield
         return

@@ -13,7 +13,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from typing import Final, TypeVar
 
 T = TypeVar("T")
@@ -94,6 +94,14 @@ def in_background(work: Callable[[], T]) -> Future[T]:
 
     threading.Thread(target=run, daemon=True).start()
     return outcome
+
+
+def result_within(outcome: Future[T], seconds: float) -> T:
+    """As `Future.result`, which in some Pythons gives up early when the wall clock steps forward."""
+    deadline = Deadline(seconds)
+    while not outcome.done() and not deadline.has_passed:
+        wait([outcome], deadline.left)
+    return outcome.result(0)
 
 
 def wait_until(condition: Callable[[], object], *, timeout: float, every: float = POLL_SECONDS) -> bool:

@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol
 
 from raftctl.errors import HostError
 from raftctl.hosts.base import CommandResult
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, result_within
 
 # Not /etc/systemd/system: `systemctl mask --runtime` has no effect on units there.
 UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
@@ -106,7 +106,7 @@ def run_here(argv: Sequence[str], timeout: float) -> CommandResult:
         _threads.release()
         raise HostError(f"cannot run {argv[0]}: {error}") from None
     try:
-        return outcome.result(timeout)
+        return result_within(outcome, timeout)
     except (TimeoutError, subprocess.TimeoutExpired):
         raise HostError(f"{argv[0]} did not finish within {timeout:g} s") from None
     except OSError as error:

@@ -1,6 +1,7 @@
 """Deadlines and back-off."""
 
 import types
+from concurrent.futures import Future
 
 import pytest
 
@@ -55,3 +56,21 @@ def test_pauses_double_up_to_their_limit():
     backoff.reset()
     assert (backoff.is_due(0), backoff.failed()) == (True, 1)
     assert (doubled(1, -1, most=5), doubled(1, 10**6, most=5)) == (1, 5)
+
+
+def test_a_wait_that_ends_early_is_no_timeout(monkeypatch):
+    outcome, waits = Future(), []
+
+    def ends_early(*_):
+        waits.append(None)
+        if len(waits) == 3:
+            outcome.set_result(7)
+
+    monkeypatch.setattr(waiting, "wait", ends_early)
+    assert waiting.result_within(outcome, 60) == 7
+
+
+def test_a_result_that_stays_away_is_a_timeout(monkeypatch):
+    monkeypatch.setattr(waiting, "wait", lambda _, seconds: waiting.time.sleep(seconds))
+    with pytest.raises(TimeoutError):
+        waiting.result_within(Future(), 0.01)

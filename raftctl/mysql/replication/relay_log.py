@@ -17,7 +17,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, result_within
 
 T = TypeVar("T")
 
@@ -64,7 +64,7 @@ def in_time(sync: Callable[[], T], what: str, timeout: float) -> T:
     """Run `sync` with a deadline. Raises NotVerified, and MySQLError with an OSError as its cause."""
     done = _syncing.submit(sync)
     try:
-        return done.result(timeout)
+        return result_within(done, timeout)
     except TimeoutError:
         done.cancel()
         raise NotVerified(f"syncing {what} took more than {timeout:g} s") from None
