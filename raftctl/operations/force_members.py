@@ -143,7 +143,7 @@ def _is_held(host: InventoryHost, found: SurvivorProbe) -> bool:
     if found.facts is None or (found.facts.still_seconds or 0.0) < HELD_SECONDS:
         return False
     with contextlib.suppress(HostError):
-        return not services_of(host).is_active(Unit.MYSQLD, timeout=ASK_SECONDS)
+        return not services_of(host).is_active(Unit.MYSQLD, timeout=ANSWER_SECONDS)
     return False
 
 
@@ -207,7 +207,7 @@ def _host_error(host: InventoryHost) -> str:
     """Return why the host itself does not answer, "" if it does."""
     try:
         reach(host).run(["true"], timeout=ANSWER_SECONDS)
-        services_of(host).is_active(Unit.CONTROLLER, timeout=ASK_SECONDS)
+        services_of(host).is_active(Unit.CONTROLLER, timeout=ANSWER_SECONDS)
     except HostError as error:
         return str(error)
     return ""

@@ -38,7 +38,7 @@ from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.existing_setup import RunState, read_state
 from raftctl.mysql.requirements.access import is_loopback_only
 from raftctl.secret import Secret
-from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience
+from raftctl.waiting import COMMAND_SECONDS, Deadline, Patience
 
 GATHER_SECONDS = Patience(2 * COMMAND_SECONDS + PREPARE_SECONDS)
 _MEMBERS_SECONDS = Patience(20.0)
@@ -179,7 +179,7 @@ def gather_facts(
     """Collect the facts about one host. Never raises: errors are part of the result."""
     machine, found = reach(host), HostFacts(name=host.name)
     try:
-        machine.run(["true"], timeout=ANSWER_SECONDS)
+        machine.run(["true"], timeout=COMMAND_SECONDS)
         try:
             host = locate(machine, host)
         except NotLocated as error:
@@ -236,7 +236,7 @@ def gather_members(hosts: Collection[InventoryHost], secrets: Secrets) -> dict[s
 def _plugin_files(machine: Host, mysql: ServerFacts) -> frozenset[str] | None:
     """Return the names in mysqld's plugin_dir, None if they cannot be listed."""
     try:
-        listed = machine.run(["ls", "--", mysql.variables["plugin_dir"]], timeout=ANSWER_SECONDS, check=False)
+        listed = machine.run(["ls", "--", mysql.variables["plugin_dir"]], timeout=COMMAND_SECONDS, check=False)
     except HostError:
         return None
     return None if listed.status else frozenset(listed.stdout.decode(errors="replace").splitlines())
@@ -263,7 +263,7 @@ def _try_runtime(host: InventoryHost, machine: Host, found: HostFacts) -> None:
 
 def _read_services(host: InventoryHost, found: HostFacts) -> None:
     try:
-        found.controller_active = services_of(host).is_active(Unit.CONTROLLER, timeout=ANSWER_SECONDS)
+        found.controller_active = services_of(host).is_active(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
     except HostError as error:
         found.services_error, found.hint = error_text(error, host), error.hint
         return

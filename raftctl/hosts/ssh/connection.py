@@ -18,8 +18,9 @@ from raftctl.hosts.ssh.identities import identities
 from raftctl.hosts.ssh.known_hosts import KnownHost
 from raftctl.hosts.ssh.route import Route, resolve, written_hops
 from raftctl.inventory.model import SSHAccess, join_address
+from raftctl.waiting import ANSWER_SECONDS
 
-CONNECT_SECONDS = 10.0  # applies separately to TCP connect, SSH banner, authentication and opening a channel
+CONNECT_SECONDS = 10.0  # for TCP, which the kernel answers even on a slow host
 KEEPALIVE_SECONDS = 15
 DEAD_MILLISECONDS = 30_000  # the connection ends if sent data is unacknowledged for this long
 SESSIONS_MAX = 5  # sshd usually allows 10 (MaxSessions); the rest is for `dial_program`
@@ -70,11 +71,12 @@ class SSHConnections:
         route = resolve(access)
         known = KnownHost(access.host, route)
         transport = paramiko.Transport(self._stream(access, route, towards))
-        transport.banner_timeout = transport.auth_timeout = transport.channel_timeout = CONNECT_SECONDS
+        transport.banner_timeout = transport.handshake_timeout = ANSWER_SECONDS
+        transport.auth_timeout = transport.channel_timeout = ANSWER_SECONDS
         try:
             security = transport.get_security_options()
             security.key_types = known.preferred(security.key_types)
-            transport.start_client(timeout=2 * CONNECT_SECONDS)
+            transport.start_client(timeout=2 * ANSWER_SECONDS)
             known.verify(transport.get_remote_server_key())
             _log_in(transport, access, route)
         except (HostError, paramiko.SSHException, OSError, EOFError) as error:

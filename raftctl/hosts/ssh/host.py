@@ -91,6 +91,8 @@ class SSHHost:
         program = argv[0]
         # `timeout` kills the command and its children even if the connection is gone
         guarded = [*_ANNOUNCE, "timeout", "--signal=KILL", f"{timeout:.3f}", *argv]
+        with self._translated(f"cannot run {program}"):
+            self._connection()  # a login has its own deadlines, and takes no time from the command
         allowed = Deadline(timeout)
         result = self._exec(guarded, data=data, deadline=Deadline(timeout + _GRACE_SECONDS), what=program)
         if result.status in _KILLED and allowed.has_passed:
@@ -186,8 +188,8 @@ class SSHHost:
         return self.dial_program(python_command(self.python, script, *arguments), what=what, timeout=timeout)
 
     def dial_program(self, argv: Sequence[str], *, what: str, timeout: float) -> socket.socket:
-        deadline = Deadline(timeout)
         connection = self._connection()
+        deadline = Deadline(timeout)
         command = shlex.join([*self._prefix(connection), *argv])
         with self._translated(what):
             channel = connection.transport.open_session(timeout=deadline.left)

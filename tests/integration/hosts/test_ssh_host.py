@@ -382,6 +382,12 @@ def test_a_proxy_command_is_the_connection(server: RunningSSHD, connections: SSH
         ssh_host(failing, connections).run(["true"], timeout=30)
 
 
+def test_a_slow_login_takes_no_time_from_the_command(server: RunningSSHD, connections: SSHConnections) -> None:
+    slow = f"sh -c 'sleep 13; exec ssh -F {server.config} -p %p -W %h:%p 127.0.0.1'"
+    host = ssh_host(server.access(proxy_command=slow, become=False), connections)
+    assert host.run(["echo", "there"], timeout=10).stdout == b"there\n"
+
+
 def test_a_jump_host_that_cannot_reach_the_host(server: RunningSSHD, connections: SSHConnections) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
