@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final
+from unittest import mock
 
 from raftctl.cli.confirmation import parse_settings
+from raftctl.controller.mysqld.death_watch import SANDBOX_OLD_KERNEL
 from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.base import AnySandbox, Target
@@ -114,6 +117,12 @@ def managed(
 
 
 @contextlib.contextmanager
+def _on_old_kernel() -> Iterator[System]:
+    with mock.patch.dict(os.environ, {SANDBOX_OLD_KERNEL: "1"}), managed() as system:
+        yield system
+
+
+@contextlib.contextmanager
 def _earlier(engine: str) -> Iterator[System]:
     with tempfile.TemporaryDirectory(prefix="rc-") as parent:
         release, directory = Release(names.EARLIER, Path(parent)), f"{parent}/s"
@@ -168,6 +177,7 @@ def _apart(sandbox: AnySandbox) -> contextlib.AbstractContextManager[None]:
 
 START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]] = {
     names.RAFTCTL: managed,
+    names.OLD_KERNEL: _on_old_kernel,
     names.FROM_DISK: partial(managed, "acknowledge_from=disk"),
     names.ENGINE_GROUP: partial(managed, "engine=group"),
     names.TWO: partial(managed, nodes=2, witnesses=1),

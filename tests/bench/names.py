@@ -3,6 +3,7 @@
 from typing import Final
 
 RAFTCTL: Final = "raftctl"
+OLD_KERNEL: Final = "raftctl, Linux before 6.9"
 FROM_DISK: Final = "raftctl, disk"
 TWO: Final = "raftctl, 2 members and a witness"
 FIVE: Final = "raftctl, 5 members"
@@ -26,7 +27,7 @@ WITH_REGION: Final = "raftctl, zones and region"
 PLAIN_ZONED: Final = "plain semi-sync, zones"
 
 ALL: Final = (
-    *(RAFTCTL, FROM_DISK, TWO, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
+    *(RAFTCTL, OLD_KERNEL, FROM_DISK, TWO, FIVE, NINE, HASTY, WITH_VIP, MEDIUM, LARGE, ENGINE_GROUP),
     *(GROUP, GROUP_TUNED, PLAIN, SCRIPT, SCRIPT_FROM_DISK, SCRIPT_OF_NINE),
     *(ZONED, WITH_REGION, PLAIN_ZONED),
     *(GROUP_WITH_VIP, EARLIER, EARLIER_GROUP),

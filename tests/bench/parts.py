@@ -71,7 +71,9 @@ PARTS: Final = {
     "clusters": Part((names.FIVE,), (footprint.clusters,), is_harmless=True),
     "switchover": Part((*_ENGINES, *_GROUPS, names.SCRIPT), (outages.switchover,), is_harmless=True),
     "group-commits": Part((names.ENGINE_GROUP, *_GROUPS), (group_commits.commits,), is_harmless=True),
-    "killed": Part((*_ENGINES, *_GROUPS, names.SCRIPT, names.SCRIPT_OF_NINE, names.NINE), (outages.killed,)),
+    "killed": Part(
+        (*_ENGINES, names.OLD_KERNEL, *_GROUPS, names.SCRIPT, names.SCRIPT_OF_NINE, names.NINE), (outages.killed,)
+    ),
     "modes": Part((names.RAFTCTL, names.SCRIPT, names.FROM_DISK, names.SCRIPT_FROM_DISK), (outages.killed,)),
     "aged": Part((names.RAFTCTL, names.MEDIUM, names.LARGE), (outages.killed, footprint.idle)),
     "frozen": Part(_SILENT, (outages.frozen,)),
