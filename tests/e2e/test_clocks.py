@@ -52,6 +52,7 @@ def assert_true_lag(stage, replica, commit):
     def lag(status):
         return next(row.mysql.lag_seconds or 0.0 for row in status.members if row.name == replica)
 
+    stage.wait(lambda now: lag(now) == 0, "the controller has seen the end of an earlier lag")
     with as_root(stage, replica) as blocker:
         blocker.execute("LOCK TABLES app.t READ")
         began = time.monotonic()
