@@ -120,6 +120,16 @@ def _choices(options: argparse.Namespace) -> Choices:
     return dataclasses.replace(defaults, **{name: value for name, value in given.items() if value is not None})
 
 
+def _systems(options: argparse.Namespace) -> dict[str, list[str]]:
+    """Return the parts to measure, each with its systems."""
+    published, found = page.PUBLISHED | page.APART if options.docs else {}, {}
+    for part in options.part or (page.PUBLISHED if options.docs else parts.PARTS):
+        wanted = options.system or published.get(part, names.ALL)
+        if systems := [name for name in parts.PARTS[part].systems if name in wanted]:
+            found[part] = systems
+    return found
+
+
 def _machine() -> str:
     return f"{machine.describe()}; MySQL {'.'.join(map(str, find_or_fetch().version))}; raftctl {__version__}"
 
@@ -200,10 +210,8 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = _parser()
     options = parser.parse_args(arguments)
-    published = page.SYSTEMS.union(*(page.APART.get(part, ()) for part in options.part or ()))
-    all_parts, all_systems = (page.PUBLISHED, published) if options.docs else (parts.PARTS, names.ALL)
-    choices, systems, failed = _choices(options), set(options.system or all_systems), set()
-    chosen = [part for part in options.part or all_parts if systems & set(parts.PARTS[part].systems)]
+    choices, systems, failed = _choices(options), _systems(options), set()
+    chosen = list(systems)
     if not chosen:
         parser.error("none of these systems is in these parts")
     try:

@@ -5,14 +5,13 @@ A page has a pair of comments for each table: `<!-- NAME -->` and `<!-- end -->`
 from __future__ import annotations
 
 import re
-import statistics
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.bench import names, plots, tables
-from tests.bench.choices import SHAPES, WAYS, Choices
+from tests.bench import manual_tables, names, plots, tables
+from tests.bench.choices import CASES, WAYS, Choices
 from tests.bench.results import Results, Run, load, save
 from tests.support.drivers.programs import DRIVERS
 
@@ -23,38 +22,38 @@ SAMPLES: Final = f"{_FOLDER}/performance.json"
 PAGES: Final = (PAGE, "README.md", "README.zh-CN.md")
 
 # What `--docs` measures. It is small, so that all figures can be renewed together.
-COMPARED: Final = (names.RAFTCTL, names.GROUP_TUNED, names.GROUP)
+_ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
+COMPARED: Final = (*_ENGINES, names.GROUP_TUNED, names.GROUP)
 PUBLISHED: Final = {
     "throughput": (names.RAFTCTL, names.FROM_DISK, names.PLAIN),
-    "idle": (names.RAFTCTL,),
-    "commands": (names.RAFTCTL,),
+    "idle": _ENGINES,
+    "commands": _ENGINES,
     "switchover": COMPARED,
-    "killed": COMPARED,
+    "killed": (*COMPARED, names.OLD_KERNEL),
     "host-lost": COMPARED,
     "address": (names.WITH_VIP,),
+    "production": (names.RAFTCTL, names.SCRIPT),
 }
-SYSTEMS: Final = frozenset(system for systems in PUBLISHED.values() for system in systems)
 CHOICES: Final = Choices(
-    rounds=2, faults=3, idle_seconds=10, dead_seconds=15, seconds=4, workloads=("oltp_write_only",), disks=("local",)
+    rounds=2,
+    faults=3,
+    idle_seconds=10,
+    dead_seconds=15,
+    seconds=4,
+    workloads=("oltp_write_only",),
+    disks=("local",),
+    cases=tuple(case for case in CASES if case != "last-write"),
 )
-_UNDER_LOAD: Final = tuple(f"{fault} {shape}" for fault in ("killed", "host_lost", "switchover") for shape in SHAPES)
 # These parts take long, so each has its own run, file and table. It needs these samples, by system.
 APART: Final = {
-    "drivers": dict.fromkeys(names.WITH_DRIVERS, tuple(f"{driver} {way} lost" for driver in DRIVERS for way in WAYS)),
-    "bare-switchover": {names.RAFTCTL: ("switchover",), names.SCRIPT: ("switchover",)},
-    "new-login": {names.WITH_VIP: (f"killed {names.SEARCHING}",)},
-    "backups": {names.RAFTCTL: ("plan", "tps on", "tps off", "killed hanging")},
+    "drivers": dict.fromkeys(
+        (names.WITH_VIP, names.GROUP_WITH_VIP), tuple(f"{driver} {way} lost" for driver in DRIVERS for way in WAYS)
+    ),
+    "backups": {names.RAFTCTL: ("plan", "tps on", "tps off")},
     "verification": {names.RAFTCTL: ("tps base", "tps verification")},
     "source": {names.RAFTCTL: ("killed with", "killed without", "seconds copy", "seconds pipe")},
-    "package": {names.RAFTCTL: ("check package", "check wheel", "controller_mb package", "controller_mb wheel")},
-    "production": {
-        names.RAFTCTL: (*_UNDER_LOAD, "none_behind", "one_behind", "all_behind", "all_slow"),
-        names.SCRIPT: ("by_hand", "lead light", "lead full"),
-        names.ENGINE_GROUP: _UNDER_LOAD,
-    },
-    "busy": dict.fromkeys((names.RAFTCTL, names.ENGINE_GROUP), ("failovers",)),
     "replica-loss": {names.TWO: ("host_lost",)},
-    "slow-primary": dict.fromkeys((names.RAFTCTL, names.ENGINE_GROUP), ("ratio",)),
+    "slow-primary": dict.fromkeys(_ENGINES, ("ratio",)),
     "zones": {
         names.PLAIN_ZONED: ("commit",),
         names.ZONED: ("zone_lost",),
@@ -71,17 +70,6 @@ _OUTAGES: Final = {
     "switchover": "planned switchover",
 }
 _OUTAGE_PARTS: Final = ("killed", "frozen", "host-lost", "isolated", "switchover")
-# The READMEs' table: the titles of the systems in COMPARED, with production shape in second place, and of the parts.
-_COMPARISONS: Final = {
-    "comparison": (
-        ("raftctl", "raftctl, large and busy", "Group Replication, tuned", "Group Replication, default"),
-        {"killed": "primary's mysqld killed", "host-lost": "primary's host frozen", "switchover": "planned switchover"},
-    ),
-    "comparison-zh": (
-        ("raftctl", "大库且有负载的 raftctl", "调优的组复制", "默认的组复制"),
-        {"killed": "主库的 mysqld 被杀", "host-lost": "主库的服务器卡死", "switchover": "计划内切换"},
-    ),
-}
 
 
 class Block(NamedTuple):
@@ -153,15 +141,45 @@ BLOCKS: Final = {
     "verification": Block(("verification",), tables.verification),
     "outside-source": Block(("source",), tables.outside_source),
 }
-# The manual shows each figure once, without targets or earlier releases. So these differ from the terminal's tables.
-IN_MANUAL: Final = BLOCKS | {
-    "throughput": Block(("throughput",), tables.throughput_in_brief),
-    "drivers": Block(("drivers",), tables.drivers_in_brief),
-    "new-login": Block(("new-login",), tables.new_login_in_brief),
-    "package": Block(("package",), tables.package_in_brief),
-    "replica-loss": Block(("replica-loss",), lambda runs: tables.without(tables.replica_loss(runs), "against")),
-    "zones": Block(("zones",), tables.zones_in_brief),
-    "backups": Block(("backups",), tables.backups_in_brief),
+_OF_FAILOVERS: Final = ("killed", "host-lost", "switchover", "address", "production")
+_IN_ENGLISH: Final = partial(
+    manual_tables.comparison,
+    systems=("raftctl", "raftctl, large and busy", "Group Replication, tuned", "Group Replication, default"),
+    cases=(
+        "primary's mysqld killed",
+        "killed, on Linux before 6.9",
+        "killed, all replicas 6,000 transactions behind",
+        "primary's host frozen",
+        "planned switchover",
+    ),
+)
+_IN_CHINESE: Final = partial(
+    manual_tables.comparison,
+    systems=("raftctl", "大库且有负载的 raftctl", "调优的组复制", "默认的组复制"),
+    cases=(
+        "主库的 mysqld 被杀",
+        "被杀且 Linux 低于 6.9",
+        "被杀且所有从库落后 6000 个事务",
+        "主库的服务器卡死",
+        "计划内切换",
+    ),
+)
+IN_MANUAL: Final = {
+    "comparison": Block(_OF_FAILOVERS, _IN_ENGLISH),
+    "comparison-zh": Block(_OF_FAILOVERS, _IN_CHINESE),
+    "outages": Block(_OF_FAILOVERS, manual_tables.outages),
+    "backlog": Block(("production",), manual_tables.backlog),
+    "drivers": Block(("drivers",), manual_tables.drivers),
+    "slow-primary": BLOCKS["slow-primary"],
+    "replica-loss": Block(
+        ("replica-loss",), lambda runs: tables.without(tables.replica_loss(runs), "against", "ratio", "target")
+    ),
+    "throughput": Block(("throughput",), manual_tables.throughput),
+    "footprint": Block(("idle", "commands"), manual_tables.footprint),
+    "zones": Block(("zones",), manual_tables.zones),
+    "backup-times": Block(("backups",), manual_tables.backup_times),
+    "backup-costs": Block(("backups", "verification"), manual_tables.backup_costs),
+    "move": Block(("source",), manual_tables.move),
 }
 
 
@@ -190,26 +208,10 @@ def report(results: Results) -> str:
     return "\n\n".join(["", *found, *sources(results)])
 
 
-def _comparison(name: str, results: Results, production: Run | None) -> str:
-    systems, titles = _COMPARISONS[name]
-
-    def median(part: str, system: str) -> str:
-        (samples,) = results[part].samples.values()
-        return tables.number(statistics.median(samples[system]))
-
-    rows = []
-    for part, title in titles.items():
-        idle, *groups = (median(part, system) for system in COMPARED)
-        busy = production.of(f"{part.replace('-', '_')} production", names.RAFTCTL) if production else []
-        rows.append([title, idle, tables.number(statistics.median(busy)) if busy else "", *groups])
-    return tables.markdown(["", *systems], rows)
-
-
 def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
     """Return the pages with these results, and the plots, by their paths below `root`."""
     every = results | {part: run for name in APART for part, run in load(_samples_of(name, root)).items()}
-    texts = {name: tables.without(block(name, every, IN_MANUAL), "target", "ratio") for name in IN_MANUAL}
-    texts |= {name: _comparison(name, results, every.get("production")) for name in _COMPARISONS}
+    texts = {name: block(name, every, IN_MANUAL) for name in IN_MANUAL}
     texts["source"] = _sources_by_machine(every)
 
     def filled(found: re.Match[str]) -> str:
@@ -241,7 +243,11 @@ def publish(stored: Results, root: Path = ROOT) -> None:
     """Replace all published samples, tables and plots. Other parts and systems are left out.
 
     Raises SystemExit, before any change, unless one command has measured everything on one machine."""
-    results = {part: stored[part].without(set(stored[part].systems) - SYSTEMS) for part in PUBLISHED if part in stored}
+    results = {
+        part: stored[part].without(set(stored[part].systems) - set(systems))
+        for part, systems in PUBLISHED.items()
+        if part in stored
+    }
     missing = [
         part for part, systems in PUBLISHED.items() if part not in results or set(systems) - set(results[part].systems)
     ]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 import traceback
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from tests.bench import (
@@ -110,8 +110,12 @@ def lives(parts: Collection[str]) -> list[list[str]]:
     return [life for life in (harmless, *([part] for part in stepped if part not in harmless)) if life]
 
 
-def measure(results: Results, systems: Collection[str], choices: Choices, failed: set[str]) -> Iterator[Measured]:
-    """Measure the parts that `results` names. A part in which a cluster fails goes on, and is added to `failed`."""
+def measure(
+    results: Results, systems: Mapping[str, Collection[str]], choices: Choices, failed: set[str]
+) -> Iterator[Measured]:
+    """Measure the parts that `results` names, each on its `systems`.
+
+    A part in which a cluster fails goes on, and is added to `failed`."""
 
     def guarded(parts: Sequence[str], measured: Iterator[Measured]) -> Iterator[Measured]:
         try:
@@ -121,7 +125,7 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
             failed.update(parts)
 
     if THROUGHPUT in results:
-        chosen = [name for name in PARTS[THROUGHPUT].systems if name in systems]
+        chosen = [name for name in PARTS[THROUGHPUT].systems if name in systems[THROUGHPUT]]
         found = throughput.measure(chosen, choices, results[THROUGHPUT])
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
@@ -130,16 +134,18 @@ def measure(results: Results, systems: Collection[str], choices: Choices, failed
         if part in results:
             yield from guarded([part], ((part, names.RAFTCTL, samples) for samples in whole(choices)))
     if PRODUCTION in results:
-        yield from guarded([PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems, choices)))
+        yield from guarded(
+            [PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems[PRODUCTION], choices))
+        )
     for part, name in itertools.product(_WITH_DEFAULTS, _ENGINES):
-        if part in results and name in systems:
+        if part in results and name in systems[part]:
             yield from guarded([part], ((part, name, samples) for samples in _WITH_DEFAULTS[part](name, choices)))
     if ZONES in results:
         yield from guarded([ZONES], ((ZONES, names.WITH_REGION, samples) for samples in zones.simulated()))
     for number, life in itertools.product(range(choices.rounds), lives(results)):
-        chosen = list(dict.fromkeys(name for part in life for name in PARTS[part].systems if name in systems))
+        chosen = list(dict.fromkeys(name for part in life for name in systems[part]))
         for name in in_turn(chosen, number):
-            parts = [part for part in life if name in PARTS[part].systems]
+            parts = [part for part in life if name in systems[part]]
             yield from guarded(parts, _on_new_clusters(name, parts, choices, is_first=not number))
 
 

@@ -166,39 +166,11 @@ def drivers(runs: Sequence[Run]) -> str:
     return markdown(["", "driver", *counts, "wait (ms)", "pause (ms)", f"pause / {names.EARLIER}"], rows)
 
 
-def drivers_in_brief(runs: Sequence[Run]) -> str:
-    """Return this release alone: errors and times by driver, then the worse kinds of error of all drivers."""
-    (run,) = runs
-    setups = {
-        f"{engine}, {title}": (system, way)
-        for engine, system in (("semi-sync", names.WITH_VIP), ("group", names.GROUP_WITH_VIP))
-        for way, title in ((names.HAPROXY, "HAProxy"), (names.VIP, "VIP"))
-    }
-
-    def of(key: str, *drivers: str) -> list[list[float]]:
-        return [
-            [one for driver in drivers for one in run.of(f"{driver} {way} {key}", system)]
-            for system, way in setups.values()
-        ]
-
-    errors = ([driver.title, *map(_share_of_clients, of("errors", name))] for name, driver in DRIVERS.items())
-    times = {"pause": "no client commits for (ms)", "wait": "longest transaction (ms)"}
-    counts = {
-        "read_only": "error 1290",
-        "refused": "connections refused",
-        "in_doubt": "commits in doubt",
-        "lost": "acknowledged rows lost",
-    }
-    rows = [[title, *map(_median_and_worst_ms, of(key, *DRIVERS))] for key, title in times.items()]
-    rows += [[title, *(f"{sum(found):.0f}" for found in of(key, *DRIVERS))] for key, title in counts.items()]
-    return f"{markdown(['errors (%)', *setups], errors)}\n\n{markdown(['all drivers', *setups], rows)}"
-
-
-def _share_of_clients(errors: Sequence[float]) -> str:
+def share_of_clients(errors: Sequence[float]) -> str:
     return f"{100 * statistics.mean(errors) / CLIENTS:.1f}" if errors else ""
 
 
-def _median_and_worst_ms(seconds: Sequence[float]) -> str:
+def median_and_worst_ms(seconds: Sequence[float]) -> str:
     return f"{1000 * statistics.median(seconds):.0f} / {1000 * max(seconds):.0f}" if seconds else ""
 
 
@@ -212,9 +184,9 @@ def _driver_cells(run: Run, load: str, system: str) -> list[str]:
             codes[key.split(maxsplit=2)[2]] += round(sum(samples))
     return [
         ", ".join(f"{code}: {count}" for code, count in codes.most_common()) or "none",
-        _share_of_clients(found["errors"]),
+        share_of_clients(found["errors"]),
         *(f"{sum(found[key]):.0f}" for key in ("read_only", "refused", "in_doubt", "lost")),
-        *(_median_and_worst_ms(found[key]) for key in ("wait", "pause")),
+        *(median_and_worst_ms(found[key]) for key in ("wait", "pause")),
     ]
 
 
@@ -231,14 +203,6 @@ def new_login(runs: Sequence[Run]) -> str:
         _row(f"mysqld killed: no writes {title} for (s)", found[way], "searching", found[names.SEARCHING], "≤ 1.3")
         for way, title in _ONE_ADDRESS.items()
     )
-
-
-def new_login_in_brief(runs: Sequence[Run]) -> str:
-    """Return only ratios: the part `address` has the absolute figures."""
-    (run,) = runs
-    searching = run.of(f"killed {names.SEARCHING}", names.WITH_VIP)
-    ratios = (_ratio(_of_medians(run.of(f"killed {way}", names.WITH_VIP), searching)) for way in _ONE_ADDRESS)
-    return markdown(["mysqld killed", *_ONE_ADDRESS.values()], [["outage / that of a searching client", *ratios]])
 
 
 def against_plain(runs: Sequence[Run]) -> str:
@@ -268,18 +232,6 @@ def by_load(runs: Sequence[Run], *, figure: str) -> str:
     return markdown([*_LOAD, *systems], rows) if measured else ""
 
 
-def throughput_in_brief(runs: Sequence[Run]) -> str:
-    """Return a table for each workload and disk."""
-    (run,) = runs
-    systems = in_order(run.systems)
-    figures = {"tps": "transactions a second", "p99": "p99 latency (ms)", "lag": "replica's lag (ms)"}
-    found: dict[str, list[list[str]]] = {}
-    for figure, cell in itertools.product(figures, cells(run)):
-        row = [figures[figure], str(cell.clients), *(spread(run.of(cell.key(figure), system)) for system in systems)]
-        found.setdefault(f"`{cell.workload}`, {cell.disk} disk", []).append(row)
-    return "\n\n".join(markdown([load, "clients", *systems], rows) for load, rows in found.items())
-
-
 def settings(runs: Sequence[Run]) -> str:
     (run,) = runs
     systems = in_order(run.settings)
@@ -288,7 +240,7 @@ def settings(runs: Sequence[Run]) -> str:
     return markdown(["", *systems], rows) if systems else ""
 
 
-def backups(runs: Sequence[Run], *, with_sizes: bool = True) -> str:
+def backups(runs: Sequence[Run]) -> str:
     """Return a row for each figure that was measured, with its yardstick and its target."""
     (run,) = runs
 
@@ -300,7 +252,7 @@ def backups(runs: Sequence[Run], *, with_sizes: bool = True) -> str:
         row("the archiver and restic meanwhile (% of a core)", "archiver_cpu"),
         row("mysqld killed, repository hangs: no writes for (s)", "killed hanging", "no backups", "killed off", "1"),
     ]
-    sizes = _sizes(run) if with_sizes else []
+    sizes = sizes_of(run)
     for size in sizes:
         rows += (
             row(f"{size} GB: {title}", f"{key} {size}", against, f"{base} {size}", target)
@@ -316,26 +268,7 @@ def backups(runs: Sequence[Run], *, with_sizes: bool = True) -> str:
     return _with_targets(rows)
 
 
-def backups_in_brief(runs: Sequence[Run]) -> str:
-    """Like `backups`, but the sizes are the columns of a second table."""
-    (run,) = runs
-    titles = {
-        "base": "base backup: copying and storing (s)",
-        "base_total": "base backup with its check (s)",
-        "base_by_hand": "base backup by hand, unchecked (s)",
-        "restore_total": "whole restore (s)",
-        "replay": "of this, the replay (s)",
-        "replay_durable": "replay by mysqlbinlog, durable (s)",
-        "replay_relaxed": "replay by mysqlbinlog, relaxed (s)",
-    }
-    for program, job in itertools.product(("raftctl", "restic"), ("base", "restore")):
-        titles[f"{job}_{program}_mb"] = f"{program}'s memory in a {job.replace('base', 'backup')} (MB)"
-    sizes = _sizes(run)
-    rows = ([title, *(spread(run.of(f"{key} {gb}", names.RAFTCTL)) for gb in sizes)] for key, title in titles.items())
-    return "\n\n".join([backups(runs, with_sizes=False), markdown(["", *(f"{gb} GB" for gb in sizes)], rows)])
-
-
-def _sizes(run: Run) -> list[str]:
+def sizes_of(run: Run) -> list[str]:
     return sorted((key.split()[1] for key in run.samples if key.startswith("base ")), key=float)
 
 
@@ -394,17 +327,6 @@ def package(runs: Sequence[Run]) -> str:
     )
 
 
-def package_in_brief(runs: Sequence[Run]) -> str:
-    """Return only ratios: the parts `commands` and `idle` have the absolute figures."""
-    (run,) = runs
-
-    def ratio(key: str) -> str:
-        return _ratio(_of_medians(*(run.of(f"{key} {kind}", names.RAFTCTL) for kind in ("package", "wheel"))))
-
-    row = ["package / wheel", ratio("check"), ratio("controller_mb")]
-    return markdown(["", "time of `check`", "memory of a controller"], [row])
-
-
 def replica_loss(runs: Sequence[Run]) -> str:
     (run,) = runs
     faults = {"killed": "mysqld killed", "frozen": "mysqld frozen", "host_frozen": "host frozen", "isolated": "cut off"}
@@ -439,24 +361,6 @@ def zones(runs: Sequence[Run]) -> str:
         _row("the leader's CPU time with 30 non-voters (ms/s)", many, "with 3", few, "≤ 10"),
     )
     return _with_targets(rows)
-
-
-def zones_in_brief(runs: Sequence[Run]) -> str:
-    (run,) = runs
-    systems = {names.ZONED: "raftctl", names.WITH_REGION: "with a region", names.PLAIN_ZONED: names.PLAIN}
-    titles = {
-        "zone_trip": "round trip between zones (ms)",
-        "region_trip": "round trip to the region (ms)",
-        "commit": "commit (ms)",
-        "host_lost": "primary's host lost: no writes for (s)",
-        "zone_lost": "primary's zone lost (s)",
-        "leader_lost": "the same, with the Raft leader in it (s)",
-        "other_zone_lost": "other data zone lost (s)",
-        "leader_ms 3": "the leader's CPU time with 3 non-voters (ms/s)",
-        "leader_ms 30": "with 30 non-voters (ms/s)",
-    }
-    rows = ([title, *(spread(run.of(key, system)) for system in systems)] for key, title in titles.items())
-    return markdown(["", *systems.values()], rows)
 
 
 def production(runs: Sequence[Run]) -> str:

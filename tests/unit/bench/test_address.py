@@ -54,7 +54,7 @@ def test_some_steps_run_in_the_first_round_only(monkeypatch) -> None:
     part = parts.Part((names.WITH_VIP,), (lambda *_: {"each": [1]},), once=(lambda *_: {"once": [1]},))
     monkeypatch.setitem(parts.PARTS, parts.ADDRESS, part)
     monkeypatch.setattr(parts, "START", {names.WITH_VIP: contextlib.nullcontext})
-    found = parts.measure({parts.ADDRESS: Run("", "")}, names.ALL, Choices(rounds=2), set())
+    found = parts.measure({parts.ADDRESS: Run("", "")}, {parts.ADDRESS: [names.WITH_VIP]}, Choices(rounds=2), set())
     assert [key for _, _, samples in found for key in samples] == ["each", "once", "each"]
 
 

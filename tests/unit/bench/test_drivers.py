@@ -7,7 +7,7 @@ import textwrap
 
 import pytest
 
-from tests.bench import drivers, names, page, tables
+from tests.bench import drivers, manual_tables, names, page, tables
 from tests.bench.results import Run
 from tests.support.drivers.programs import DRIVERS
 from tests.support.drivers.run import Attempt
@@ -61,5 +61,5 @@ def test_the_manual_adds_the_drivers_of_this_release_up() -> None:
     found = drivers.figures(ATTEMPTS, SPANS) | {"lost": [7]}
     for system in (names.WITH_VIP, names.EARLIER):
         run.add(system, {f"{driver} vip {key}": samples for driver in DRIVERS for key, samples in found.items()})
-    rows = [row for table in tables.drivers_in_brief([run]).split("\n\n") for row in table.splitlines()[2:]]
+    rows = manual_tables.drivers([run]).splitlines()[2:]
     assert [row.split(" | ")[2] for row in rows] == [*["12.5"] * 5, "2500 / 3000", "2500 / 4000", "10", "5", "5", "35"]

@@ -74,7 +74,7 @@ def test_bare_sql_gets_a_cluster_for_each_fault_and_a_failure_stops_nobody_else(
     monkeypatch.setattr(parts, "START", {name: lambda name=name: contextlib.nullcontext(name) for name in names.ALL})
     failed: set[str] = set()
     chosen = (names.RAFTCTL, names.SCRIPT, names.FROM_DISK)
-    found = parts.measure({"modes": Run("", "")}, chosen, Choices(rounds=2, faults=2), failed)
+    found = parts.measure({"modes": Run("", "")}, {"modes": chosen}, Choices(rounds=2, faults=2), failed)
     assert [system for _, system, _ in found] == [names.RAFTCTL, *[names.SCRIPT] * 4, names.RAFTCTL]
     assert failed == {"modes"}
 

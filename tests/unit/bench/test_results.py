@@ -11,7 +11,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.bench import machine, names, page, plots, tables
+from tests.bench import machine, manual_tables, names, page, plots, tables
 from tests.bench.__main__ import main
 from tests.bench.clusters import START
 from tests.bench.parts import PARTS
@@ -105,7 +105,7 @@ def test_a_run_for_the_docs_rewrites_every_page(project: Path, monkeypatch: pyte
 
     def measure(runs, systems, *_):
         for part in runs:
-            for system in systems & set(PARTS[part].systems):
+            for system in systems[part]:
                 yield part, system, {key: canned[part].of(key, system) for key in canned[part].samples}
 
     monkeypatch.setattr("tests.bench.parts.measure", measure)
@@ -161,7 +161,7 @@ def test_zones_are_published_only_with_all_systems(project: Path, monkeypatch: p
     save(project / "bench.json", {"zones": zones()})
     monkeypatch.setattr(page, "publish_apart", partial(page.publish_apart, root=project))
     main(["--docs", "--part", "zones", "--rounds", "0", "--json", str(project / "bench.json")])
-    assert tables.zones_in_brief([zones()]) in (project / page.PAGE).read_text()
+    assert manual_tables.zones([zones()]) in (project / page.PAGE).read_text()
 
 
 def test_other_parts_and_candidates_are_not_published(project: Path) -> None:
