@@ -300,15 +300,22 @@ class ServerChange:
         if self.is_copy:
             return
         closed = self._persisted_read_only()
+        if not self._may_have_new_plugins:  # the files must name the plugins that mysqld has
+            self._restore_dbas_files(keep_include=bool(closed))
         lines = "".join(f"{name} = {self.before.persisted[name]}\n" for name in closed)
         kept = f"# Left by raftctl, which could not repeat SET PERSIST.\n[mysqld]\n{lines}".encode()
         for file in self._written:
             if file.path == self.plan.option_file:
                 replace_file(reach(self.host), file.path, (file.old or b"") + kept if closed else file.old)
-            elif not self._may_have_new_plugins:  # the files must name the plugins that mysqld has
-                include, old = include_lines(self.plan.option_file), file.old or b""
-                needs_include = closed and include in file.new and include not in old
-                replace_file(reach(self.host), file.path, old + include if needs_include else file.old)
+
+    def _restore_dbas_files(self, *, keep_include: bool) -> None:
+        """Call this before raftctl's file is removed, so that no `!include` names a missing file."""
+        include = include_lines(self.plan.option_file)
+        for file in self._written:
+            if file.path != self.plan.option_file:
+                old = file.old or b""
+                was_added = include in file.new and include not in old
+                replace_file(reach(self.host), file.path, old + include if keep_include and was_added else file.old)
 
     def steps_by_hand(self, primary: str) -> list[str]:
         """Return what the DBA must do on a replica that did not answer during the undo."""

@@ -38,6 +38,7 @@ class Server(ServerChange):
         )
         server = SimpleNamespace(host=SimpleNamespace(name=name), state=before)
         plan = SimpleNamespace(server=server, replaces_plugins=plugins == OLD, plugins=NEW, changes=(), unpersist=())
+        plan.option_file = "own"
         super().__init__(plan, None, print)
         self._is_touched, self.is_switched = True, not is_replica
         self.values, self.receives, self.executed = {"read_only": "ON"}, is_replica, gtids(executed)
@@ -141,13 +142,14 @@ def test_a_replica_that_stays_down_will_start_read_only_with_its_own_plugins(mon
     monkeypatch.setattr(undo, "ANSWER_SECONDS", 0.0)
     monkeypatch.setattr(server_change, "replace_file", lambda _, path, data: files.update({path: data}))
     replica.connect, replica.before.persisted = failing(ServerGone), {"super_read_only": "ON"}
-    replica.plan.option_file, replica.plan.unpersist = "own", ("super_read_only",)
+    replica.plan.unpersist = ("super_read_only",)
     replica._written = [
         FileChange(path="own", old=None, new=b"ours"),
         FileChange(path="my", old=b"old", new=b"new" + include),
     ]
     undo.put_back([], Server("db1", is_replica=False, plugins=NEW), [replica], may_be_formed=False)
     assert (files["my"], files["own"].splitlines()[1:]) == (b"old" + include, [b"[mysqld]", b"super_read_only = ON"])
+    assert list(files) == ["my", "own"]  # an undo that is cut short leaves no !include of a missing file
 
 
 def test_semi_sync_works_again_if_the_old_plugins_cannot_be_put_back():
