@@ -103,7 +103,7 @@ class SSHConnections:
         through = msgspec.structs.replace(last, jump=written_hops(before))
         try:
             jump_host = self.get(through, towards=(*towards, access))
-            return jump_host.forward(route.address, route.port, timeout=CONNECT_SECONDS)
+            return jump_host.forward(route.address, route.port, timeout=ANSWER_SECONDS)
         except (paramiko.SSHException, EOFError) as error:
             raise HostError(
                 f"{access.host}: jump host {last.host} cannot reach {join_address(route.address, route.port)}",

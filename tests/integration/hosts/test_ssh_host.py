@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import stat
 import subprocess
@@ -386,6 +387,24 @@ def test_a_slow_login_takes_no_time_from_the_command(server: RunningSSHD, connec
     slow = f"sh -c 'sleep 13; exec ssh -F {server.config} -p %p -W %h:%p 127.0.0.1'"
     host = ssh_host(server.access(proxy_command=slow, become=False), connections)
     assert host.run(["echo", "there"], timeout=10).stdout == b"there\n"
+
+
+def test_a_slow_jump_host_is_waited_for(server: RunningSSHD, connections: SSHConnections, tmp_path: Path) -> None:
+    config = tmp_path / "config"
+    config.write_text(f"{server.config.read_text()}  HostName 127.0.0.1\n  Port {server.port}\n")
+    access = SSHAccess(host="orders-1", jump="bastion", config_file=str(config), become=False)
+    connections.get(access).transport.close()
+    (jump,) = (connection for key, connection in connections.open.items() if key != access)
+    with jump.transport.open_session() as channel:
+        channel.exec_command("echo $PPID")
+        its_sshd = int(channel.makefile().read())
+    os.kill(its_sshd, signal.SIGSTOP)
+    thaw = threading.Timer(13, os.kill, (its_sshd, signal.SIGCONT))
+    thaw.start()
+    try:
+        assert ssh_host(access, connections).run(["echo", "there"], timeout=10).stdout == b"there\n"
+    finally:
+        thaw.join()
 
 
 def test_a_jump_host_that_cannot_reach_the_host(server: RunningSSHD, connections: SSHConnections) -> None:
