@@ -96,6 +96,14 @@ def next_round(
     return Round(end, [] if has_young else rest, {one.id for one in rest})
 
 
+def left_open(
+    sessions: Sequence[ClientSession], routed: Collection[int], ended: Collection[ClientSession]
+) -> list[ClientSession]:
+    """Return the routed sessions that outlive a drain, and so may get error 1290. A reader loses only its statement."""
+    killed = {one.id for one in ended if one.writes}
+    return [one for one in sessions if one.is_client and one.id in routed and one.id not in killed]
+
+
 def named(sessions: Sequence[ClientSession]) -> str:
     more = f" and {len(sessions) - _NAMED_MAX} more" if len(sessions) > _NAMED_MAX else ""
     return ", ".join(map(str, sessions[:_NAMED_MAX])) + more

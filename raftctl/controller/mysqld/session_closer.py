@@ -106,7 +106,7 @@ class SessionCloser:
             for one in (one for one in todo.end if is_wanted()):
                 kill(conn, one.id, only_query=not one.writes)
                 ended[one.id] = one
-            if now >= until and (left := [one for one in sessions if one.is_client and one.id in routed]):
+            if now >= until and (left := clients.left_open(sessions, routed, ended.values())):
                 logger.info("the drain ends after %.1f s, and has not closed %s", now - began, clients.named(left))
             closing_since = min(closing_since, now) if todo.close else closing_since
             routed -= self._close_idle(conn, todo.close, is_wanted, after_ping=now - closing_since >= _PING_SECONDS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.clients import DRAIN_SECONDS_MAX, ClientSession, next_round, still_open
+from raftctl.cluster.clients import DRAIN_SECONDS_MAX, ClientSession, left_open, next_round, still_open
 from raftctl.cluster.state import Phase, Settings
 from raftctl.planner.reports import awaits_drain, is_outdated_primary, may_drain
 from tests.support.builders.planner_builders import a_report, a_state
@@ -42,6 +42,11 @@ def test_the_fate_of_a_session(fields, is_routed, is_late, fate):
 def test_a_young_session_may_end_by_itself():
     sessions = [ClientSession(5), ClientSession(6)]
     assert next_round(sessions, {5, 6}, last_old=5, grace=3.0, is_late=False) == ([], [], {5, 6})
+
+
+def test_a_drain_leaves_the_routed_sessions_that_it_has_not_killed():
+    idle, reader, writer, direct = (ClientSession(number, writes=number == 3) for number in (1, 2, 3, 4))
+    assert left_open([idle, reader, writer, direct], {1, 2, 3}, ended=[reader, writer]) == [idle, reader]
 
 
 def test_the_next_transaction_of_a_session_is_not_waited_for():
