@@ -23,7 +23,7 @@ from tests.support.hand_made import sandbox_sql
 from tests.support.stage import CALM, WAIT_SECONDS, start_stage
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.mysql, pytest.mark.netns]
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(1200)]
 
 NAMES = ("db1", "db2", "db3")
 UPDATES = 1800
@@ -118,11 +118,22 @@ class Scene:
     def members_with(self, kind):
         return {entry.member for entry in self.stage.history() if entry.index > self._since and entry.kind == kind}
 
+    def wait_for_appliers(self, condition, what):
+        """A backlog takes as long as the machine is slow. So the deadline begins anew whenever one has changed."""
+
+        def backlogs(status):
+            return [row.mysql and row.mysql.backlog for row in status.members]
+
+        status = self.stage.status()
+        while not condition(status):
+            before = backlogs(status)
+            status = self.stage.wait(lambda s, before=before: condition(s) or backlogs(s) != before, what, 180)
+
     def wait_applied(self):
         def is_done(status):
             return status.health == "ok" and not any(row.mysql.backlog for row in status.members)
 
-        self.stage.wait(is_done, "all backlogs are applied", 300)
+        self.wait_for_appliers(is_done, "all backlogs are applied")
 
     def verify(self, *, rebuilt=()):
         self.wait_applied()
@@ -226,7 +237,7 @@ def test_after_a_blackout_in_a_promotion_the_other_replica_takes_over(stage, sce
     with scene.relaxed_primary() as chosen:
         cut_power(stage, NAMES)
     power_on(stage, [scene.first, scene.second])
-    stage.wait(lambda s: s.primary not in (None, chosen) and s.phase == "steady", "writes without a person", 180)
+    scene.wait_for_appliers(lambda s: s.primary not in (None, chosen) and s.phase == "steady", "writes resume")
     power_on(stage, [scene.primary])
     scene.verify(rebuilt=[chosen])
 
