@@ -28,6 +28,7 @@ from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 
 LOGINS_AT_ONCE = 8
+LOGIN_SECONDS = 120  # for client and server: on a busy machine, this process can stand still for mysqld's usual 10 s
 SPARE_FILES = 1000
 SPACE_NOTICED_SECONDS = 240.0  # MySQL looks for space once a minute, for each file that it waits for
 NO_SPACE = os.strerror(errno.ENOSPC)
@@ -42,7 +43,7 @@ def used_up(stage: Stage, member: str, limit: int) -> Iterator[list[Connection]]
     """Return the clients that hold all of the member's `limit` connections."""
     with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as admin:
         usual = admin.scalar("SELECT @@GLOBAL.max_connections")
-        admin.execute(f"SET GLOBAL max_connections = {limit:d}")
+        admin.execute(f"SET GLOBAL max_connections = {limit:d}, GLOBAL connect_timeout = {LOGIN_SECONDS:d}")
     clients: list[Connection] = []
     try:
         yield _fill(stage, member, limit, clients)
@@ -55,7 +56,7 @@ def used_up(stage: Stage, member: str, limit: int) -> Iterator[list[Connection]]
 def _allow(stage: Stage, member: str, limit: int) -> bool:
     try:
         with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as admin:
-            admin.execute(f"SET GLOBAL max_connections = {limit:d}")
+            admin.execute(f"SET GLOBAL max_connections = {limit:d}, GLOBAL connect_timeout = DEFAULT")
     except MySQLError:
         return False
     return True
@@ -68,7 +69,7 @@ def _fill(stage: Stage, member: str, limit: int, clients: list[Connection]) -> l
     def connect_until_refused() -> None:
         while len(clients) <= limit:
             try:
-                clients.append(connect(endpoint, connect_timeout=30.0, timeout=30.0))
+                clients.append(connect(endpoint, connect_timeout=LOGIN_SECONDS, timeout=30.0))
             except TooManyConnections:
                 return
         raise AssertionError("max_connections does not hold")
