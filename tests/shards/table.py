@@ -66,13 +66,13 @@ SHARDS = (
     ),
     Shard(
         8,
-        "faults from a to k, layouts of hosts",
-        ("e2e/test_[a-k]*", "chaos/*", "containers/test_*layouts.py"),
+        "faults from f to k, layouts of hosts",
+        ("e2e/test_[f-k]*", "chaos/*", "containers/test_*layouts.py"),
     ),
     Shard(
         9,
-        "the other faults, packages and playbooks on container hosts",
-        ("e2e/*", "containers/test_packages_on_hosts.py", "containers/test_playbooks_on_hosts.py"),
+        "faults from l to z, packages and playbooks on container hosts",
+        ("e2e/test_[l-z]*", "containers/test_packages_on_hosts.py", "containers/test_playbooks_on_hosts.py"),
     ),
     Shard(
         10,
@@ -84,6 +84,7 @@ SHARDS = (
     Shard(12, "a virtual machine under AppArmor", ("machines/test_under_apparmor.py",), workers=1),
     Shard(13, "a virtual machine under SELinux", ("machines/test_under_selinux.py",), workers=1),
     Shard(14, "an upgrade and a MySQL group with a virtual machine", ("machines/*",), workers=1),
+    Shard(15, "the other faults", ("e2e/*",)),
 )
 
 
