@@ -166,11 +166,15 @@ class CloneWatch:
     def failed(self, now: float, *, writes_wait: bool = False, is_queued: bool = False) -> None:
         """Delay the next attempt, longer each time.
 
-        Not if writes wait and nothing was copied: the donor may only have to apply its backlog first. Nor if this
-        member `is_queued`: a donor serves one CLONE at a time, and must not stand idle after each."""
+        An attempt does not count if writes wait and nothing was copied: the donor may only have to apply its backlog
+        first. The count begins anew if this member `is_queued`: a donor serves one CLONE at a time, and must not stand
+        idle after each."""
         self._attempts = 1 if is_queued else self._attempts
-        most = RETRY_SECONDS if writes_wait and not self._sent else RETRY_SECONDS_MAX
-        self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=most)
+        if writes_wait and not self._sent:
+            self._attempts = max(self._attempts - 1, 0)
+            self.not_before = now + RETRY_SECONDS
+        else:
+            self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=RETRY_SECONDS_MAX)
 
     def postponed(self) -> None:
         """Record that this attempt has only prepared the next one, which need not wait."""

@@ -220,6 +220,32 @@ def test_a_donor_that_is_not_ready_is_asked_again_soon_while_writes_wait(tmp_pat
     assert watch.not_before == pause
 
 
+def refused_while_writes_wait(directory):
+    """Return a watch whose attempt has just begun, after its donor has refused many."""
+    watch = CloneWatch(directory)
+    for _ in range(10):
+        watch.begin(donor="db1", why="", now=0)
+        watch.failed(0, writes_wait=True)
+    watch.begin(donor="db1", why="", now=0)
+    return watch
+
+
+def test_a_donors_refusals_do_not_delay_the_clone_after_the_data_were_kept(tmp_path):
+    watch = refused_while_writes_wait(tmp_path)
+    watch.postponed()
+    assert watch.not_before == 0
+    watch.begin(donor="db1", why="", now=0)
+    watch.postponed()
+    assert watch.not_before == 2 * RETRY_SECONDS, "each of these attempts kills mysqld"
+
+
+def test_a_donors_refusals_do_not_lengthen_the_pause_after_a_failed_copy(tmp_path):
+    watch = refused_while_writes_wait(tmp_path)
+    watch.sending("")
+    watch.failed(0, writes_wait=True)
+    assert watch.not_before == RETRY_SECONDS
+
+
 @pytest.mark.parametrize(
     ("said", "pause"),
     [
