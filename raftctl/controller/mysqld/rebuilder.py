@@ -19,7 +19,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from raftctl.backoff import doubled
 from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
@@ -29,6 +28,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import saved_as_unacknowledged
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
+from raftctl.controller.mysqld.rebuild_pauses import RebuildPauses
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
@@ -67,8 +67,6 @@ STALL_STEP_SECONDS: Final = 10  # the note counts a stall in such steps, because
 STALL_SECONDS: Final = 60.0  # limit for no progress in a stage that needs the donor: its host may be down
 STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data and syncing new data can take long
 BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
-RETRY_SECONDS: Final = 5.0  # doubles after each failed attempt
-RETRY_SECONDS_MAX: Final = 300.0
 REFUSALS_MAX: Final = 4  # so many attempts that erase nothing end a requested rebuild
 NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
 RESET_SECONDS: Final = 30.0
@@ -88,8 +86,8 @@ class Copy(enum.Enum):
 class CloneWatch:
     """The state of a CLONE into this mysqld. `running`: MySQL is copying, or is about to.
 
-    `donor` and `why` describe the last CLONE since the controller started. `not_before` is the earliest time for
-    another attempt. Times are seconds of one monotonic clock."""
+    `donor` and `why` describe the last CLONE since the controller started. Times are seconds of one monotonic
+    clock."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -97,9 +95,8 @@ class CloneWatch:
         self.donor = ""
         self.why = ""
         self.began = 0.0
-        self.not_before = 0.0
+        self.pauses = RebuildPauses()
         self.replica_epoch = 0  # see `CloneMark`
-        self._attempts = 0
         self._adopted = False  # an earlier process of the controller began the running CLONE
         self._sent = False  # before that, the transactions that only this member has are being saved
         self._progress: CloneProgress | None = None
@@ -140,8 +137,7 @@ class CloneWatch:
         if self.is_cleared:
             self._save(CloneMark(donor))
         self.running, self._sent = True, False
-        self._attempts += 1
-        self.failed(now)
+        self.pauses.began(now)
         self._progress, self._progress_at = None, now
 
     def adopt(self, progress: CloneProgress | None, now: float) -> None:
@@ -163,22 +159,12 @@ class CloneWatch:
         self._adopted = self._progress is not None
         return self._adopted
 
-    def failed(self, now: float, *, writes_wait: bool = False, is_queued: bool = False) -> None:
-        """Delay the next attempt, longer each time.
-
-        An attempt does not count if writes wait and nothing was copied: the donor may only have to apply its backlog
-        first. The count begins anew if this member `is_queued`: a donor serves one CLONE at a time, and must not stand
-        idle after each."""
-        self._attempts = 1 if is_queued else self._attempts
-        if writes_wait and not self._sent:
-            self._attempts = max(self._attempts - 1, 0)
-            self.not_before = now + RETRY_SECONDS
+    def failed(self, now: float, *, is_queued: bool = False) -> None:
+        """Delay the next attempt. `is_queued`: the donor serves another member's CLONE."""
+        if self._sent:
+            self.pauses.copy_failed(now, is_queued=is_queued)
         else:
-            self.not_before = now + doubled(RETRY_SECONDS, self._attempts - 1, most=RETRY_SECONDS_MAX)
-
-    def postponed(self) -> None:
-        """Record that this attempt has only prepared the next one, which need not wait."""
-        self.not_before = 0.0 if self._attempts == 1 else self.not_before
+            self.pauses.refused(now)
 
     def sending(self, before: str) -> None:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
@@ -186,6 +172,7 @@ class CloneWatch:
         `before`: the start time of the previous CLONE. raftctl uses it to ignore the result of that CLONE."""
         self._save(CloneMark(self.donor, before=before, replica_epoch=self.replica_epoch))
         self._sent = True
+        self.pauses.copying(self.began)
 
     def clean_copy(self, conn: Connection, *, has_sources: bool) -> None:
         """Remove the channels that came with the donor's data, or else give the copy up. Raises MySQLError.
@@ -218,10 +205,7 @@ class CloneWatch:
         """Delete the file that marks the CLONE as incomplete. Raises OSError."""
         clone_mark.remove(self._directory)
         self._mark = None
-        self.forget_attempts()
-
-    def forget_attempts(self) -> None:
-        self._attempts, self.not_before = 0, 0.0
+        self.pauses.reset()
 
     def is_futile(self, primary: str, progress: CloneProgress | None, now: float) -> str:
         """Return why the running CLONE should be ended, "" if it should continue."""
@@ -283,12 +267,13 @@ class Rebuilder:
         """Start a CLONE. Return False if a retry is not due yet, or the start cannot be recorded on disk."""
         now = self.context.clock()
         is_new = (action.donor, action.why) != (self.clone_watch.donor, self.clone_watch.why)
-        if now < self.clone_watch.not_before and not is_new:  # new requests do not wait
+        is_due = self.clone_watch.pauses.is_due(now, writes_wait=self.context.log.state.is_short_of_replicas())
+        if not is_due and not is_new:  # new requests do not wait
             return False
         try:
             self.clone_watch.begin(donor=action.donor, why=action.why, now=now)
         except OSError as error:  # without the mark on disk, an interrupted CLONE could count as complete
-            self.clone_watch.failed(now)
+            self.clone_watch.pauses.refused(now)
             self.ended(f"CLONE from {action.donor}: {error}")
             return False
         self._aborted = None
@@ -317,8 +302,7 @@ class Rebuilder:
             if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
-            writes_wait = self.context.log.state.is_short_of_replicas()
-            self.clone_watch.failed(self.context.clock(), writes_wait=writes_wait, is_queued=is_donor_busy(error))
+            self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error))
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):
@@ -450,7 +434,7 @@ class Rebuilder:
             self.keeper.withdraw()
             raise
         self.keeper.poke()
-        self.clone_watch.postponed()
+        self.clone_watch.pauses.killed(self.context.clock())
 
     async def watch(
         self, probe: ProbeResult, clone: CloneProgress | None, state: ClusterState, *, confirmed: bool
@@ -472,7 +456,7 @@ class Rebuilder:
         has_tried = self._tried_neighbour or bool(clone_watch.donor)
         if has_tried and copy is Copy.NONE and not self.running and self._replicates():
             self._tried_neighbour, self._refusals = False, 0
-            clone_watch.forget_attempts()
+            clone_watch.pauses.reset()
         why = clone_watch.is_futile(state.primary if confirmed and not clone_watch.replica_epoch else "", clone, now)
         if confirmed and clone_watch.running and 0 < clone_watch.replica_epoch != state.epoch:
             why = "the primary changes, and the donor may have writes that the next one lacks"

@@ -6,14 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.mysqld.rebuilder import (
-    RETRY_SECONDS,
-    RETRY_SECONDS_MAX,
-    STALL_SECONDS,
-    STALL_SECONDS_LOCAL,
-    CloneWatch,
-    Copy,
-)
+from raftctl.controller.mysqld.rebuild_pauses import RETRY_SECONDS, RETRY_SECONDS_MAX
+from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, STALL_SECONDS_LOCAL, CloneWatch, Copy
 from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
 from raftctl.mysql.replication.clone import CloneProgress, is_donor_busy
@@ -35,6 +29,11 @@ def begun(directory: Path) -> CloneWatch:
     rebuilding.begin(donor="db1", why="test", now=0.0)
     rebuilding.sending(EARLIER)
     return rebuilding
+
+
+def pause_of(watch, *, writes_wait=False):
+    """Return the first whole second at which another attempt is due."""
+    return next(now for now in range(1000) if watch.pauses.is_due(now, writes_wait=writes_wait))
 
 
 def test_the_mark_stays_until_mysqld_has_started_with_sound_data(tmp_path: Path) -> None:
@@ -109,16 +108,18 @@ def test_damaged_data_are_copied_again_with_growing_delays(tmp_path: Path) -> No
     rebuilding = begun(tmp_path)
     rebuilding.running = False
     assert rebuilding.state(COMPLETED, sound=False) is Copy.INCOMPLETE
-    first = rebuilding.not_before
+    first = pause_of(rebuilding)
     rebuilding.begin(donor="db1", why="again", now=first)
-    assert rebuilding.not_before - first > first
+    rebuilding.sending(THIS)
+    assert pause_of(rebuilding) - first > first
 
 
 def test_a_clone_is_still_repeated_after_days_of_failures(tmp_path: Path) -> None:
     rebuilding = CloneWatch(tmp_path)
     for _ in range(2000):
         rebuilding.begin(donor="db1", why="again", now=0.0)
-    assert rebuilding.not_before == RETRY_SECONDS_MAX
+        rebuilding.failed(0.0)
+    assert pause_of(rebuilding) == RETRY_SECONDS_MAX
 
 
 def test_a_damaged_mark_means_an_incomplete_copy(tmp_path: Path) -> None:
@@ -216,34 +217,45 @@ def test_a_donor_that_is_not_ready_is_asked_again_soon_while_writes_wait(tmp_pat
         watch.begin(donor="db1", why="", now=0)
         if has_copied:
             watch.sending("")
-        watch.failed(0, writes_wait=writes_wait)
-    assert watch.not_before == pause
+        watch.failed(0)
+    assert pause_of(watch, writes_wait=writes_wait) == pause
 
 
-def refused_while_writes_wait(directory):
+def after_refusals(directory):
     """Return a watch whose attempt has just begun, after its donor has refused many."""
     watch = CloneWatch(directory)
     for _ in range(10):
         watch.begin(donor="db1", why="", now=0)
-        watch.failed(0, writes_wait=True)
+        watch.failed(0)
     watch.begin(donor="db1", why="", now=0)
     return watch
 
 
-def test_a_donors_refusals_do_not_delay_the_clone_after_the_data_were_kept(tmp_path):
-    watch = refused_while_writes_wait(tmp_path)
-    watch.postponed()
-    assert watch.not_before == 0
+def test_a_long_pause_after_refusals_ends_when_writes_begin_to_wait(tmp_path):
+    watch = after_refusals(tmp_path)
+    watch.failed(0)
+    assert (pause_of(watch), pause_of(watch, writes_wait=True)) == (RETRY_SECONDS_MAX, RETRY_SECONDS)
+
+
+@pytest.mark.parametrize("writes_wait", [False, True])
+def test_a_donors_refusals_do_not_delay_the_clone_after_the_data_were_kept(tmp_path, writes_wait):
+    watch = after_refusals(tmp_path)
+    watch.pauses.killed(0)
+    assert pause_of(watch, writes_wait=writes_wait) == 0
     watch.begin(donor="db1", why="", now=0)
-    watch.postponed()
-    assert watch.not_before == 2 * RETRY_SECONDS, "each of these attempts kills mysqld"
+    watch.pauses.killed(0)
+    assert pause_of(watch, writes_wait=writes_wait) == 2 * RETRY_SECONDS, "each of these attempts kills mysqld"
 
 
 def test_a_donors_refusals_do_not_lengthen_the_pause_after_a_failed_copy(tmp_path):
-    watch = refused_while_writes_wait(tmp_path)
+    watch = after_refusals(tmp_path)
     watch.sending("")
-    watch.failed(0, writes_wait=True)
-    assert watch.not_before == RETRY_SECONDS
+    watch.failed(0)
+    assert pause_of(watch) == RETRY_SECONDS
+
+
+def test_an_attempt_whose_end_is_never_reported_is_not_repeated_at_once(tmp_path):
+    assert pause_of(after_refusals(tmp_path), writes_wait=True) == RETRY_SECONDS
 
 
 @pytest.mark.parametrize(
@@ -259,4 +271,4 @@ def test_waiting_for_another_members_clone_does_not_lengthen_the_pause(tmp_path,
         watch.begin(donor="db1", why="", now=0)
         watch.sending("")
         watch.failed(0, is_queued=is_donor_busy(MySQLError(said, code=3862)))
-    assert watch.not_before == pause
+    assert pause_of(watch) == pause
