@@ -38,8 +38,9 @@ class RebuildPauses:
         """Set the pause for an attempt whose end is never reported."""
         self._not_before, self._refused_at = now + RETRY_SECONDS, math.inf
 
-    def refused(self, now: float) -> None:
-        self._refusals += 1
+    def refused(self, now: float, *, is_queued: bool = False, writes_wait: bool = False) -> None:
+        """The count begins anew with a refusal that earns only the first pause; see `is_due` and `copy_failed`."""
+        self._refusals = 1 if is_queued or writes_wait else self._refusals + 1
         self._not_before, self._refused_at = now + _pause(self._refusals), now
 
     def killed(self, now: float) -> None:

@@ -159,12 +159,12 @@ class CloneWatch:
         self._adopted = self._progress is not None
         return self._adopted
 
-    def failed(self, now: float, *, is_queued: bool = False) -> None:
+    def failed(self, now: float, *, is_queued: bool = False, writes_wait: bool = False) -> None:
         """Delay the next attempt. `is_queued`: the donor serves another member's CLONE."""
         if self._sent:
             self.pauses.copy_failed(now, is_queued=is_queued)
         else:
-            self.pauses.refused(now)
+            self.pauses.refused(now, is_queued=is_queued, writes_wait=writes_wait)
 
     def sending(self, before: str) -> None:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
@@ -302,7 +302,8 @@ class Rebuilder:
             if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
-            self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error))
+            writes_wait = self.context.log.state.is_short_of_replicas()
+            self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error), writes_wait=writes_wait)
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):

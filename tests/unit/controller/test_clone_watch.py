@@ -217,8 +217,9 @@ def test_a_donor_that_is_not_ready_is_asked_again_soon_while_writes_wait(tmp_pat
         watch.begin(donor="db1", why="", now=0)
         if has_copied:
             watch.sending("")
-        watch.failed(0)
+        watch.failed(0, writes_wait=writes_wait)
     assert pause_of(watch, writes_wait=writes_wait) == pause
+    assert pause_of(watch) == pause, "also if writes stop waiting"
 
 
 def after_refusals(directory):
@@ -265,10 +266,12 @@ def test_an_attempt_whose_end_is_never_reported_is_not_repeated_at_once(tmp_path
         ("Clone Donor Error: 1016 : Can't open file: './shop/t3634.ibd'.", RETRY_SECONDS_MAX),
     ],
 )
-def test_waiting_for_another_members_clone_does_not_lengthen_the_pause(tmp_path, said, pause):
+@pytest.mark.parametrize("is_sent", [False, True], ids=["in the check", "in the CLONE"])
+def test_waiting_for_another_members_clone_does_not_lengthen_the_pause(tmp_path, said, pause, is_sent):
     watch = CloneWatch(tmp_path)
     for _ in range(10):
         watch.begin(donor="db1", why="", now=0)
-        watch.sending("")
+        if is_sent:
+            watch.sending("")
         watch.failed(0, is_queued=is_donor_busy(MySQLError(said, code=3862)))
     assert pause_of(watch) == pause
