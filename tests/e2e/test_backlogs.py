@@ -28,6 +28,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(1200)]
 NAMES = ("db1", "db2", "db3")
 UPDATES = 1800
 DOUBLINGS = 12
+BACKLOG_SECONDS = 600  # guards against a hang: a busy machine needs over two minutes for one backlog
 DURABLE, RELAXED = "1\t1", "0\t2"
 
 
@@ -95,7 +96,11 @@ class Scene:
     def relaxed_replica(self):
         with self.backlog_on(self.first):
             wait_until(lambda: self.seen(self.first).apply_lag_seconds > 5, what="it lags", timeout=WAIT_SECONDS)
-            wait_until(lambda: not self.seen(self.second).backlog, what="the other one has had its turn", timeout=180)
+            wait_until(
+                lambda: not self.seen(self.second).backlog,
+                what="the other one has had its turn",
+                timeout=BACKLOG_SECONDS,
+            )
             assert self.fsyncs(self.first) == DURABLE, "an applier that stands still gains nothing"
         return self._applying_relaxed(self.first)
 
@@ -245,7 +250,7 @@ def test_after_a_blackout_in_a_promotion_the_other_replica_takes_over(stage, sce
 def test_a_new_primary_has_synced_its_backlog_when_it_opens(stage, scene):
     with scene.relaxed_primary() as chosen:
         seen = wait_until(
-            lambda: (s := scene.seen(chosen)).writable and s, what="it opens", timeout=180, pause_max=0.01
+            lambda: (s := scene.seen(chosen)).writable and s, what="it opens", timeout=BACKLOG_SECONDS, pause_max=0.01
         )
         cut_power(stage, [chosen])
     assert not seen.changed_settings
