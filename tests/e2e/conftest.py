@@ -9,6 +9,8 @@ import pytest
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.stage import CALM, LOW_VERSION, Stage, start_stage
 
+pytest.register_assert_rewrite("tests.support.full_server")
+
 
 @pytest.fixture(scope="module")
 def stage(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> Iterator[Stage]:
