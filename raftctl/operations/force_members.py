@@ -220,7 +220,7 @@ def _ask_mysql(cluster: ClusterInventory, host: InventoryHost, probe: SurvivorPr
     error = "its data can only be read on its host"
     if not probe.host_error:
         try:
-            with connect(own_endpoint(host, secrets), connect_timeout=ASK_SECONDS, timeout=ASK_SECONDS) as conn:
+            with connect(own_endpoint(host, secrets), connect_timeout=ANSWER_SECONDS, timeout=ASK_SECONDS) as conn:
                 seen = msgspec.structs.replace(observe(conn), group=profile_for(cluster.engine).read_group(conn))
                 seen = with_replication_options(conn, seen) if seen.channel else seen
                 return msgspec.structs.replace(probe, mysql=seen, mysql_answers=True)

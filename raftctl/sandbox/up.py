@@ -14,7 +14,7 @@ from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS
 from raftctl.bootstrap.run import TIMEOUT_SECONDS, bootstrap
 from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.dial import api_of
-from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret
+from raftctl.client.mysql_login import admin_endpoint, admin_secret
 from raftctl.errors import HostError, NoQuorumError, UsageError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
@@ -28,6 +28,7 @@ from raftctl.sandbox.layout import CLUSTER, Shape, exists, load, save
 from raftctl.sandbox.mysqld import write_private
 from raftctl.secret import Secret, derive_password
 from raftctl.status.model import ClusterStatus
+from raftctl.waiting import ANSWER_SECONDS
 
 APPLICATION: Final = "app"  # name of the user and the database
 
@@ -98,9 +99,9 @@ def create_application(cluster: ClusterInventory, *, database: str, user: str, p
     if "`" in database:
         raise UsageError(f"{database!r} cannot be the name of a database")
     api = api_of(cluster)
-    primary = api.fetch(cluster.members(), "/v1/status", CALL_SECONDS, ClusterStatus).primary
+    primary = api.fetch(cluster.members(), "/v1/status", ANSWER_SECONDS, ClusterStatus).primary
     if not primary:
         raise NoQuorumError(f"{cluster.name} has no primary", hint="see `raftctl status`")
     endpoint = admin_endpoint(cluster.host(primary), cluster.admin, admin_secret(cluster.admin))
-    with connect(endpoint, connect_timeout=CALL_SECONDS, timeout=_STATEMENT_SECONDS) as conn:
+    with connect(endpoint, connect_timeout=ANSWER_SECONDS, timeout=_STATEMENT_SECONDS) as conn:
         create_database(conn, database, user=user, password=password)
