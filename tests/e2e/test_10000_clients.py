@@ -7,7 +7,7 @@ import resource
 import pytest
 
 from raftctl.hosts.services import Unit
-from tests.support.full_server import survive_and_be_fenced
+from tests.support.full_server import check_survives_and_is_fenced
 from tests.support.stage import Stage
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
@@ -30,6 +30,6 @@ def test_ten_thousand_clients(stage: Stage) -> None:
     resource.prlimit(pid, resource.RLIMIT_NOFILE, (needed, hard))
     resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
     try:
-        survive_and_be_fenced(stage, clients)
+        check_survives_and_is_fenced(stage, clients)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))

@@ -19,7 +19,7 @@ from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.faults.own_disk import own_disk
-from tests.support.full_server import survive_and_be_fenced
+from tests.support.full_server import check_survives_and_is_fenced
 from tests.support.stage import Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -32,7 +32,7 @@ SETTINGS = ()  # the default timeouts: detection is the subject here
 
 
 def test_hundreds_of_clients(stage: Stage) -> None:
-    survive_and_be_fenced(stage, 300)
+    check_survives_and_is_fenced(stage, 300)
 
 
 def test_replicas_that_find_no_connection(stage: Stage) -> None:

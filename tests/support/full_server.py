@@ -67,7 +67,7 @@ def are_ended(clients: list[Connection]) -> bool:
     return all(not client.is_open or client.has_hung_up() for client in clients)
 
 
-def survive_and_be_fenced(stage: Stage, limit: int) -> None:
+def check_survives_and_is_fenced(stage: Stage, limit: int) -> None:
     """Use up all `limit` connections: no failover starts, and writes continue.
 
     `status` says why clients are refused. If the host is cut off, its mysqld is still fenced."""
