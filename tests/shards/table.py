@@ -84,7 +84,7 @@ SHARDS = (
     Shard(12, "a virtual machine under AppArmor", ("machines/test_under_apparmor.py",), workers=1),
     Shard(13, "a virtual machine under SELinux", ("machines/test_under_selinux.py",), workers=1),
     Shard(14, "an upgrade and a MySQL group with a virtual machine", ("machines/*",), workers=1),
-    # Beside three other clusters, the machine runs out of memory.
+    # This test needs 5 GB of memory, and has the default timeouts, so it runs alone.
     Shard(15, "ten thousand clients", ("e2e/test_10000_clients.py",), workers=1),
     Shard(16, "the other faults", ("e2e/*",)),
 )
