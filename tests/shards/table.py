@@ -56,13 +56,12 @@ SHARDS = (
         "operations, upgrades of MySQL",
         ("e2e/operations/*", "containers/test_mysql_series.py"),
     ),
+    # Earlier releases give a login 5 s and a controller 2 s, and miss that beside three busy clusters.
     Shard(
         7,
-        "integrations, zones, sources, earlier releases",
-        (
-            *("e2e/integrations/*", "e2e/zones/*", "e2e/sources/*", "compatibility/*"),
-            *("containers/test_upgrade.py", "containers/test_migration.py"),
-        ),
+        "earlier releases",
+        ("compatibility/*", "containers/test_upgrade.py", "containers/test_migration.py"),
+        workers=2,
     ),
     Shard(
         8,
@@ -86,7 +85,8 @@ SHARDS = (
     Shard(14, "an upgrade and a MySQL group with a virtual machine", ("machines/*",), workers=1),
     # This test needs 5 GB of memory, and has the default timeouts, so it runs alone.
     Shard(15, "ten thousand clients", ("e2e/test_10000_clients.py",), workers=1),
-    Shard(16, "the other faults", ("e2e/*",)),
+    Shard(16, "integrations, zones, sources", ("e2e/integrations/*", "e2e/zones/*", "e2e/sources/*")),
+    Shard(17, "the other faults", ("e2e/*",)),
 )
 
 
