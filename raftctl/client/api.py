@@ -223,18 +223,24 @@ class ApiClient:
     ) -> Answer:
         """Send one request to one member. Raises CallError.
 
-        `timeout` limits the whole call, `connect_timeout` the attempt to connect, in seconds."""
+        `timeout` limits the whole call, `connect_timeout` the attempt to connect, in seconds. A GET changes nothing,
+        so it is sent once more if the controller has closed the connection."""
         deadline = Deadline(timeout)
         place = (member.name, member.api)
+
+        def connect() -> http.client.HTTPSConnection:
+            return self._connect(member, min(connect_timeout or timeout, deadline.left))
+
         idle = self._idle.pop(place, None) if method == "GET" else None
-        if idle:
-            try:
-                return self._ask(idle, place, method, path, body, timeout, deadline)
-            except CallError:  # the controller closes idle connections: connect again
-                if deadline.has_passed:
-                    raise
-        connection = self._connect(member, min(connect_timeout or timeout, deadline.left))
-        return self._ask(connection, place, method, path, body, timeout, deadline)
+        connection = idle or connect()
+        try:
+            return self._ask(connection, place, method, path, body, timeout, deadline)
+        except CallError as error:
+            # A working controller closes idle connections, and even new ones when it loads new certificates.
+            was_closed = idle is not None or (error.sent and error.reason == HUNG_UP)
+            if method != "GET" or not was_closed or deadline.has_passed:
+                raise
+        return self._ask(connect(), place, method, path, body, timeout, deadline)
 
     def _ask(
         self,

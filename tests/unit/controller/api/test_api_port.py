@@ -15,6 +15,7 @@ from aiohttp import web
 
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_administrator, issue_node
+from raftctl.client.api import HUNG_UP, Answer, ApiClient, CallError
 from raftctl.cluster.request_bodies import PauseRequest
 from raftctl.controller.api import api_port, routes
 from raftctl.controller.api.api_port import ApiPort, serving
@@ -22,6 +23,7 @@ from raftctl.controller.api.routes import read_body
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.network import free_ports
 from tests.support.builders.api_server import AUTHORITY, NOW, OPERATOR
+from tests.support.builders.member_facts import member
 
 ASK = b"GET /primary HTTP/1.1\r\nHost: db1\r\n\r\n"
 
@@ -170,6 +172,41 @@ async def test_new_certificates_refuse_no_running_request(port: Port) -> None:
     with pytest.raises(ssl.SSLError):
         await port.connect()
     writer.transport.abort()
+
+
+async def ask_during_renewals(port: Port, method: str, path: str, renewals: int) -> tuple[Answer | CallError, int]:
+    """Let the port load its certificates between the handshake and the request of the first `renewals` connections.
+
+    Return the outcome of the call, and the number of its connections."""
+    loop, connections = asyncio.get_running_loop(), []
+    server = context(port.directory, AUTHORITY, issue_node(AUTHORITY, "db1", "127.0.0.1", now=NOW), server=True)
+
+    class Overtaken(ApiClient):
+        def _connect(self, member, timeout):
+            connections.append(connection := super()._connect(member, timeout))
+            if len(connections) <= renewals:
+                connection.request("GET", "/primary")  # its answer shows that the port has finished the handshake too
+                connection.getresponse().read()
+                asyncio.run_coroutine_threadsafe(port.opened.renew(server), loop).result(30)
+            return connection
+
+    client = Overtaken(context(port.directory, AUTHORITY, OPERATOR))
+    client.keeps = False
+    db1 = member("db1", api=f"127.0.0.1:{port.number}")
+    try:
+        return await asyncio.to_thread(client.call, db1, method, path, timeout=60), len(connections)
+    except CallError as error:
+        return error, len(connections)
+
+
+async def test_new_certificates_do_not_make_a_controller_look_silent(port: Port) -> None:
+    assert await ask_during_renewals(port, "GET", "/primary", renewals=1) == ((200, b"yes"), 2)
+
+
+@pytest.mark.parametrize(("method", "path", "expected"), [("GET", "/primary", 2), ("POST", "/pause", 1)])
+async def test_only_a_question_is_repeated_and_only_once(port: Port, method: str, path: str, expected: int) -> None:
+    error, connections = await ask_during_renewals(port, method, path, renewals=3)
+    assert (error.reason, connections) == (HUNG_UP, expected)
 
 
 def test_a_stranger_cannot_send_much_ahead() -> None:
