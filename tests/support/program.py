@@ -117,6 +117,9 @@ def _serve() -> None:
             test.sendall(b"%d\n" % pid)
             test.sendall(b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
             os._exit(0)
+    # Linux divides the processors among sessions (sched(7), "The autogroup feature"), and each mysqld and controller
+    # of a sandbox has one. In pytest's session, a command would share one part with all workers and their writers.
+    os.setsid()
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell makes background jobs, and so us, ignore it
     signal.setitimer(signal.ITIMER_REAL, request["timeout"])
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)

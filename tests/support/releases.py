@@ -32,7 +32,14 @@ class Release:
         """Run this release's command line. It may fail."""
         command = [sys.executable, "-m", "raftctl", *arguments]
         return subprocess.run(
-            command, env=self.environment, cwd=self.tree, capture_output=True, text=True, timeout=timeout, check=False
+            command,
+            env=self.environment,
+            cwd=self.tree,
+            capture_output=True,
+            text=True,
+            timeout=timeout,
+            check=False,
+            start_new_session=True,  # for a share of the processors of its own, as in tests.support.program
         )
 
     def bootstrap(self, inventory: Path) -> None:
