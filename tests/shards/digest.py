@@ -1,8 +1,8 @@
 """A digest of all that a shard's tests depend on. A result counts only while this stays the same.
 
-Every file of the project counts, with two exceptions. A Python file below tests/, and the manual's pages, pictures and
-samples, count only if the shard's tests import or name them, directly or through others. And no test depends on
-`_IRRELEVANT`."""
+Every file of the project counts, with two exceptions. A Python file below tests/, the manual's pages, pictures and
+samples, and `.ci/run`, which no shard starts, count only if the shard's tests import or name them, directly or through
+others. And no test depends on `_IRRELEVANT`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from pathlib import Path
 from tests.shards.table import Shard, files_of
 
 _IRRELEVANT = {Path("tests/durations.tsv")}  # it only orders the tests
+_CI_SCRIPT = ".ci/run"
 _FIGURES = (".json", ".svg", ".png")
 _MODULE = re.compile(r"\btests(?:\.\w+)+")
 
@@ -56,7 +57,8 @@ def _project_files(project: Path) -> set[Path]:
 
 def _counts_only_if_used(file: Path) -> bool:
     is_figure = file.parts[0] == "docs" and file.suffix in _FIGURES
-    return is_figure or file.suffix == ".md" or (file.parts[0] == "tests" and file.suffix == ".py")
+    is_test_code = file.parts[0] == "tests" and file.suffix == ".py"
+    return is_figure or is_test_code or file.suffix == ".md" or file == Path(_CI_SCRIPT)
 
 
 def _used_by(source: str, candidates: set[Path]) -> set[Path]:
@@ -79,7 +81,7 @@ def _names_at(node: ast.AST) -> Iterator[str]:
             modules = [module, *(f"{module}.{alias.name}" for alias in names)]
         case ast.Constant(value=str(text)):
             modules = _MODULE.findall(text)  # as in `python -m`
-            if text.endswith((".md", ".py", *_FIGURES)):
+            if text.endswith((".md", ".py", _CI_SCRIPT, *_FIGURES)):
                 yield text
     for module in modules:
         path = module.replace(".", "/")

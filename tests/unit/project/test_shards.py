@@ -23,6 +23,8 @@ SMALL_PROJECT = {
     ".gitignore": ".shards/\n__pycache__/\n.pytest_cache/\n",
     "raftctl/__init__.py": "",
     "raftctl/daemon.py": "import time\ndef serve():\n    time.sleep(60)\ndef unused():\n    return 1\n",
+    ".ci/run": "",
+    ".ci/shard": "",
     "docs/guide.md": "",
     "docs/other.md": "",
     "tests/durations.tsv": "",
@@ -79,6 +81,7 @@ def project(tmp_path: Path) -> Path:
 @pytest.mark.parametrize("name", SMALL_PROJECT)
 def test_a_pass_counts_until_something_changes_that_its_tests_depend_on(project: Path, name: str) -> None:
     unrelated = {"docs/other.md", "tests/durations.tsv", "tests/support/unused.py", "tests/e2e/test_other.py"}
+    unrelated.add(".ci/run")
     results.record(LOGIC, project, results.Result(digest.digest_of(LOGIC, project), 1, 1, []))
     assert results.has_passed_on_this_code(LOGIC, project)
     (project / name).write_text(SMALL_PROJECT[name] + "# changed\n")
