@@ -85,8 +85,10 @@ SHARDS = (
     Shard(14, "an upgrade and a MySQL group with a virtual machine", ("machines/*",), workers=1),
     # This test needs 5 GB of memory, and has the default timeouts, so it runs alone.
     Shard(15, "ten thousand clients", ("e2e/test_10000_clients.py",), workers=1),
-    Shard(16, "integrations, zones, sources", ("e2e/integrations/*", "e2e/zones/*", "e2e/sources/*")),
-    Shard(17, "the other faults", ("e2e/*",)),
+    # A switchover drains sessions for 4 s at most. Beside three busy clusters, a driver's transaction takes seconds.
+    Shard(16, "HAProxy, the VIP, drivers and the other integrations", ("e2e/integrations/*",), workers=2),
+    Shard(17, "zones and sources", ("e2e/zones/*", "e2e/sources/*")),
+    Shard(18, "the other faults", ("e2e/*",)),
 )
 
 

@@ -139,6 +139,7 @@ def test_mysql_ends_the_sessions_if_the_kernel_cannot(stage: Stage, tmp_path, mo
     address = Vip(parse_address(vip.address_of(stage.sandbox).replace(".100", ".101") + "/24"))
     ip(vip.space(stage.sandbox, primary), f"address add {address.address} dev eth0")
     monkeypatch.setattr(tcp_sockets, "reset", lambda _: False)
+    monkeypatch.setattr(holder, "CALL_SECONDS", vip.SECONDS)  # this holder lacks a controller's priority
     with vip.session(stage, str(address.ip)) as idle, vip.session(stage) as other:
         with inside(vip.space(stage.sandbox, primary)):
             holder.Holder(stage.own_endpoint(primary), VipFiles(tmp_path)).tend(address, Claim(linger_seconds=0))

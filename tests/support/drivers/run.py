@@ -134,7 +134,8 @@ def run_driver(driver: str, endpoint: Endpoint, database: str, *, think_ms: int 
         tempfile.TemporaryFile("w+") as log,
     ):
         streams = {"stdin": subprocess.PIPE, "stdout": appended, "stderr": log}
-        process = subprocess.Popen(DRIVERS[driver].command, cwd=directory, env=environment, process_group=0, **streams)
+        command = DRIVERS[driver].command
+        process = subprocess.Popen(command, cwd=directory, env=environment, start_new_session=True, **streams)
         load = Load(process, output, table)
         try:
             load.wait_for_all()

@@ -99,7 +99,9 @@ class HAProxy:
         old = ["-sf", str(self.processes[-1].pid)] if self.processes else []
         with self.log.open("ab") as log:
             command = [*self.command, "-db", "-f", str(self.configuration), *old]
-            self.processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
+            # A session has its own share of the processors, as a service has; see tests.support.program.
+            self.processes.append(subprocess.Popen(command, start_new_session=True, **streams))
         wait_until(self._listens, what="HAProxy listens", timeout=30)
 
     def _listens(self) -> bool:
