@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -38,6 +39,7 @@ def ask_mysql(
         try:
             if known is None:
                 endpoint = own_endpoint(inventory.host(member.name), secrets)
+                endpoint = dataclasses.replace(endpoint, login_seconds_min=0.0)  # a status keeps its own timeout
             else:
                 endpoint = _from_here(member, secrets, known)
             with connect(endpoint, connect_timeout=timeout, timeout=timeout) as connection:

@@ -60,7 +60,15 @@ def _endpoint(host: InventoryHost, user: str, password: Secret) -> Endpoint:
         dial = mysql_dialer(host)
     except HostError as error:
         dial = partial(_fail, error)  # callers expect the error at the login
-    return Endpoint(user=user, password=password, unix_socket=host.mysql_socket, unit=host.mysql_service, dial=dial)
+    # A login through SSH starts sudo and Python on the host. Code that opens a second session cannot know that.
+    return Endpoint(
+        user=user,
+        password=password,
+        unix_socket=host.mysql_socket,
+        unit=host.mysql_service,
+        dial=dial,
+        login_seconds_min=ANSWER_SECONDS if dial else 0.0,
+    )
 
 
 def _fail(error: HostError, _timeout: float) -> socket.socket:

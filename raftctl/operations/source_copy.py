@@ -41,14 +41,13 @@ from raftctl.mysql.sources.copy_snapshot import (
 from raftctl.mysql.sources.login import connect_to_source
 from raftctl.mysql.table_definitions import TableName
 from raftctl.secret import Secret
-from raftctl.waiting import Deadline, Patience, in_background
+from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience, in_background
 
 SNAPSHOT_SECONDS: Final = 60.0
 LOAD_SECONDS: Final = Patience(600.0)
 _PAUSE_SECONDS: Final = 2.0  # between two attempts to lock, so that the source's clients catch up
 _STALL_SECONDS: Final = Patience(5.0)
 _LINE_SECONDS: Final = 30.0  # between two lines of progress; a terminal shows the figures in between, too
-_LOGIN_SECONDS: Final = 10.0
 _CALL_SECONDS: Final = 100.0
 _PIPE: Final = program_source("pipe_dump")
 _AGAIN: Final = "run the command again; it starts the copy afresh"
@@ -226,7 +225,7 @@ class SourceCopy:
         return report
 
     def _source(self) -> Connection:
-        conn = connect_to_source(self._login, self._password, timeout=_LOGIN_SECONDS, host=self._machine)
+        conn = connect_to_source(self._login, self._password, timeout=ANSWER_SECONDS, host=self._machine)
         conn.timeout = _CALL_SECONDS
         return conn
 

@@ -73,6 +73,7 @@ class Endpoint:
     `password`: the password, or a function that returns it at each login.
     `tls`: required for TCP. It can check the server's certificate before the password is sent.
     `dial`: a function that opens `unix_socket` on another host, with a timeout in seconds. May raise HostError.
+    `login_seconds_min`: every login gets at least this long, whatever `connect_timeout` its caller gives.
     `admin_port`: returns the admin port on which mysqld listens now, or 0. Used when `max_connections` is reached.
     `listens`: returns whether mysqld listens on its TCP port. Used when nothing listens at `unix_socket`.
     `program`: the client name that mysqld shows for the session, for example `sessions.WATCHER`."""
@@ -88,6 +89,7 @@ class Endpoint:
     admin_port: Callable[[], int] | None = None
     listens: Callable[[], bool] = lambda: False
     program: str = ""
+    login_seconds_min: float = 0.0
 
     def __str__(self) -> str:
         return self.unix_socket or join_address(self.host, self.port)
@@ -373,6 +375,7 @@ def listener_of(endpoint: Endpoint) -> tuple[int, int, int] | None:
 
 def _connect(endpoint: Endpoint, *, connect_timeout: float, timeout: float) -> Connection:
     assert endpoint.unix_socket or endpoint.tls, f"{endpoint}: TCP needs tls"
+    connect_timeout = max(connect_timeout, endpoint.login_seconds_min)
     password = endpoint.password() if callable(endpoint.password) else endpoint.password
     session: Any = _Session(
         user=endpoint.user,
