@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 import raftctl
@@ -39,7 +41,8 @@ def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):
     # That release takes a warning of sudo for a refusal, and does not label its units.
     hosts.sh(MACHINE, f"echo 127.0.1.1 {MACHINE} >> /etc/hosts && mkdir -pZ {UNIT_DIRECTORY}")
     write_inventory(hosts)
-    Release(LAST_RELEASE, tmp_path).run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
+    last = Release(LAST_RELEASE, tmp_path, program=Path(__file__).parents[1] / "support/patient_release.py")
+    last.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
     with writing(hosts) as life:
         life.check_stage(upgrade)
 

@@ -15,10 +15,11 @@ RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
 
 
 class Release:
-    """The release `version`, unpacked below `directory`."""
+    """The release `version`, unpacked below `directory`. `program`: a Python file that starts its command line."""
 
-    def __init__(self, version: str, directory: Path) -> None:
+    def __init__(self, version: str, directory: Path, *, program: Path | None = None) -> None:
         self.version = version
+        self._program = [str(program)] if program else ["-m", "raftctl"]
         self.tree = directory / f"raftctl-{version}"
         if not self.tree.exists():
             archives.unpack(RELEASES / version / "source.tar.xz", self.tree)
@@ -30,7 +31,7 @@ class Release:
 
     def attempt(self, *arguments: str, timeout: float = 300) -> subprocess.CompletedProcess[str]:
         """Run this release's command line. It may fail."""
-        command = [sys.executable, "-m", "raftctl", *arguments]
+        command = [sys.executable, *self._program, *arguments]
         return subprocess.run(
             command,
             env=self.environment,
