@@ -106,6 +106,7 @@ def test_a_broken_rule_of_force_members_is_noticed() -> None:
     assert raised.value.check == "lost-write"
 
 
+@pytest.mark.search
 def test_the_seeds_produce_all_kinds_of_decisions() -> None:
     missing = {
         "add-member",

@@ -95,7 +95,7 @@ def _seeds() -> range:
     return range(first, last)
 
 
-@pytest.mark.parametrize("batch", [pytest.param(n, marks=[pytest.mark.search] * (n >= 5)) for n in range(BATCHES)])
+@pytest.mark.parametrize("batch", [pytest.param(n, marks=[pytest.mark.search] * (n >= 3)) for n in range(BATCHES)])
 def test_no_seed_breaks_a_rule(batch: int) -> None:
     for seed in _seeds()[batch::BATCHES]:
         try:

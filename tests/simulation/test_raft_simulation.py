@@ -20,7 +20,11 @@ def chunks() -> list[range]:
     return [range(start, min(start + SEEDS_PER_TEST, end)) for start in range(first, end, SEEDS_PER_TEST)]
 
 
-@pytest.mark.parametrize("seeds", chunks(), ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}")
+@pytest.mark.parametrize(
+    "seeds",
+    [pytest.param(seeds, marks=[pytest.mark.search] * (n >= 2)) for n, seeds in enumerate(chunks())],
+    ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}",
+)
 def test_no_seed_breaks_safety_or_liveness(seeds: range) -> None:
     for seed in seeds:
         try:
