@@ -58,6 +58,7 @@ from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, disk_stall
 BLOCKED_SECONDS = 10.0
 FOUNDING_SECONDS = 30.0  # the time limit to found a group: usually 3 s, plus the time to apply received transactions
 FOUNDING_SECONDS_MAX = 600.0
+FIRST_FOUNDING_SECONDS = 90.0  # a new cluster's founder also creates the accounts, and no other member can replace it
 SWITCHOVER_SECONDS = 30.0
 UNATTENDED_SECONDS = 10.0  # the time that the primary's controller gets to start again, once it counts as silent
 
@@ -319,6 +320,8 @@ def _does_not_go_on(state: ClusterState, view: ClusterView) -> bool:
 
 def _founding_seconds(state: ClusterState) -> float:
     """Return the time limit of this attempt to bootstrap the group. It doubles from the third attempt on."""
+    if state.epoch == 1:
+        return FIRST_FOUNDING_SECONDS
     kinds = (entry.kind for entry in reversed(state.history))
     since_it_worked = takewhile(lambda kind: kind not in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED), kinds)
     attempts = sum(kind == Event.PROMOTE for kind in since_it_worked)

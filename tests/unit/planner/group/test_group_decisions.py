@@ -77,6 +77,14 @@ def test_a_new_member_that_has_received_nothing_yet_does_not_prevent_a_founding(
     assert (command.target if isinstance(command, Promote) else None) == founder
 
 
+@pytest.mark.parametrize(("epoch", "seconds", "gives_up"), [(1, 60.0, False), (1, 91.0, True), (2, 31.0, True)])
+def test_the_first_founder_of_a_cluster_gets_more_time(epoch: int, seconds: float, gives_up: bool) -> None:
+    state = msgspec.structs.replace(STATE, phase=Phase.PROMOTING, epoch=epoch, sync_set=("db1",), locked=("db2", "db3"))
+    reports = [a_report(m, state=state, seen=OUTSIDE) for m in state.data_members]
+    view = a_view(state, reports=reports, version_seconds=seconds)
+    assert isinstance(decide(state, view).command, BeginFailover) == gives_up
+
+
 @pytest.mark.parametrize(("cause", "founder"), [(Cause.GROUP_LOST, "db1"), (Cause.PROMOTION_STUCK, "db2")])
 def test_another_member_founds_the_group_if_the_first_one_could_not(cause: Cause, founder: str) -> None:
     state = msgspec.structs.replace(LOST, failover_cause=cause.value)
