@@ -312,6 +312,8 @@ class Adoption:
             existing_setup.set_variables(connections[primary], SAFE)
             if not self.cluster.engine.traits.counts_acks:  # the replicas stop acknowledging when they join the group
                 existing_setup.set_variables(connections[primary], {existing_setup.SOURCE_SWITCH: "OFF"})
+            if self.cluster.engine.traits.needs_all_reports:
+                formation.share_first_transaction(connections[primary], [connections[one] for one in self._replicas])
             self._may_be_formed = True
             for server in self._servers.values():
                 server.is_redirected = True

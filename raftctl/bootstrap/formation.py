@@ -18,6 +18,7 @@ from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member
 from raftctl.cluster.zones import is_zoned
 from raftctl.controller.mysqld.executor import accounts_marks, login_mark
@@ -27,6 +28,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import keep_accounts, remote_users, replication_user, restricts_sessions
+from raftctl.mysql.binlog.row_changes import commit_empty
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
@@ -35,7 +37,7 @@ from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
 from raftctl.planner.fault_tolerance import tolerance_of_answers
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus, IssueCode
-from raftctl.waiting import Deadline, wait_until
+from raftctl.waiting import ANSWER_SECONDS, Deadline, wait_until
 
 _API_SECONDS: Final = 2.0
 _READ_ONLY_SECONDS: Final = 10.0
@@ -72,6 +74,19 @@ def forget_installation(endpoint: Endpoint) -> None:
     """Delete the binary logs and GTIDs left by MySQL's installation. Raises MySQLError."""
     with log_in(endpoint) as conn:
         reset_binary_logs(conn, timeout=_READ_ONLY_SECONDS)
+
+
+def share_first_transaction(primary: Connection, others: Collection[Connection]) -> None:
+    """If the read-only primary has no GTID yet, commit the same empty transaction on every server. Raises MySQLError.
+
+    A member of a MySQL group that shares no transaction with the others counts as having lost its data (rule R4).
+    Without this one, a founder that fails before the others have joined could not bootstrap the group again.
+    Close the connections afterwards."""
+    if variables.gtid_executed(primary):
+        return
+    first = GTIDSet.parse(f"{variables.read(primary, 'server_uuid')}:1")
+    for conn in (primary, *others):  # in this order, an interruption leaves no errant transaction
+        commit_empty(conn, first, seconds=ANSWER_SECONDS)
 
 
 def create_replication_accounts(host: InventoryHost, cluster: ClusterInventory, secrets: Secrets) -> None:
