@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import uuid
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Final
@@ -84,7 +85,7 @@ def share_first_transaction(primary: Connection, others: Collection[Connection])
     Close the connections afterwards."""
     if variables.gtid_executed(primary):
         return
-    first = GTIDSet.parse(f"{variables.read(primary, 'server_uuid')}:1")
+    first = GTIDSet.parse(f"{uuid.uuid4()}:1")  # no server's UUID, so one that was reset cannot produce it again
     for conn in (primary, *others):  # in this order, an interruption leaves no errant transaction
         commit_empty(conn, first, seconds=ANSWER_SECONDS)
 
