@@ -19,6 +19,8 @@ from typing import Final, TypeVar
 T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.1
+_GENTLE_FACTOR: Final = 4
+_GENTLE_SECONDS_MAX: Final = 2.0
 # A deadline that guards safety or an outage is short, and stands beside its rule. One that only guards against a hang
 # is one of these. They fit a host that is thirty times slower than usual.
 ANSWER_SECONDS: Final = 30.0  # for a sign of life: a connection, a login, one value
@@ -80,6 +82,18 @@ class Deadline:
         while not self.has_passed:
             time.sleep(every)
             yield self
+
+    def gentle_tries(self) -> Iterator[Deadline]:
+        """Like `tries`, but the longer a try takes, the longer is the pause after it.
+
+        A controller runs at a higher priority than mysqld. On a slow host, answering all the time starves mysqld."""
+        while True:
+            began = time.monotonic()
+            yield self
+            if self.has_passed:
+                return
+            took = time.monotonic() - began
+            time.sleep(min(max(POLL_SECONDS, _GENTLE_FACTOR * took), _GENTLE_SECONDS_MAX))
 
 
 def in_background(work: Callable[[], T]) -> Future[T]:

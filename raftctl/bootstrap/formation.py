@@ -229,7 +229,7 @@ def wait_until_healthy(
     After `timeout` seconds, raises RaftctlError with `what` and the remaining problems."""
     problems: list[str] = []
     catch_up = CatchUp(deadline := Deadline(timeout))
-    for _ in deadline.tries():
+    for _ in deadline.gentle_tries():
         status = read_status(api, members)
         issues = [issue for issue in status.availability_issues if (issue.code, issue.member) not in tolerated]
         # A single point of failure follows from other issues, and moves with the primary.

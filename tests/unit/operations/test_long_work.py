@@ -80,6 +80,19 @@ def test_the_wait_for_a_healthy_cluster(clock, work):
         formation.wait_until_healthy(api, f.cluster_state().members, timeout=LIMIT, progress=print)
 
 
+@pytest.mark.parametrize(("answer_seconds", "pause"), [(0.01, 0.1), (0.25, 1.0), (2.0, 2.0)])
+def test_the_wait_for_a_healthy_cluster_asks_a_slow_host_less_often(clock, answer_seconds, pause):
+    def fetch_all(*_):
+        clock.now += answer_seconds
+        return f.healthy() if pauses else behind(executed=1)
+
+    pauses = []
+    clock.sleep = pauses.append
+    api = SimpleNamespace(fetch_all=fetch_all)
+    formation.wait_until_healthy(api, f.cluster_state().members, timeout=LIMIT, progress=print)
+    assert pauses == [pause]
+
+
 @pytest.mark.parametrize("timeout", [None, 60.0])
 @pytest.mark.parametrize("work", ["shrinking backlog", "copy", "stuck copy"])
 def test_a_change_of_a_member(clock, work, timeout):
