@@ -25,6 +25,16 @@ def hosts(request, tmp_path):
         yield started
 
 
+def test_a_group_fails_over_and_is_backed_up(hosts):
+    with repository(hosts) as backup:
+        write_inventory(hosts, engine="group", backup=backup)
+        label_the_work_directory(hosts)
+        hosts.raftctl("bootstrap", "--yes")
+        with writing(hosts) as life:
+            life.check_stage(stages.power_cut_as_primary)
+            life.check_stage(stages.backup)
+
+
 def upgrade(life):
     def look():
         now, pids = life.healthy(), [life.hosts.main_pid(member, "mysql") for member in MEMBERS]
@@ -45,13 +55,3 @@ def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):
     last.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
     with writing(hosts) as life:
         life.check_stage(upgrade)
-
-
-def test_a_group_fails_over_and_is_backed_up(hosts):
-    with repository(hosts) as backup:
-        write_inventory(hosts, engine="group", backup=backup)
-        label_the_work_directory(hosts)
-        hosts.raftctl("bootstrap", "--yes")
-        with writing(hosts) as life:
-            life.check_stage(stages.power_cut_as_primary)
-            life.check_stage(stages.backup)

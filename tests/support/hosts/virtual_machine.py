@@ -11,6 +11,7 @@ from tests.support.hosts.machine_image import machine_image
 from tests.support.waiting import wait_until
 
 SECONDS = 900.0  # for a boot, or for a command
+_NICE = -10
 SECURITY = {"apparmor": "security=apparmor", "selinux": "security=selinux selinux=1 enforcing=1"}
 
 
@@ -36,7 +37,8 @@ class VirtualMachine:
             "systemd.mask=systemd-tmpfiles-clean.timer",  # it has denials of its own, 15 minutes after a boot
         ]
         command = [
-            *("setpriv", "--pdeathsig", "KILL", "qemu-system-x86_64", "-nodefaults", "-display", "none"),
+            *("setpriv", "--pdeathsig", "KILL", "nice", "-n", str(_NICE)),
+            *("qemu-system-x86_64", "-nodefaults", "-display", "none"),
             *("-accel", "tcg", "-cpu", "Nehalem", "-smp", "2", "-m", "3072", "-device", "virtio-rng-pci"),
             *("-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console"),
             *("-kernel", self._image / "kernel", "-initrd", self._image / "initrd"),
@@ -44,6 +46,14 @@ class VirtualMachine:
             *("-netdev", "tap,id=lan,script=./plug,downscript=no", "-device", "virtio-net-pci,netdev=lan,romfile="),
         ]
         self._qemu = subprocess.Popen(command, cwd=self._directory, stdin=subprocess.DEVNULL, start_new_session=True)
+        self._keep_its_cores()
+
+    def _keep_its_cores(self) -> None:
+        """A mysqld that joins a group spins while it waits for its seed, and must not take the seed's cores for that.
+
+        Where the kernel schedules each session as one group, only the group's nice value counts; see sched(7)."""
+        if (group := Path(f"/proc/{self._qemu.pid}/autogroup")).exists():
+            group.write_text(str(_NICE))
 
     def cut_power(self) -> None:
         """What the machine's kernel has not written to its disk is lost."""
