@@ -123,7 +123,16 @@ def test_a_client_that_locks_tables_on_the_target_does_not_hold_a_switchover_up(
     stage.verify(writer)
 
 
+def accepts_logins(stage: Stage, member: str) -> bool:
+    try:
+        with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0):
+            return True
+    except MySQLError:
+        return False
+
+
 def test_the_group_is_founded_again_after_a_complete_outage(stage: Stage) -> None:
+    stage.make_primary("db1")  # the fault would do so too, and thereby raise the epoch
     with stage.writing() as writer:
         epoch = stage.status().epoch or 0
         with fault(stage, "All hosts are lost"):
@@ -131,6 +140,7 @@ def test_the_group_is_founded_again_after_a_complete_outage(stage: Stage) -> Non
         founded = stage.wait(lambda s: s.phase == "steady" and (s.epoch or 0) > epoch, "another group")
         assert founded.primary
         stage.sandbox.kill(founded.primary, Target.MYSQLD)  # while the others join it: MySQL waits a minute for that
+        wait_until(lambda: accepts_logins(stage, founded.primary), what="the founder's restart", timeout=120)
         assert writer.wait_for(20, 50), stage.story()
     stage.verify(writer)
 
