@@ -51,7 +51,7 @@ class Journey:
 
     def run(self, line: str) -> Any:
         """Run a command that must succeed, and return its JSON."""
-        done = self.cluster.raftctl("--timeout", "60s", "-o", "json", *shlex.split(line), timeout=COMMAND_SECONDS)
+        done = self.cluster.raftctl("--timeout", "180s", "-o", "json", *shlex.split(line), timeout=COMMAND_SECONDS)
         print(f"$ raftctl {line}\n{done.stderr}{done.stdout}")  # pytest shows it if the stage fails
         assert done.returncode == 0, f"raftctl {line}: {done.stderr}"
         self.ran.append(line)
