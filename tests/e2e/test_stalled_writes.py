@@ -192,6 +192,34 @@ def test_a_primary_whose_commits_hang_is_critical(either):
     assert either.wait_healthy().epoch == before.epoch
 
 
+@pytest.mark.only_engine("semi-sync")
+@pytest.mark.parametrize("remedy", ["failover", "restart"])
+def test_writes_go_on_after_a_primary_has_stopped_reading_acknowledgements(either, remedy):
+    """MySQL's thread can loop for ever on a closed TLS connection. No dump thread ends then, so a lockout fails.
+
+    While the replica that is locked out stays away, no failover is safe. New clients keep coming meanwhile."""
+    primary, (first, _) = roles(either)
+    table = f"`{either.database}`.unread"
+    sql(either, primary, f"CREATE TABLE IF NOT EXISTS {table} (id SERIAL PRIMARY KEY)")
+
+    def writes_go_on(status):
+        in_background(either, primary, f"INSERT INTO {table} VALUES ()")
+        return status.primary and either.takes_a_write(status.primary)
+
+    receiver = "SELECT THREAD_OS_ID FROM performance_schema.threads WHERE NAME = 'thread/semisync/Ack_receiver'"
+    with frozen(sql(either, primary, receiver)[0][0]):
+        either.sandbox.kill(first, Target.MYSQLD, restart=False)
+        either.wait(lambda s: "action-failing" in codes(s, primary), "the lockout fails")
+        if remedy == "failover":
+            either.sandbox.start(first, Target.MYSQLD)
+        assert not either.takes_a_write(primary)
+        after = either.wait(writes_go_on, "writes go on", timeout=180)
+    assert (after.primary == primary) == (remedy == "restart"), either.story()
+    if remedy == "restart":
+        either.sandbox.start(first, Target.MYSQLD)
+    either.wait_equal(either.healthy_primary())
+
+
 def test_a_primary_whose_redo_log_is_full_is_critical_and_then_replaced(either):
     primary, _ = roles(either)
     with either.writing() as writer, full_redo_log(either, primary, primary):

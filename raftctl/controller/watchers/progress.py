@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -30,11 +31,12 @@ from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.local.memory import Circumstances, ProbeResult
-from raftctl.planner.local.stalls import Sessions, StallJudge, WriteTest
+from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.verdict import BUSY_SECONDS
 
 LOOK_SECONDS: Final = 1.0
 IDLE_LOOK_SECONDS: Final = 2.0
+_REPORTED_LOOKS: Final = 4  # within so many looks, a replica reports a transaction that it has received
 _CALL_SECONDS: Final = 2.0
 _TEST_SECONDS: Final = 3600.0  # a test that hangs is the finding, and a second one would only add a session
 _UNTESTED: Final = Violated(
@@ -59,6 +61,7 @@ class ProgressWatch(Watcher):
         self._looking = Session(self._context, dial=connect_aside)
         self._writing = Session(self._context, dial=connect_aside, timeout=_TEST_SECONDS)
         self._executed: GTIDSet | None = None
+        self._owned: deque[GTIDSet] = deque(maxlen=_REPORTED_LOOKS)  # the commits in progress at the last looks
         self._test = WriteTest()
         self._testing: asyncio.Task[None] | None = None
         self._failing_since: float | None = None
@@ -94,6 +97,7 @@ class ProgressWatch(Watcher):
         is_watched = seen is not None and self._should_move(seen)
         if seen is None or not is_watched or seen.gtid_executed != self._executed:
             self.judge, self._executed = StallJudge(), seen.gtid_executed if seen else None
+            self._owned.clear()
         else:
             with contextlib.suppress(MySQLError):  # the probe and `failure` still report what is wrong
                 sessions = await self._look(seen)
@@ -126,20 +130,25 @@ class ProgressWatch(Watcher):
         sessions, logged = await asyncio.to_thread(self._read)
         if sessions.slow or not seen.writable or self._test.hangs_since:
             await asyncio.wait([self.test_write()], timeout=LOOK_SECONDS / 4)
-        awaits_acks = bool(seen.semi_sync.wait_sessions) and not self._replicas_have_all(seen)
-        self.judge.note(sessions, self._test, self._context.clock(), logged_bytes=logged, awaits_acks=awaits_acks)
+        self._owned.append(seen.gtid_owned)
+        self.judge.note(sessions, self._test, self._context.clock(), logged_bytes=logged, acks=self._acks(seen))
         return sessions
 
-    def _replicas_have_all(self, seen: MySQLObservation) -> bool:
-        """Whether enough connected replicas have received the waiting commits. Then the wait is not their fault.
+    def _acks(self, seen: MySQLObservation) -> Acks:
+        """Judge by the commits that waited a few looks ago, because the replicas' reports lack the newest ones.
 
         If acknowledgements are lost while the binary log rotates, the rotation waits for these commits, and the empty
-        transaction that would release them waits for the rotation. Only a failover ends that."""
+        transaction that would release them waits for the rotation. And MySQL's thread that reads acknowledgements can
+        loop for ever on a closed TLS connection."""
+        if not seen.semi_sync.wait_sessions:
+            return Acks.NOT_AWAITED
         context, reports = self._context, self._context.reports()
         names = context.log.state.unlocked_acknowledgers
         others = [reports[name].observation for name in names if name in reports and context.hears(name)]
-        holders = sum(bool(one and one.semi_sync.replica_status and seen.gtid_owned <= one.holds) for one in others)
-        return bool(seen.gtid_owned) and min(holders, seen.semi_sync.clients) >= seen.semi_sync.required_acks
+        waiting = self._owned[0]
+        holders = sum(bool(one and one.semi_sync.replica_status and waiting <= one.holds) for one in others)
+        are_enough = min(holders, seen.semi_sync.clients) >= seen.semi_sync.required_acks
+        return Acks.IGNORED if waiting and are_enough else Acks.AWAITED
 
     def _read(self) -> tuple[Sessions, int]:
         conn, logged = self._looking.open(), 0

@@ -332,6 +332,7 @@ class Memory:
             authority=_authority(known),
             proofs=self.proofs.in_epoch(state.epoch),
             commits=self._state_of_commits(now),
+            commits_wait_seconds=self._commits.seconds,
             stall=known.stall,
             due=Due(
                 commit_test=known.commit_is_slow and self._since(do.FlushPendingAcks, now) >= TEST_SECONDS,

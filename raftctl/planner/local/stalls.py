@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -205,6 +206,14 @@ class WriteTest(NamedTuple):
     refusal: str = ""
 
 
+class Acks(enum.Enum):
+    """Whether a primary's commits wait for acknowledgements, and whose fault that is."""
+
+    NOT_AWAITED = "not-awaited"
+    AWAITED = "awaited"  # too few connected replicas have received these commits
+    IGNORED = "ignored"  # enough have, and mysqld still waits
+
+
 class StallJudge:
     """Judges a primary since its last transaction. `commit_is_slow`: an empty transaction should test the commit.
 
@@ -219,11 +228,12 @@ class StallJudge:
         self._logged_bytes = 0
         self._synced_by = float("-inf")
 
-    def note(self, sessions: Sessions, test: WriteTest, now: float, *, logged_bytes: int, awaits_acks: bool) -> None:
-        # Commits that wait for replicas have their own rules. A large one moves while the binary log grows.
+    def note(self, sessions: Sessions, test: WriteTest, now: float, *, logged_bytes: int, acks: Acks) -> None:
         if self._logged_bytes not in (0, logged_bytes):
             self._synced_by = synced_by(self._synced_by, logged_bytes - self._logged_bytes, now)
-        is_own_wait = not awaits_acks and now > self._synced_by
+        # Commits that wait for replicas have their own rules. A large one moves while the binary log grows.
+        # But the log also grows behind commits whose acknowledgements are ignored, and that is no progress.
+        is_own_wait = acks is Acks.IGNORED or (acks is Acks.NOT_AWAITED and now > self._synced_by)
         self._logged_bytes = logged_bytes
         self.commit_is_slow = bool(sessions.committing and not sessions.tests) and is_own_wait
         causes = _causes(sessions, test, is_own_wait=is_own_wait)

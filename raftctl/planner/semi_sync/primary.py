@@ -11,6 +11,7 @@ from raftctl.cluster.failsafe import Quorum, Terms
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import Authority, Commits, Data, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.forgetting import sync_for_good
 from raftctl.planner.semi_sync.housekeeping import (
@@ -23,6 +24,7 @@ from raftctl.planner.semi_sync.housekeeping import (
 from raftctl.planner.semi_sync.replica import INCOMPLETE
 
 APPLYING_SECONDS = 3.0  # a failover that takes longer may need the word of the previous primary
+IGNORED_ACKS_SECONDS = 2 * HANGING_SECONDS  # a failover is quicker than a restart, so it gets its chance first
 
 
 def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -42,7 +44,10 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     if context.authority is not Authority.LEASED:
         return closing if closing and not seen.writable else LocalPlan(note="waits for a lease")
     if closing and not seen.writable:
-        return msgspec.structs.replace(closing, actions=closing.actions + _opening(state, seen, context))
+        opening = _requiring_acks(state, seen, context) + _opening(state, seen, context)
+        return msgspec.structs.replace(closing, actions=closing.actions + opening)
+    if _ignores_acks(context) and state.is_failover_automatic:
+        return LocalPlan((do.Fence("commits hang although the replicas have them, and no failover has begun"),))
     if seen.donates and context.commits is Commits.STALLED and seen.semi_sync.clients < state.source_acks:
         return LocalPlan((do.Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
     # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
@@ -57,7 +62,8 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
     kept = check_accounts(state, context) if seen.writable or note else ()  # the replicas may lack their accounts
     kept += keep_next_start(seen) if seen.writable else ()
-    opening = _opening(state, seen, context) + _flush_acks(state, seen, context)
+    # The flush also tests whether commits finish (rule R18), so a lock of accounts that keeps failing must not hide it.
+    opening = _requiring_acks(state, seen, context) + _flush_acks(state, seen, context) + _opening(state, seen, context)
     is_swap = may_lower_acks(state) and set(state.locked) & set(state.acknowledgers) and state.unlocked_acknowledgers
     if is_swap and seen.writable and seen.semi_sync.wait_sessions and opening[:1] == (do.LockAccounts(state.locked),):
         # While no acknowledgement arrives, MySQL needs a second to end each dump thread.
@@ -70,6 +76,15 @@ def _count_outsiders(state: ClusterState, seen: MySQLObservation, context: Local
     acks = state.source_acks + context.outside_acks
     is_short = context.outside_acks and state.source_acks <= seen.semi_sync.waits_for < acks
     return LocalPlan((do.RaiseAcks(acks),)) if is_short else None
+
+
+def _ignores_acks(context: LocalContext) -> bool:
+    """Whether commits have long been waiting for replicas that have received them. Only a restart of mysqld ends that.
+
+    A wait for replicas that lack a commit is no stall (`StallJudge`)."""
+    stall = context.stall
+    has_hung = stall is not None and stall.where == "commit" and stall.seconds >= IGNORED_ACKS_SECONDS
+    return has_hung and context.commits_wait_seconds >= IGNORED_ACKS_SECONDS
 
 
 def _too_many_locked_out(state: ClusterState) -> bool:
@@ -121,10 +136,8 @@ def _source_is_quiet(state: ClusterState, channel: Channel) -> bool:
     return proven and previous is not None and channel.source == previous.mysql
 
 
-def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
-    """Return the actions that enable writes.
-
-    The order matters: turn semi-sync on and lock the accounts in `state.locked` before the first write."""
+def _requiring_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
+    """Return the actions that make commits durable, and turn semi-sync on. They must precede those of `_opening`."""
     waits = seen.semi_sync.waits_for
     # Turning semi-sync off can hold up the probe, and the new connection has no proofs.
     expected = state.required_acks if context.proofs.source_acks is None else context.proofs.source_acks
@@ -133,6 +146,14 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
     acks = state.source_acks + context.outside_acks
     if not waits == context.proofs.source_acks == acks:
         actions.append(do.BecomeSource(acks))
+    return tuple(actions)
+
+
+def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
+    """Return the actions that enable writes.
+
+    The order matters: lock the accounts in `state.locked` before the first write."""
+    actions: list[do.Action] = []
     if context.held_up and (not seen.writable or context.proofs.locked != state.locked):
         actions.append(do.FreeAccounts())
     actions += keep_accounts(state, context)
@@ -141,7 +162,7 @@ def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext)
     if seen.offline_mode:
         actions.append(do.DisableOfflineMode())
     if (seen.read_only or seen.super_read_only) and _may_open(state, seen):
-        actions.append(do.EnableWrites(acks))
+        actions.append(do.EnableWrites(state.source_acks + context.outside_acks))
     return tuple(actions)
 
 

@@ -8,7 +8,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.local.stalls import Sessions, StallJudge, WriteTest
+from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.sync_set import maintain
@@ -18,12 +18,12 @@ WORKS, HANGS = WriteTest(), WriteTest(hangs_since=1.0)
 SLOW, COMMITTING = Sessions(slow=3), Sessions(slow=3, committing=3, tests=1, hanging_tests=1)
 
 
-def shown(look, *, seconds=30, awaits_acks=False):
+def shown(look, *, seconds=30, acks=Acks.NOT_AWAITED):
     """Look once a second. Return when `status` first shows a stall, where, and whether it spares the primary."""
     judge = StallJudge()
     for now in range(1, seconds):
         sessions, test, logged = look(now)
-        judge.note(sessions, test, now, logged_bytes=logged, awaits_acks=awaits_acks)
+        judge.note(sessions, test, now, logged_bytes=logged, acks=acks)
         if judge.stall and judge.stall.seconds >= STALLED_SECONDS:
             return now, judge.stall.where, judge.stall.is_on_purpose
     return None
@@ -55,7 +55,11 @@ def test_only_writes_that_cannot_finish_are_a_stall(look, found):
 
 
 def test_commits_that_wait_for_replicas_are_not_the_primarys_fault():
-    assert shown(lambda _: (COMMITTING, WORKS, 7), awaits_acks=True) is None
+    assert shown(lambda _: (COMMITTING, WORKS, 7), acks=Acks.AWAITED) is None
+
+
+def test_new_commits_behind_ignored_acknowledgements_are_no_progress():
+    assert shown(lambda now: (COMMITTING, WORKS, 1000 * now), acks=Acks.IGNORED) == (5, "commit", False)
 
 
 def joining(**changes):

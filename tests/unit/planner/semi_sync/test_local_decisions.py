@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.observation import MySQLObservation, ReplicationOptions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
@@ -255,6 +255,13 @@ CASES = {
     ),
     "a replica that connects while commits wait is noticed at once": Case(
         STEADY, "db1", a_source(waiting=1), (do.FlushPendingAcks(),), a_context(commits=Commits.REPLICA_CONNECTED)
+    ),
+    "the flush comes before a lock, which fails while mysqld reads no acknowledgement": Case(
+        OUT,
+        "db1",
+        a_source(waiting=1),
+        (do.FlushPendingAcks(), do.LockAccounts(("db3",))),
+        a_context(commits=Commits.STALLED),
     ),
     "the flush comes before the slow removal of the old channel": Case(
         SERVING,
@@ -887,3 +894,23 @@ def test_a_new_primary_that_waits_for_replicas_checks_their_accounts() -> None:
     seen = a_source(clients=0, read_only=True, super_read_only=True)
     plan = decide_local(state, "db1", seen, a_context(due=Due(accounts_check=True)))
     assert [type(action) for action in plan.actions] == [do.CheckAccounts]
+
+
+@pytest.mark.parametrize(
+    ("stall", "waited", "automatic", "is_fenced"),
+    [
+        (Stall("commit", 60, ""), 60, True, True),
+        (Stall("commit", 59, ""), 600, True, False),
+        (Stall("commit", 600, ""), 600, False, False),
+        (Stall("commit", 600, ""), 1, True, False),  # it hung in an fsync, which has just ended
+        (Stall("lock", 600, ""), 600, True, False),
+        (None, 600, True, False),
+    ],
+)
+def test_a_primary_that_ignores_acknowledgements_is_restarted_at_last(stall, waited, automatic, is_fenced) -> None:
+    state = msgspec.structs.replace(
+        STEADY, settings=msgspec.structs.replace(STEADY.settings, failover_automatic=automatic)
+    )
+    context = a_context(stall=stall, commits=Commits.STALLED, commits_wait_seconds=waited)
+    plan = decide_local(state, "db1", a_source(waiting=1), context)
+    assert any(isinstance(action, do.Fence) for action in plan.actions) == is_fenced
