@@ -412,10 +412,16 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         actions.append(do.StartApplier())
     if seen.offline_mode:
         actions.append(do.DisableOfflineMode())
-    if not context.held_up:  # an account change would leave super_read_only off until the applier's statement ends
+    # While the applier is held up, an account change would leave super_read_only off until its statement ends.
+    if not (context.held_up or _is_about_to_receive(channel)):
         actions += keep_accounts(state, context)
     actions += check_accounts(state, context) + keep_next_start(seen)
     return LocalPlan(tuple(actions), note=note)
+
+
+def _is_about_to_receive(channel: Channel) -> bool:
+    """No probe runs during an action. A slow one that began now would get a working replica locked out."""
+    return channel.receiver is ReceiverState.CONNECTING and not channel.receiver_error
 
 
 def _why_never_served(state: ClusterState, me: str, channel: Channel) -> str:

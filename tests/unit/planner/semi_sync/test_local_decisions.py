@@ -601,6 +601,15 @@ CASES = {
     "accounts follow the members": Case(
         a_state(member_changes=1), "db2", a_replica(), (do.KeepAccounts(1, (("db1", ""), ("db2", ""), ("db3", ""))),)
     ),
+    "accounts wait until the leader has seen the receiver connect": Case(
+        a_state(member_changes=1), "db2", a_replica(channel=a_channel(receiver="CONNECTING")), ()
+    ),
+    "accounts do not wait for a receiver that fails to connect": Case(
+        a_state(member_changes=1),
+        "db2",
+        a_replica(channel=a_channel(receiver="CONNECTING", receiver_error="no route", receiver_error_code=2003)),
+        (do.KeepAccounts(1, (("db1", ""), ("db2", ""), ("db3", ""))),),
+    ),
     "accounts are created before any is locked": Case(
         a_state(member_changes=1, locked=("db3",)),
         "db1",
