@@ -22,7 +22,7 @@ from tests.support.faults.disk import can_be_had
 from tests.support.faults.locks import appliers_held
 from tests.support.faults.power import unavailable
 from tests.support.faults.power_cuts import Loss, cut_power, power_on
-from tests.support.faults.torn_relay_log import Tear
+from tests.support.faults.torn_relay_log import RelayLog, Tear
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -56,21 +56,29 @@ def acknowledging_from(stage: Stage, mode: str) -> tuple[str, list[str]]:
     return primary, replicas
 
 
+def unsynced_from_now(stage: Stage, replicas: Sequence[str]) -> dict[str, RelayLog]:
+    """Mark the relay logs that mysqld does not sync after each event. The controllers must be frozen."""
+    return {name: RelayLog(stage.data_directory(name)) for name in replicas if sync_relay_log(stage, name) != 1}
+
+
 @contextlib.contextmanager
-def last_writes_in_relay_logs(stage: Stage, writer: Writer, replicas: Sequence[str]) -> Iterator[None]:
-    """Have writes acknowledged that these replicas do not apply, and that their controllers do not sync."""
+def last_writes_in_relay_logs(stage: Stage, writer: Writer, replicas: Sequence[str]) -> Iterator[dict[str, RelayLog]]:
+    """Have writes acknowledged that these replicas do not apply, and that their controllers do not sync.
+
+    Yields `unsynced_after` for `cut_power`."""
     with appliers_held(stage, *replicas):
         for name in replicas:
             stage.sandbox.freeze(name, Target.WATCHDOG)  # it would start a new controller after a few seconds
             stage.sandbox.freeze(name, Target.CONTROLLER)
+        marks = unsynced_from_now(stage, replicas)
         assert writer.wait_for(LAST_WRITES, SECONDS)
-        yield
+        yield marks
 
 
 def black_out(stage: Stage, writer: Writer, replicas: Sequence[str], *tears: Tear) -> list[Loss]:
     """Cut the power of all hosts, with one tear for each replica. Returns what the replicas have lost."""
-    with last_writes_in_relay_logs(stage, writer, replicas):
-        losses = cut_power(stage, NAMES, dict(zip(replicas, tears, strict=True)))
+    with last_writes_in_relay_logs(stage, writer, replicas) as marks:
+        losses = cut_power(stage, NAMES, dict(zip(replicas, tears, strict=True)), marks)
     assert tuple(losses[name].tear for name in replicas) == tears
     return [losses[name] for name in replicas]
 
@@ -111,8 +119,8 @@ def test_a_replica_recovers_from_a_torn_relay_log_and_counts_again(stage: Stage)
     primary, replicas = acknowledging_from(stage, "memory")
     with without_clone(stage, replicas), stage.writing() as writer:
         for tear, replica in zip((Tear.HOLE, Tear.LYING_DISK), replicas, strict=True):
-            with last_writes_in_relay_logs(stage, writer, [replica]):
-                loss = cut_power(stage, [replica], {replica: tear})[replica]
+            with last_writes_in_relay_logs(stage, writer, [replica]) as marks:
+                loss = cut_power(stage, [replica], {replica: tear}, marks)[replica]
             assert (loss.tear, loss.transactions > 0) == (tear, True)
             power_on(stage, [replica])
             stage.wait_for_entries(Event.CAUGHT_UP, replica)
@@ -215,8 +223,9 @@ def test_without_its_sync_disk_would_lose_acknowledged_writes(stage: Stage) -> N
             for name in replicas:
                 with connect(stage.own_endpoint(name), connect_timeout=10.0, timeout=10.0) as conn:
                     conn.execute("SET GLOBAL sync_relay_log = %s", (UNSYNCED_EVENTS,))
+            marks = unsynced_from_now(stage, replicas)
             assert writer.wait_for(LAST_WRITES, SECONDS)
-            losses = cut_power(stage, NAMES)
+            losses = cut_power(stage, NAMES, unsynced_after=marks)
         assert have_forgotten([losses[name] for name in replicas])
         power_on(stage, replicas)
         chosen = stage.wait_new_primary(primary).primary

@@ -35,6 +35,14 @@ def test_a_part_of_the_unsynced_tail_arrives(tmp_path: Path, tear: Tear) -> None
     assert (len(torn) == len(WRITTEN), torn.endswith(TRANSACTIONS[-1])) == (tear != Tear.MID_EVENT, tear == Tear.HOLE)
 
 
+def test_what_linux_has_written_back_unasked_is_lost_too(tmp_path: Path) -> None:
+    log, file = after_cut(tmp_path, SYNCED)
+    earlier = RelayLog(tmp_path)
+    file.write_bytes(WRITTEN)
+    log.undo_writeback(earlier)
+    assert (log.lost_transactions(), file.read_bytes()) == (30, SYNCED)
+
+
 @pytest.mark.parametrize("tear", [Tear.EMPTY_FILE, Tear.MISSING_FILE])
 def test_only_the_index_knows_the_last_file(tmp_path: Path, tear: Tear) -> None:
     log, file = after_cut(tmp_path, SYNCED)

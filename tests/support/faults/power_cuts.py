@@ -21,10 +21,16 @@ class Loss(NamedTuple):
     tear: Tear
 
 
-def cut_power(stage: Stage, members: Sequence[str], tears: Mapping[str, Tear] | None = None) -> dict[str, Loss]:
+def cut_power(
+    stage: Stage,
+    members: Sequence[str],
+    tears: Mapping[str, Tear] | None = None,
+    unsynced_after: Mapping[str, RelayLog] | None = None,
+) -> dict[str, Loss]:
     """Cut the power of these members at the same moment. `power_on` or `sandbox start` starts them again.
 
     The stage needs `disks`. `tears`: how to tear the relay logs, by member. Members that are off already are left out.
+    `unsynced_after`: the relay logs at a moment after which nothing has synced them. What follows is surely lost.
 
     All processes are frozen before the first one dies: a replica that saw its primary die would sync its relay log.
     And all are dead before a disk is cut: an fsync that runs during the cut succeeds, although its data are lost."""
@@ -33,7 +39,7 @@ def cut_power(stage: Stage, members: Sequence[str], tears: Mapping[str, Tear] | 
     losses: dict[str, Loss] = {}
 
     def lose(name: str) -> None:
-        losses[name] = _lose_unsynced(stage, name, (tears or {}).get(name, Tear.NONE))
+        losses[name] = _lose_unsynced(stage, name, (tears or {}).get(name, Tear.NONE), (unsynced_after or {}).get(name))
 
     on_all(lose, running)
     return losses
@@ -43,7 +49,7 @@ def power_on(stage: Stage, members: Sequence[str]) -> None:
     on_all(lambda name: stage.sandbox.start(name, Target.HOST), members)
 
 
-def _lose_unsynced(stage: Stage, member: str, tear: Tear) -> Loss:
+def _lose_unsynced(stage: Stage, member: str, tear: Tear, unsynced_after: RelayLog | None) -> Loss:
     """The logs are copied, because they explain a failure. To sync them would commit the file system's journal."""
     disk, logs = stage.disks[member], stage.sandbox.directory / member / "log"
     relay_log = RelayLog(stage.data_directory(member))
@@ -53,6 +59,8 @@ def _lose_unsynced(stage: Stage, member: str, tear: Tear) -> Loss:
         disk.unplug()
         disk.plug_in()
         shutil.copytree(Path(aside, "log"), logs, dirs_exist_ok=True)
+    if unsynced_after is not None:
+        relay_log.undo_writeback(unsynced_after)
     loss = Loss(relay_log.lost_transactions(), relay_log.tear(tear))
     disk.sync()
     return loss

@@ -38,11 +38,19 @@ class _Event(NamedTuple):
 
 
 class RelayLog:
-    """The relay log of a mysqld that has ended, as the page cache has it. Create it before the power is cut."""
+    """The relay log of a mysqld that has ended, as the page cache has it. Create it before the power is cut.
+
+    That of a running mysqld only marks a moment, for `undo_writeback`."""
 
     def __init__(self, datadir: Path) -> None:
         self._index = datadir / INDEX
         self._written = {path: _read(path) for path in self._listed()}
+
+    def undo_writeback(self, earlier: RelayLog) -> None:
+        """Remove what has reached the disk after `earlier` without an fsync. Linux may write it back at any moment."""
+        path = next(reversed(self._written), None)
+        if path in earlier._written and path.exists():  # a rotation since then has synced the earlier file
+            path.write_bytes(_read(path)[: len(earlier._written[path])])
 
     def lost_transactions(self) -> int:
         """Return how many whole transactions the disk lacks. Call it before `tear`."""
