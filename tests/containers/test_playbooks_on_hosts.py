@@ -30,6 +30,7 @@ MEMBERS = ("db1", "db2", "db3")
 VERSION = "dpkg-query --show --showformat '${Version}' mysql-server"
 PAGE_SECONDS = 600.0  # as the page promises
 BUILD_SECONDS = 300.0
+PLAYBOOK_SECONDS = 1200.0  # beside three busy clusters, the rolling upgrade takes ten minutes
 
 # The default `python3` becomes one that says it is 3.10 and lacks what came with 3.11. The newer one stays beside it.
 MAKE_PYTHON_OLD = """set -e
@@ -72,6 +73,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory, distribution: MySQLDistr
     build_wheel(directory)
     write_program(directory / "bin" / "mysql", *distribution.client_argv)
     with container_hosts(directory, subnet="192.0.2", image=BARE_IMAGE) as hosts:
+        hosts.command_seconds = PLAYBOOK_SECONDS
         hosts.sh("db2", MAKE_PYTHON_OLD)
         ssh = directory / "ssh"
         ssh.mkdir(mode=0o700)
