@@ -16,11 +16,12 @@ from tests.support.mysql_members import start_members
 pytestmark = [pytest.mark.mysql]
 
 UNLOGGED = "SET sql_log_bin = 0"
+# restic ends a chunk at the first zeros after 512 KiB. Pages of short rows all have some, so their chunks depend on the
+# size of the files before them. A long value that looks random fills its pages, and gives every copy the same chunks.
 NOISE = (
-    """CREATE TABLE t.{} (id INT PRIMARY KEY, b BLOB)""",
-    """INSERT INTO t.{}
-WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 99)
-SELECT 100 * a.i + b.i, RANDOM_BYTES(1000) FROM n a, n b""",
+    "CREATE TABLE t.noise (id INT PRIMARY KEY, b LONGBLOB)",
+    "SET block_encryption_mode = 'aes-128-cbc'",
+    "INSERT INTO t.noise VALUES (1, AES_ENCRYPT(REPEAT('a', 16 << 20), 'key', REPEAT('a', 16)))",
 )
 
 
@@ -30,13 +31,13 @@ def one(mysqld_factory, tmp_path):
         yield made
 
 
-def count(conn):
-    return conn.scalar("SELECT COUNT(*) FROM t.noise")
+def noise(conn):
+    return conn.scalar("SELECT CRC32(b) FROM t.noise")
 
 
 def damaged_base(one):
     """Make a base backup with rows that no earlier one has, and damage only it."""
-    one.sql(*(sql.format("noise") for sql in NOISE))
+    one.sql(*NOISE)
     one.sql("FLUSH TABLES t.noise FOR EXPORT", "UNLOCK TABLES")  # so every later copy has the same pages
     one.archive()
     before, made = packs(one.directory / "repository"), one.back_up()
@@ -65,13 +66,16 @@ def test_rows_that_the_binary_log_lacks_are_noticed_with_one_copy_on_disk(one):
 
 def test_restore_takes_an_earlier_base_and_the_next_backup_repairs_the_repository(one):
     first, second = one.back_up(), damaged_base(one)
-    assert (one.restored(count), one.built.route.base.copy, len(one.built.notes)) == (10_000, first.copy, 1)
+    with one.member.root() as conn:
+        written = noise(conn)
+    assert written is not None
+    assert (one.restored(noise), one.built.route.base.copy, len(one.built.notes)) == (written, first.copy, 1)
     with pytest.raises(RepositoryError) as failed:
-        one.restored(count, base=second.copy)
+        one.restored(noise, base=second.copy)
     assert failed.value.reason == "damaged"
 
     third = one.back_up()  # restic does not store again what its index has
-    assert (one.restored(count, base=third.copy), one.verified().outcome) == (10_000, Outcome.DAMAGED)
+    assert (one.restored(noise, base=third.copy), one.verified().outcome) == (written, Outcome.DAMAGED)
     assert one.verify().outcome is Outcome.PASSED
 
 
@@ -84,7 +88,7 @@ def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_rep
         one.plan(own=first.history)
     damaged_base(one)
     with pytest.raises(RefusedError) as refused:
-        one.restored(count)
+        one.restored(noise)
     assert (refused.value.reason, first.copy[:8] in refused.value.hint) == ("rows-in-doubt", True)
 
     monkeypatch.setattr(one.repository, "repair", lambda: None)
