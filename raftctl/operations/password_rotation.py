@@ -46,7 +46,6 @@ from raftctl.waiting import Deadline, Patience, poll, retry
 
 TIMEOUT_SECONDS: Final = Patience(60.0)  # for one member to use its new passwords
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
-BUSY_SECONDS: Final = 10.0  # how long another change of accounts may be in the way
 _PAUSE_SECONDS: Final = 0.5
 _APPLY_SECONDS: Final = 2.0
 _TOLERATED: Final = frozenset(
@@ -95,13 +94,14 @@ class _PasswordRotation:
         own_files.choose_next_passwords(self._cluster.credentials)
         old, new = load_secrets(self._current), load_secrets(self._next)
         for host in self._hosts * 2:  # twice: a CLONE that ends during the first round restores old accounts
-            yield Step(partial(patiently, partial(self._add, host, old, new)))
+            yield Step(partial(patiently, partial(self._add, host, old, new), seconds=self._timeout))
         if old != new:
             save = partial(own_files.save, self._current.parent, {self._current.name: dump_secrets(new)})
             yield Step(save, f"saving the new passwords in {self._cluster.credentials}")
         yield from self._distribute(new)
         for host in self._hosts:
-            yield Step(partial(patiently, partial(self._drop, host, new)), f"{host.name}: dropping the old passwords")
+            drop = partial(patiently, partial(self._drop, host, new), seconds=self._timeout)
+            yield Step(drop, f"{host.name}: dropping the old passwords")
         self._next.unlink()
 
     def _require_reports(self) -> None:
@@ -268,9 +268,15 @@ def _require_steady(state: ClusterState) -> ClusterState:
     return state
 
 
-def patiently(change: Callable[[], None], *, seconds: float = BUSY_SECONDS) -> None:
-    """Repeat `change` while it collides with the controller's own change of accounts, as after `member remove`."""
-    retry(change, (ReadOnly, LockWaitTimeout), timeout=seconds, every=_PAUSE_SECONDS)
+def patiently(change: Callable[[], None], *, seconds: float) -> None:
+    """Repeat `change` while it collides with a backup's lock, or with the controller's own change of accounts.
+
+    A controller sets all its accounts anew after it has read new passwords, and after `member remove`."""
+    try:
+        retry(change, (ReadOnly, LockWaitTimeout), timeout=seconds, every=_PAUSE_SECONDS)
+    except ReadOnly as error:
+        error.hint = "another change of accounts was in the way: run the command again, with a longer --timeout"
+        raise
 
 
 def _can_log_in(host: InventoryHost, secrets: Secrets) -> bool:

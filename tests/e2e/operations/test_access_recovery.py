@@ -9,6 +9,7 @@ import json
 import re
 import shutil
 from collections.abc import Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -27,11 +28,13 @@ from raftctl.member_files.config import load_secrets
 from raftctl.mysql.accounts import add_passwords, remote_users
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.sandbox.base import Target
+from tests.support.backups import as_root
 from tests.support.faults.cut_command import cut_at_every_step
 from tests.support.paced_writer import PacedWriter
 from tests.support.program import run_program
 from tests.support.programs.haproxy import start_haproxy
 from tests.support.stage import LOW_VERSION, WAIT_SECONDS, Stage, connect_soon, reopened
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql]
 
@@ -40,6 +43,8 @@ HOSTS = ("db1", "db2", "db3")
 USERS = remote_users(dict.fromkeys(HOSTS, ""))
 RECOVER = ("access", "recover", "--yes")
 WRONG_PASSWORD = 1045
+GATES = "SELECT IS_USED_LOCK('raftctl write gate')"
+BACKUP_SECONDS = 20
 
 
 @pytest.fixture
@@ -133,6 +138,20 @@ def test_a_lost_directory_is_replaced_behind_haproxy(stage: Stage, tmp_path: Pat
     assert Event.RECOVER_ACCESS in {entry.kind for entry in reopened(stage).history()}
 
 
+@pytest.mark.only_engine("semi-sync")
+def test_it_waits_for_a_host_whose_accounts_cannot_be_changed_for_a_while(stage: Stage, tmp_path: Path) -> None:
+    replica = min(set(HOSTS) - {stage.healthy_primary()})
+    with undisturbed(stage), ThreadPoolExecutor(1) as thread, as_root(stage, replica) as backup:
+        backup.execute("LOCK INSTANCE FOR BACKUP")
+        old = lose(stage, tmp_path)
+        recovering = thread.submit(recover, stage.sandbox.inventory)
+        wait_until(lambda: backup.scalar(GATES), what="an attempt to change the accounts", timeout=120)
+        backup.execute("DO SLEEP(%s)", (BACKUP_SECONDS,))
+        backup.execute("UNLOCK INSTANCE")
+        assert recovering.result()["still_trust_old"] == []
+    assert_void(stage, old)
+
+
 def test_a_replica_that_was_down_is_brought_in(stage: Stage, tmp_path: Path) -> None:
     *others, away = sorted(HOSTS, key=stage.healthy_primary().__ne__)
     authority = stage.cluster.inventory.credentials / "ca.crt"
@@ -150,17 +169,20 @@ def test_a_replica_that_was_down_is_brought_in(stage: Stage, tmp_path: Path) -> 
 
 
 @pytest.mark.only_engine("semi-sync")
-def test_it_is_killed_at_each_step_after_an_interrupted_rotation(stage: Stage) -> None:
+def test_it_is_killed_at_each_step_after_an_interrupted_rotation(stage: Stage, tmp_path: Path) -> None:
     inventory = stage.cluster.inventory
     secrets = load_secrets(inventory.credentials / "secrets.json")
     begun = replace(secrets, mysql_key=new_key())
     with log_in(stage.own_endpoint(stage.healthy_primary())) as conn:
         add_passwords(conn, {user: begun.password(user) for user in (ADMIN_USER, *USERS)})
+    old = shutil.copytree(inventory.credentials, tmp_path / "old")
     with undisturbed(stage):
         (inventory.credentials / "ca.key").write_text("damaged")
         cut_at_every_step(stage.sandbox.inventory, *RECOVER)
-    old = min(inventory.credentials.parent.glob(f"{inventory.name}.old-*"))
-    assert (old / "ca.key").read_text() == "damaged"
+    # If the kill comes while the files are moved, the next run moves the rest into another directory.
+    aside = {(file.name, file.read_bytes()) for file in inventory.credentials.parent.glob(f"{inventory.name}.old-*/*")}
+    kept = {(name, (old / name).read_bytes()) for name in ("client.crt", "client.key", "secrets.json")}
+    assert {("ca.key", b"damaged"), *kept} <= aside
     assert_void(stage, old)
     for host in inventory.hosts:
         with pytest.raises(MySQLError):

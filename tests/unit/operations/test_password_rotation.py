@@ -58,6 +58,7 @@ def test_only_a_collision_with_another_change_of_accounts_is_repeated() -> None:
 
     with pytest.raises(AccessDenied):
         patiently(change, seconds=60)
-    with pytest.raises(ReadOnly):
+    with pytest.raises(ReadOnly) as collided:
         patiently(change, seconds=0)
+    assert "--timeout" in collided.value.hint
     assert not errors
