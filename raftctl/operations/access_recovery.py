@@ -35,6 +35,7 @@ from raftctl.cluster.request_bodies import RecoveredRequest, SwitchoverRequest
 from raftctl.errors import RaftctlError, RefusedError, of_member
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, load_secrets
+from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.old_logins import end_old_logins
 from raftctl.operations.access_survey import Reached, successors, survey, why_writes_would_stop, working
 from raftctl.operations.certificate_rotation import CertificateRotation, is_unfinished
@@ -42,7 +43,7 @@ from raftctl.operations.password_rotation import PasswordRecovery
 from raftctl.operations.requests import DECISION_SECONDS, PrimaryChange
 from raftctl.planner.view import UP_STATES
 from raftctl.runner.steps import Progress, Step
-from raftctl.waiting import Deadline
+from raftctl.waiting import Deadline, retry
 
 TIMEOUT_SECONDS: Final = 60.0  # for one member to use its new files, or to start mysqld
 _SETTLE_SECONDS: Final = 20.0  # a failover may just be under way
@@ -234,11 +235,14 @@ class AccessRecovery:
         replicas = {user: observed.server_uuid for user, observed in seen.items() if observed}
         cloning = [replication_user(m) for m, other in reached.items() if other.mysql_state is MySQLState.REBUILDING]
 
+        def end_logins() -> None:
+            with log_in(own_endpoint(one.host, secrets)) as conn:
+                end_old_logins(conn, replicas=replicas, cloning=cloning, local=is_idle, timeout=CALL_SECONDS)
+
         def settle() -> None:
             try:
                 self._passwords().catch_up(one.host, api, is_cloning=one.mysql_state is MySQLState.REBUILDING)
-                with log_in(own_endpoint(one.host, secrets)) as conn:
-                    end_old_logins(conn, replicas=replicas, cloning=cloning, local=is_idle, timeout=CALL_SECONDS)
+                retry(end_logins, StatementTimeout, timeout=self._timeout)
                 if self._found.state.members:  # else the replication accounts were not known
                     self._settled[name] = secrets
             except RaftctlError as error:

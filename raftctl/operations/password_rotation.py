@@ -29,14 +29,14 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER, replication_user
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.errors import RefusedError
+from raftctl.errors import MySQLError, RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, dump_secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, missing_accounts, remote_users
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, ReadOnly
+from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, ReadOnly, StatementTimeout
 from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.planner.explanation import is_applying
 from raftctl.runner.steps import Progress, Step
@@ -48,6 +48,11 @@ TIMEOUT_SECONDS: Final = Patience(60.0)  # for one member to use its new passwor
 VERSION_SECONDS: Final = 5.0  # how long to wait until a newly started watchdog reports which secrets it uses
 _PAUSE_SECONDS: Final = 0.5
 _APPLY_SECONDS: Final = 2.0
+_Errors = tuple[type[MySQLError], ...]
+_COLLISIONS: Final[_Errors] = (ReadOnly, LockWaitTimeout)
+# mysqld may still execute a statement that has timed out. Dropping the old passwords twice does no harm, but adding
+# the new ones twice would drop those in use.
+_DROP_AGAIN_AFTER: Final[_Errors] = (*_COLLISIONS, StatementTimeout)
 _TOLERATED: Final = frozenset(
     {
         IssueCode.PAUSED,
@@ -100,7 +105,7 @@ class _PasswordRotation:
             yield Step(save, f"saving the new passwords in {self._cluster.credentials}")
         yield from self._distribute(new)
         for host in self._hosts:
-            drop = partial(patiently, partial(self._drop, host, new), seconds=self._timeout)
+            drop = partial(patiently, partial(self._drop, host, new), seconds=self._timeout, after=_DROP_AGAIN_AFTER)
             yield Step(drop, f"{host.name}: dropping the old passwords")
         self._next.unlink()
 
@@ -188,7 +193,7 @@ class PasswordRecovery(_PasswordRotation):
         def problem(facts: MemberFacts) -> str:
             return "" if facts.secrets == facts.watchdog_secrets == fingerprint(data) else "it has not read them yet"
 
-        def once_applied(change: Callable[[], None]) -> None:
+        def once_applied(change: Callable[[], None], again_after: _Errors) -> None:
             """An account change gives way to an applier with a backlog, and each attempt holds that applier up."""
             deadline = Deadline(self._timeout)
 
@@ -196,14 +201,14 @@ class PasswordRecovery(_PasswordRotation):
                 wait_for_member(api, host.member, timeout=deadline.left, problem=_backlog)
                 change()
 
-            retry(attempt, (ReadOnly, LockWaitTimeout, ConnectionLost), timeout=self._timeout, every=_APPLY_SECONDS)
+            retry(attempt, (*again_after, ConnectionLost), timeout=self._timeout, every=_APPLY_SECONDS)
 
         if not _can_log_in(host, new):
-            once_applied(partial(self._add, host, new, new))
+            once_applied(partial(self._add, host, new, new), _COLLISIONS)
         if self._in_use[host.name] != new:
             reach(host).write_file(HostLayout(host.directory).secrets, data, mode=0o600)
         wait_until_used(api, host.member, "passwords", timeout=self._timeout, problem=problem)
-        once_applied(partial(self._drop, host, new))
+        once_applied(partial(self._drop, host, new), _DROP_AGAIN_AFTER)
 
     def _add(self, host: InventoryHost, old: Secrets, new: Secrets) -> None:
         if _can_log_in(host, new):
@@ -268,12 +273,12 @@ def _require_steady(state: ClusterState) -> ClusterState:
     return state
 
 
-def patiently(change: Callable[[], None], *, seconds: float) -> None:
+def patiently(change: Callable[[], None], *, seconds: float, after: _Errors = _COLLISIONS) -> None:
     """Repeat `change` while it collides with a backup's lock, or with the controller's own change of accounts.
 
     A controller sets all its accounts anew after it has read new passwords, and after `member remove`."""
     try:
-        retry(change, (ReadOnly, LockWaitTimeout), timeout=seconds, every=_PAUSE_SECONDS)
+        retry(change, after, timeout=seconds, every=_PAUSE_SECONDS)
     except ReadOnly as error:
         error.hint = "another change of accounts was in the way: run the command again, with a longer --timeout"
         raise

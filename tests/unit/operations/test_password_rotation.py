@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+from unittest import mock
+
 import msgspec
 import pytest
 
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.observation import ReceiverState
-from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
+from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly, StatementTimeout
+from raftctl.operations import password_rotation
 from raftctl.operations.password_rotation import patiently, uses_old_secrets
 from tests.support.builders.member_facts import healthy
 
@@ -62,3 +66,19 @@ def test_only_a_collision_with_another_change_of_accounts_is_repeated() -> None:
         patiently(change, seconds=0)
     assert "--timeout" in collided.value.hint
     assert not errors
+
+
+@pytest.mark.parametrize(("step", "is_repeated"), [("_add", False), ("_drop", True)])
+def test_only_dropping_is_repeated_after_a_statement_that_may_still_run(step, is_repeated, monkeypatch) -> None:
+    for name in ("api_of", "own_files", "load_secrets"):
+        monkeypatch.setattr(password_rotation, name, mock.Mock())
+    cluster = mock.MagicMock(hosts=[mock.Mock()])
+    rotation = password_rotation._PasswordRotation(cluster, print, 60, healthy()["db1"].state)
+    rotation._require_reports, rotation._distribute = lambda: None, lambda _: ()
+    rotation._add, rotation._drop = mock.Mock(), mock.Mock()
+    getattr(rotation, step).side_effect = [StatementTimeout("no answer"), None]
+
+    with contextlib.nullcontext() if is_repeated else pytest.raises(StatementTimeout):
+        for one in rotation.steps():
+            one.do()
+    assert getattr(rotation, step).call_count == 1 + is_repeated
