@@ -28,7 +28,7 @@ from raftctl.cluster.timers import times_of, with_times
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
-from raftctl.controller.coordination.calls import ANSWER_SECONDS, Dispatcher, LeaderRequests, MemberQuestions
+from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.grace import Grace
@@ -69,6 +69,7 @@ from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
 from raftctl.secret import Secret
+from raftctl.waiting import ANSWER_SECONDS
 
 logger = logging.getLogger(__name__)
 

@@ -18,13 +18,13 @@ from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.request_bodies import AddRequest, SwitchoverRequest
+from raftctl.cluster.request_bodies import AddRequest, RebuildRequest, SwitchoverRequest
 from raftctl.cluster.state import ZONES_VERSION, ClusterState, HistoryEntry, Member, Phase
 from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
-from raftctl.waiting import POLL_SECONDS, Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline, Patience
 
 DECISION_SECONDS: Final = 10.0
 CHANGE_SECONDS: Final = Patience(60.0)  # for a change of the primary
@@ -50,7 +50,7 @@ class Request:
         self.seconds = timeout or self.default_seconds
         self.target: str | None = None  # after `plan`: who changes or takes over; nobody if there is nothing to do
         self.hook_seconds = 0.0  # after `plan`: how long `before_switchover` may take
-        self._delay = 0.0  # the same for the hook and the grace together
+        self._delay = 0.0  # the same for all that the leader waits for before it decides
         self.index = 0  # after `send`: the entry in the Raft log
 
     @classmethod
@@ -172,7 +172,10 @@ class MemberRequest(Request):
         if names_vote and (old := [m for m, one in self.facts().items() if one.report.knows_version < ZONES_VERSION]):
             text = f"the raftctl on {', '.join(sorted(old))} is too old for members that do not vote"
             raise RefusedError(text, reason=Rejection.NEEDS_UPGRADE, hint="upgrade it with `raftctl bootstrap`")
-        return super().plan()
+        plan = super().plan()
+        if isinstance(body, RebuildRequest) and not body.cancel:
+            self._delay += ANSWER_SECONDS  # the leader waits this long for the member's check of the CLONE
+        return plan
 
     def state(self) -> ClusterState:
         """Return the newest cluster state. Raises NoQuorumError if no controller answers."""

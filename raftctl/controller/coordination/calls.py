@@ -14,6 +14,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
+from raftctl import waiting
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
@@ -178,7 +179,7 @@ class MemberQuestions:
 
     async def clone_mismatch_of(self, member: str) -> str:
         """Return why MySQL could not rebuild `member`, "" if it could or the member does not tell."""
-        answer = await self._ask(member, Facts(clone=True))
+        answer = await self._ask(member, Facts(clone=True), waiting.ANSWER_SECONDS)
         return answer.text if answer.done else ""
 
     async def before_switchover(

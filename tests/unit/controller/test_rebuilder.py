@@ -14,6 +14,7 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase, Settings
+from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -315,3 +316,14 @@ async def rebuild(state: ClusterState, executor: Any, directory: Path, held_by: 
                 assert rebuilder.begin(do.Rebuild("db1", "requested")), "unless there is a new reason"
                 await ended.get()
             return failure
+
+
+async def test_the_leader_waits_for_a_slow_members_check_of_the_clone(monkeypatch) -> None:
+    loop, sent = asyncio.get_running_loop(), asyncio.Queue()
+    questions = MemberQuestions(send=lambda _, data: sent.put_nowait(data) or True, fence=None, facts=None)
+    asking = asyncio.create_task(questions.clone_mismatch_of("db2"))
+    request_id = messages.decode(await sent.get()).request_id
+    monkeypatch.setattr(loop, "time", lambda now=loop.time: now() + 20)
+    await asyncio.sleep(0.01)  # every timer of less than 20 s has now fired
+    questions.answered("db2", request_id, messages.MemberAnswer(request_id, done=True, text="another series"))
+    assert await asking == "another series"
