@@ -51,10 +51,12 @@ SHARDS = (
         ),
     ),
     Shard(5, "option files that are drawn at random", ("e2e/operations/test_drawn_options.py",)),
+    # These tests keep a writer busy and run many commands. Two fill the cores, and four are no faster.
     Shard(
         6,
         "operations, upgrades of MySQL",
         ("e2e/operations/*", "containers/test_mysql_series.py"),
+        workers=2,
     ),
     # Earlier releases give a login 5 s and a controller 2 s, and miss that beside three busy clusters.
     Shard(
