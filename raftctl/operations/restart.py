@@ -56,7 +56,8 @@ class RollingRestart:
 
     `done`: the members that have a new mysqld. `left`: the others, in order. `timeout` is for each step.
     `warnings`: those lines of the plan that the operator must see even with --yes.
-    `skipped`: the members without a vote that were lost when their turn came."""
+    `skipped`: the members without a vote that were lost when their turn came.
+    `pending_unknown`: the members that did not tell whether a setting waits for a restart."""
 
     def __init__(self, cluster: Cluster, progress: Progress, *, timeout: float | None) -> None:
         self._progress = progress
@@ -70,6 +71,7 @@ class RollingRestart:
         self._are_named = False
         self._turn = ""  # the member that is being restarted, or catches up
         self.skipped: list[str] = []
+        self.pending_unknown: list[str] = []
         self.warnings: list[str] = []
         self.primary: str | None = None
         self.done: list[str] = []
@@ -80,9 +82,13 @@ class RollingRestart:
         cluster = self._cluster
         status = cluster.require_quorum(self._status_seconds)
         names = [cluster.inventory.full_name(name, (row.name for row in status.members)) for name in typed]
-        if only_pending and not (names := restart_plan.pending(status, names)):
-            self.primary = status.primary
-            return []
+        if only_pending:
+            if restart_plan.pending_unknown(status, names):  # a host may just be slow
+                status = cluster.require_quorum(self._status_seconds or PATIENT_SECONDS)
+            self.pending_unknown = restart_plan.pending_unknown(status, names)
+            if not (names := restart_plan.pending(status, names)):
+                self.primary = status.primary
+                return []
         plan = restart_plan.plan_restart(status, names)
         if not plan.down:
             self.left = list(plan.names)

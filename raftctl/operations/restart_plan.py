@@ -84,6 +84,15 @@ def pending(status: ClusterStatus, names: Sequence[str]) -> list[str]:
     return [name for name in plan_restart(status, names).names if name in waiting] if names else waiting
 
 
+def pending_unknown(status: ClusterStatus, names: Sequence[str]) -> list[str]:
+    """Return those of `names`, or of all members, whose controller or mysqld has not told what waits for a restart."""
+    return [
+        row.name
+        for row in _members(status)
+        if (row.name in names or not names) and row.mysql and (not row.raft.state or row.mysql.restart_pending is None)
+    ]
+
+
 def is_lost_non_voter(status: ClusterStatus, name: str) -> bool:
     row = next((row for row in status.members if row.name == name and _is_optional(row)), None)
     if row is None or row.mysql is None:

@@ -56,6 +56,8 @@ def restart(
         rolling = RollingRestart(cluster, runner.progress, timeout=options.timeout)
         with shown(lines=False) as progress:
             steps = rolling.prepare(names or (), progress, only_pending=pending)
+        for name in rolling.pending_unknown:
+            warn(f"{name} does not tell whether a setting waits for a restart. See `raftctl status`")
         if not steps:
             idle: dict[str, object] = {
                 "restarted": [],
@@ -64,7 +66,8 @@ def restart(
                 "seconds": 0.0,
                 "plan": [],
             }
-            result(["nothing to do: no setting waits for a restart"], idle, options.output)
+            where = " on the other members" if rolling.pending_unknown else ""
+            result([f"nothing to do: no setting waits for a restart{where}"], idle, options.output)
             return
         question = f"Restart mysqld on {', '.join(rolling.left)}?"
         if not approved(question, plan_of(steps), options.output, dry_run=dry_run, yes=yes):
