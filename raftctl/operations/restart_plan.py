@@ -86,11 +86,16 @@ def pending(status: ClusterStatus, names: Sequence[str]) -> list[str]:
 
 def pending_unknown(status: ClusterStatus, names: Sequence[str]) -> list[str]:
     """Return those of `names`, or of all members, whose controller or mysqld has not told what waits for a restart."""
-    return [
-        row.name
-        for row in _members(status)
-        if (row.name in names or not names) and row.mysql and (not row.raft.state or row.mysql.restart_pending is None)
-    ]
+    asked_for = [row for row in _members(status) if not names or row.name in names]
+    return [row.name for row in asked_for if _is_pending_unknown(row)]
+
+
+def _is_pending_unknown(row: MemberRow) -> bool:
+    if row.mysql is None:  # a witness has no settings of MySQL
+        return False
+    controller_is_silent = not row.raft.state
+    mysqld_is_unobserved = row.mysql.restart_pending is None
+    return controller_is_silent or mysqld_is_unobserved
 
 
 def is_lost_non_voter(status: ClusterStatus, name: str) -> bool:

@@ -57,7 +57,7 @@ def restart(
         with shown(lines=False) as progress:
             steps = rolling.prepare(names or (), progress, only_pending=pending)
         for name in rolling.pending_unknown:
-            warn(f"{name} does not tell whether a setting waits for a restart. See `raftctl status`")
+            warn(f"{name} did not answer, so a restart may still be pending there. See `raftctl status`")
         if not steps:
             idle: dict[str, object] = {
                 "restarted": [],
