@@ -42,6 +42,7 @@ from raftctl.waiting import Deadline
 _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
 MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
 PATIENT_SECONDS = 12.0  # total time for the second attempt, before raftctl refuses a change because there is no quorum
+SLOW_MEMBER_SECONDS = 5.0  # for each round of the second attempt, if only a controller that others hear was missing
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
 
@@ -149,17 +150,29 @@ class Cluster:
             return timeout / _ROUNDS / ways
         return SSH_SECONDS if way is self._tunnelled else MEMBER_SECONDS
 
-    def require_quorum(self, timeout: float | None = None) -> ClusterStatus:
-        """Return the status. Raises NoQuorumError if the cluster has no quorum.
+    def patient_status(self, timeout: float | None = None, *, is_urgent: bool = False) -> ClusterStatus:
+        """Return a status on which a command may act: silence within the usual limit may only mean a slow host.
 
-        Without a `timeout`, retries once with a longer time limit before it raises, because a host may just be slow."""
+        Without a `timeout`, asks once more with a longer limit if there is no quorum, or if a controller is silent
+        that the leader still hears. `is_urgent`: a quorum is enough, because the leader decides by what it knows."""
+        now = self.status(timeout)
+        if timeout is not None:
+            return now
+        if not now.quorum.ok:
+            now = self.status(PATIENT_SECONDS)
+        is_one_slow = now.quorum.ok and any(row.raft.state is None and row.leader_contact for row in now.members)
+        has_had_time = self.api is self._tunnelled  # its limit is the longer one already
+        if is_one_slow and not has_had_time and not is_urgent:
+            return self.status(SLOW_MEMBER_SECONDS * _ROUNDS * len(self._ways(None)))
+        return now
+
+    def require_quorum(self, timeout: float | None = None, *, is_urgent: bool = False) -> ClusterStatus:
+        """Like `patient_status`, but raises NoQuorumError if the cluster has no quorum."""
         if self.via is Via.DIRECT:
             raise UsageError(
                 "this command needs the controllers, but --via direct asks only MySQL", hint="use --via api or ssh"
             )
-        now = self.status(timeout)
-        if not now.quorum.ok and timeout is None:
-            now = self.status(PATIENT_SECONDS)
+        now = self.patient_status(timeout, is_urgent=is_urgent)
         if not now.quorum.ok:
             raise _no_quorum(now)
         return now

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from raftctl.client.api import ApiClient, in_parallel
+from raftctl.client.cluster import SLOW_MEMBER_SECONDS
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.state import Member
@@ -19,7 +20,6 @@ SET_SECONDS: Final = 30.0
 FIRST_TRIAL_SECONDS: Final = 10.0
 NEXT_TRIAL_SECONDS: Final = 2.0  # the trials before it go on meanwhile
 _WATCH_SECONDS: Final = 1.0
-_ANSWER_SECONDS: Final = 3.0
 _POLL_SECONDS: Final = 0.1
 _AWAY: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.REBUILDING)
 
@@ -81,11 +81,15 @@ def _watch(api: ApiClient, holders: Mapping[str, Member], seconds: float) -> Non
 def wait_for_reports(
     api: ApiClient, members: Mapping[str, Member], number: int, timeout: float = SET_SECONDS
 ) -> dict[str, VariablesReport]:
-    """Wait until each mysqld that answers has the settings with this `number`. Return the reports of those that do."""
+    """Wait until each running mysqld has the settings with this `number`. Return the reports of those that do.
+
+    A silent controller may only be slow, so it is asked until the `timeout`."""
     waiting, reports = {name: member for name, member in members.items() if member.mysql}, {}
     for _ in Deadline(timeout).tries(_POLL_SECONDS):
-        for name, facts in api.fetch_all(waiting, "/v1/member", _ANSWER_SECONDS, MemberFacts).items():
-            if isinstance(facts, str) or (facts.report.mysql and facts.report.mysql.state in _AWAY):
+        for name, facts in api.fetch_all(waiting, "/v1/member", SLOW_MEMBER_SECONDS, MemberFacts).items():
+            if isinstance(facts, str):
+                continue
+            if facts.report.mysql and facts.report.mysql.state in _AWAY:
                 del waiting[name]
             elif (told := facts.report.variables) and told.number >= number:
                 reports[name] = told

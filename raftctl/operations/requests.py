@@ -40,6 +40,7 @@ class Request:
 
     routes: ClassVar[str] = "/v1"
     default_seconds: ClassVar[float] = DECISION_SECONDS
+    is_urgent: ClassVar[bool] = False  # whether it is sent without waiting for a slow member's status
 
     def __init__(self, cluster: Cluster, before: ClusterStatus, kind: str, body: Any, timeout: float | None) -> None:
         self.cluster = cluster
@@ -57,7 +58,7 @@ class Request:
     def open(cls, options: Selection, kind: str, body: Any) -> Self:
         """Require a quorum of the selected cluster, and complete the member's name in `body`."""
         cluster = open_cluster(options)
-        now = cluster.require_quorum(options.timeout)
+        now = cluster.require_quorum(options.timeout, is_urgent=cls.is_urgent)
         for field in ("name", "target"):
             if typed := getattr(body, field, None):
                 body = replace(body, **{field: cluster.inventory.full_name(typed, (row.name for row in now.members))})
@@ -91,6 +92,7 @@ class PrimaryChange(Request):
     """A switchover or a failover."""
 
     default_seconds = CHANGE_SECONDS
+    is_urgent = True
 
     def carry_out(self, progress: Callable[[str], None] = lambda _: None) -> ClusterState:
         """After `plan`: request the change, and return the state once another primary accepts writes."""

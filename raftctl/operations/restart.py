@@ -20,7 +20,7 @@ from raftctl.client.api import CallError
 from raftctl.client.catching_up import CatchUp
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster
 from raftctl.client.mysql_login import log_in, own_endpoint
-from raftctl.client.variables import wait_for_reports
+from raftctl.client.variables import SET_SECONDS, wait_for_reports
 from raftctl.client.waiting import CALL_SECONDS, on_all
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import SwitchoverRequest
@@ -64,7 +64,7 @@ class RollingRestart:
         self._given_timeout = timeout
         self._cluster = cluster
         self._timeout = timeout or STEP_SECONDS
-        self._status_seconds = timeout and min(timeout, PATIENT_SECONDS)
+        self._status_seconds = timeout if timeout and timeout < PATIENT_SECONDS else None  # None: the usual limits
         self._servers: dict[str, Mysqld] = {}
         self._down: tuple[str, ...] = ()
         self._drained: list[str] = []  # when the plan was made
@@ -83,9 +83,9 @@ class RollingRestart:
         status = cluster.require_quorum(self._status_seconds)
         names = [cluster.inventory.full_name(name, (row.name for row in status.members)) for name in typed]
         if only_pending:
-            if restart_plan.pending_unknown(status, names):  # a host may just be slow
-                status = cluster.require_quorum(self._status_seconds or PATIENT_SECONDS)
-            self.pending_unknown = restart_plan.pending_unknown(status, names)
+            behind = self._wait_for_comparisons(status, names)
+            status = cluster.require_quorum(self._status_seconds)
+            self.pending_unknown = sorted({*behind, *restart_plan.pending_unknown(status, names)})
             if not (names := restart_plan.pending(status, names)):
                 self.primary = status.primary
                 return []
@@ -121,6 +121,19 @@ class RollingRestart:
         self.warnings = [*filter(None, [restart_plan.warning(status, plan)]), *found]
         lines = restart_plan.describe(status, plan, change.target if change else None, elects=elects)
         return [Step(self._in_turn, plan=[*lines, *found])]
+
+    def _wait_for_comparisons(self, status: ClusterStatus, names: Sequence[str]) -> list[str]:
+        """A controller knows what waits for a restart only once it has compared its mysqld with the newest settings.
+
+        Wait for that on `names`, or on all members that answer. Return those on which it has not happened."""
+        api, silent = self._cluster.api, restart_plan.pending_unknown(status, names)
+        state = api.fetch(self._cluster.in_order(status), "/v1/member", PATIENT_SECONDS, MemberFacts).state
+        if not state.settings.mysqld:  # then the controllers may be of a release that makes no such report
+            return []
+        asked_for = {name: member for name, member in state.members.items() if not names or name in names}
+        awaited = {name: member for name, member in asked_for.items() if member.mysql and name not in silent}
+        reports = wait_for_reports(api, awaited, state.settings_number, min(SET_SECONDS, self._timeout))
+        return [name for name in awaited if name not in reports]
 
     def _in_turn(self) -> Iterator[Step]:
         """A running mysqld stops only in a healthy cluster, and as a replica if MySQL allows a switchover."""
@@ -170,7 +183,7 @@ class RollingRestart:
             self.primary = self._wait_until_healthy(self._progress, Deadline(self._timeout), _TROUBLE_SECONDS).primary
 
     def _status(self) -> ClusterStatus:
-        return self._cluster.status(self._status_seconds)
+        return self._cluster.patient_status(self._status_seconds)
 
     def _facts(self, name: str) -> MemberFacts | None:
         try:
@@ -189,7 +202,7 @@ class RollingRestart:
             if (facts := self._facts(name)) is None or (told := facts.report.variables) is None:
                 continue
             if taken := [one for one in tried if facts.state.settings.mysqld.get(one) != wanted.get(one)]:
-                wait_for_reports(self._cluster.api, facts.state.members, facts.state.settings_number)
+                wait_for_reports(self._cluster.api, facts.state.members, facts.state.settings_number, PATIENT_SECONDS)
                 failed, outcome = taken, "the change is taken back, and it runs as before"
                 break
             if not (failed := [one for one in tried if one in told.pending]):

@@ -69,7 +69,7 @@ def show(options: Options) -> None:
         listed = as_written(with_kept(cluster.inventory, state.settings), state.engine)
     running |= dict.fromkeys(sorted(listed.keys() - running.keys()))
     live = _group_settings(cluster, state, options)
-    variables, now = config_mysqld.in_force(cluster, state, options), cluster.status(options.timeout)
+    variables, now = config_mysqld.in_force(cluster, state, options), cluster.patient_status(options.timeout)
     if options.output is not Output.TABLE:
         differs = [name for name in running if running[name] != listed[name]]
         number = state.settings_number

@@ -57,7 +57,8 @@ def restart(
         with shown(lines=False) as progress:
             steps = rolling.prepare(names or (), progress, only_pending=pending)
         for name in rolling.pending_unknown:
-            warn(f"{name} did not answer, so a restart may still be pending there. See `raftctl status`")
+            warn(f"{name} has not told whether a setting waits for a restart there. See `raftctl status`")
+        unknown = {"pending_unknown": rolling.pending_unknown} if rolling.pending_unknown else {}
         if not steps:
             idle: dict[str, object] = {
                 "restarted": [],
@@ -67,7 +68,7 @@ def restart(
                 "plan": [],
             }
             where = " on the other members" if rolling.pending_unknown else ""
-            result([f"nothing to do: no setting waits for a restart{where}"], idle, options.output)
+            result([f"nothing to do: no setting waits for a restart{where}"], idle | unknown, options.output)
             return
         question = f"Restart mysqld on {', '.join(rolling.left)}?"
         if not approved(question, plan_of(steps), options.output, dry_run=dry_run, yes=yes):
@@ -96,7 +97,7 @@ def restart(
     if rolling.skipped:
         text += f"; left out: {', '.join(rolling.skipped)}"
         value["skipped"] = rolling.skipped
-    result([text], value, options.output)
+    result([text], value | unknown, options.output)
 
 
 def _add_way_on(error: RaftctlError, rolling: RollingRestart, options: Options, *, returns: bool) -> None:

@@ -1,0 +1,129 @@
+"""A command that acts does not take a slow controller's silence for an answer."""
+
+import itertools
+import json
+import time
+
+import pytest
+
+from raftctl.cli.commands.config_mysqld import VariableChange
+from raftctl.client.cluster import MEMBER_SECONDS, open_cluster
+from raftctl.client.selection import Selection, Via
+from raftctl.client.variables import wait_for_reports
+from raftctl.cluster.request_bodies import FailoverRequest
+from raftctl.cluster.variables import VariablesReport
+from raftctl.operations.requests import PrimaryChange
+from raftctl.operations.restart import RollingRestart
+from tests.support.builders.member_facts import healthy, replace
+
+MEMBER = "GET /v1/member"
+VARIABLE = "innodb_read_io_threads"
+NUMBER = 7  # of the settings that have VARIABLE
+WAITS = VariablesReport(NUMBER, pending={VARIABLE: None})
+DONE = VariablesReport(NUMBER)
+OUTDATED = VariablesReport(NUMBER - 1)
+
+
+class HostsReached(Exception):
+    """The members are chosen, and the checks on their hosts would begin."""
+
+
+def with_report(facts, report):
+    settings = replace(facts.state.settings, mysqld={VARIABLE: "3"})
+    state = replace(facts.state, settings=settings, settings_number=NUMBER)
+    return replace(facts, state=state, report=replace(facts.report, variables=report))
+
+
+def serve(orders, report):
+    """db1 is the primary, and db2 the leader. Return db1's answer."""
+    orders.serve({name: with_report(facts, report) for name, facts in healthy(leader="db2").items()})
+    return orders.controllers["db1"].replies[MEMBER][1]
+
+
+def slow_down(controller):
+    reply = controller.replies[MEMBER]
+
+    def late(_):
+        time.sleep(1.5 * MEMBER_SECONDS)
+        return reply
+
+    controller.replies[MEMBER] = late
+
+
+def answer_in_turn(controller, first, then):
+    replies = itertools.chain(first, itertools.repeat(then))
+    controller.replies[MEMBER] = lambda _: next(replies)
+
+
+def selection(orders):
+    return Selection(inventory=orders.inventory, via=Via.API)
+
+
+def members_to_restart(orders, monkeypatch, *typed):
+    def reach_hosts(*_):
+        raise HostsReached
+
+    monkeypatch.setattr("raftctl.operations.restart_plan.require_writes_go_on", reach_hosts)
+    rolling = RollingRestart(open_cluster(selection(orders)), print, timeout=None)
+    with pytest.raises(HostsReached):
+        rolling.prepare(typed, print, only_pending=True)
+    assert rolling.pending_unknown == []
+    return rolling.left
+
+
+@pytest.mark.parametrize(("typed", "left"), [((), ["db2", "db3", "db1"]), (("db1",), ["db1"])])
+def test_a_slow_member_is_restarted_too(orders, monkeypatch, typed, left):
+    serve(orders, WAITS)
+    slow_down(orders.controllers["db1"])
+    assert members_to_restart(orders, monkeypatch, *typed) == left
+
+
+def test_a_member_that_has_yet_to_see_the_settings_is_restarted_too(orders, monkeypatch):
+    facts = serve(orders, WAITS)
+    answer_in_turn(orders.controllers["db1"], [(200, with_report(facts, OUTDATED))] * 4, (200, facts))
+    assert members_to_restart(orders, monkeypatch) == ["db2", "db3", "db1"]
+
+
+@pytest.mark.parametrize("is_silent", [True, False])
+@pytest.mark.parametrize(("typed", "unknown"), [((), ["db1"]), (("db2",), None)])
+def test_a_member_that_does_not_tell_is_reported_if_it_was_asked_for(orders, raftctl, is_silent, typed, unknown):
+    facts = serve(orders, DONE)
+    reply = (500, {"reason": "internal", "text": "broken"}) if is_silent else (200, with_report(facts, OUTDATED))
+    orders.controllers["db1"].replies[MEMBER] = reply
+    done = raftctl("--timeout", "6s", "-o", "json", "restart", "--pending", "--dry-run", *typed)
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout).get("pending_unknown") == unknown
+    assert ("db1" in done.stderr) == bool(unknown)
+
+
+def test_a_slow_primary_checks_a_new_value(orders):
+    state = serve(orders, DONE).state
+    slow_down(orders.controllers["db1"])
+    orders.everyone("POST /v1/variables", (200, {"needs_restart": [], "harms": []}))
+    cluster = open_cluster(selection(orders))
+    VariableChange(cluster, cluster.require_quorum(), state, state.settings.mysqld | {"wait_timeout": "60"}, ()).plan()
+    asked = {name for name, one in orders.controllers.items() if "POST /v1/variables" in dict(one.requests)}
+    assert asked == {"db1", "db2", "db3"}
+
+
+def test_one_missed_answer_does_not_end_the_wait_for_a_report(orders):
+    facts = serve(orders, WAITS)
+    answer_in_turn(orders.controllers["db1"], [(500, b"")], (200, facts))
+    reports = wait_for_reports(open_cluster(selection(orders)).api, facts.state.members, NUMBER)
+    assert reports == dict.fromkeys(("db1", "db2", "db3"), WAITS)
+
+
+def test_a_failover_does_not_wait_for_the_slow_primary(orders):
+    serve(orders, DONE)
+    slow_down(orders.controllers["db1"])
+    before = PrimaryChange.open(selection(orders), "failover", FailoverRequest()).before
+    assert [row.name for row in before.members if row.raft.state] == ["db2", "db3"]
+
+
+def test_a_member_that_the_leader_has_lost_is_not_waited_for(orders):
+    serve(orders, DONE)
+    leader = orders.controllers["db2"]
+    leader.replies[MEMBER] = (200, replace(leader.replies[MEMBER][1], connected=("db3",)))
+    slow_down(orders.controllers["db1"])
+    now = open_cluster(selection(orders)).require_quorum()
+    assert [row.name for row in now.members if row.raft.state] == ["db2", "db3"]
