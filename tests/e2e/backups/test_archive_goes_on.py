@@ -18,6 +18,7 @@ from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.base import Target
 from raftctl.secret import Secret
 from tests.support.backups import repository_away, sandbox_settings
+from tests.support.slow_clone import BALLAST, NO_BALLAST, NO_THROTTLE, THROTTLE
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
@@ -35,6 +36,12 @@ def stage(request, distribution, tmp_path_factory):
 
 def root_at(socket):
     return connect(Endpoint(user="root", password=Secret(""), unix_socket=str(socket)), connect_timeout=30, timeout=30)
+
+
+def run_on(stage, member, *statements):
+    with root_at(stage.cluster.inventory.host(member).mysql_socket) as conn:
+        for statement in statements:
+            conn.execute(statement)
 
 
 def kill_archiver(stage, member):
@@ -129,8 +136,10 @@ def test_killed_base_backup_leaves_no_clone_and_no_copy(stage):
     primary = stage.healthy_primary()
     host = next(host for host in stage.cluster.inventory.hosts if host.name != primary)
     work = Path(settings_for(stage.cluster.inventory, host).work_dir)
+    run_on(stage, primary, *BALLAST)
+    stage.wait_equal(primary)
     with root_at(host.mysql_socket) as conn, ThreadPoolExecutor(1) as thread:
-        conn.execute("SET GLOBAL clone_max_data_bandwidth = 1")
+        conn.execute(THROTTLE)
         command = thread.submit(stage.raftctl, "backup", "create", "--on", host.name)
         wait_until(lambda: list(work.glob("*/data/ibdata1")), what="the CLONE runs", timeout=90)
         lock = Path(host.directory, "state/backup/base.lock").stat()
@@ -140,7 +149,9 @@ def test_killed_base_backup_leaves_no_clone_and_no_copy(stage):
         assert command.result().returncode == 1
         wait_until(lambda: not list(work.iterdir()), what="the copy is gone", timeout=90)
         assert conn.scalar("SELECT STATE FROM performance_schema.clone_status") == "Failed"
-        conn.execute("SET GLOBAL clone_max_data_bandwidth = DEFAULT")
+        conn.execute(NO_THROTTLE)
+    run_on(stage, primary, NO_BALLAST)
+    stage.wait_equal(primary)
 
 
 @pytest.mark.only_engine("semi-sync")

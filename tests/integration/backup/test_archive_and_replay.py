@@ -18,6 +18,7 @@ from raftctl.mysql.observe.running_facts import completed_clone
 from raftctl.mysql.replication.clone import clone_progress, last_clone
 from tests.support.backups import BackedUp, silent
 from tests.support.mysql_members import allow_writes, executed, start_members
+from tests.support.slow_clone import BALLAST, THROTTLE
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql]
@@ -200,8 +201,8 @@ def test_no_copy_counts_as_restored_unless_it_is_whole(one, tmp_path):
 
 
 def test_clone_ends_when_the_cluster_needs_the_member(one, tmp_path, monkeypatch):
+    one.sql(*BALLAST, THROTTLE)
     one.archive()
-    one.sql("SET GLOBAL clone_max_data_bandwidth = 1")
     order = one.ask()
     monkeypatch.setattr(one, "ask", lambda: replace(order, may_copy=not list(tmp_path.glob("work/*/data/ibdata1"))))
     assert reason_of(one.back_up) == "interrupted"
