@@ -21,7 +21,7 @@ from raftctl.client.catching_up import CatchUp
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.variables import SET_SECONDS, wait_for_reports
-from raftctl.client.waiting import CALL_SECONDS, on_all
+from raftctl.client.waiting import on_all
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import SwitchoverRequest
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
@@ -38,7 +38,7 @@ from raftctl.operations.restart_plan import CATCHING_UP
 from raftctl.planner.refusal import Reason
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
-from raftctl.waiting import COMMAND_SECONDS, Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience, retry
 
 STEP_SECONDS: Final = Patience(3600.0)
 _POLL_SECONDS: Final = 0.5
@@ -64,6 +64,7 @@ class RollingRestart:
         self._given_timeout = timeout
         self._cluster = cluster
         self._timeout = timeout or STEP_SECONDS
+        self._answer_seconds = min(ANSWER_SECONDS, self._timeout)
         self._status_seconds = timeout if timeout and timeout < PATIENT_SECONDS else None  # None: the usual limits
         self._servers: dict[str, Mysqld] = {}
         self._down: tuple[str, ...] = ()
@@ -85,8 +86,10 @@ class RollingRestart:
         if only_pending:
             behind = self._wait_for_comparisons(status, names)
             status = cluster.require_quorum(self._status_seconds)
-            self.pending_unknown = sorted({*behind, *restart_plan.pending_unknown(status, names)})
-            if not (names := restart_plan.pending(status, names)):
+            unknown = {*behind, *restart_plan.pending_unknown(status, names)}
+            names = restart_plan.pending(status, names)
+            self.pending_unknown = sorted(unknown - set(names))
+            if not names:
                 self.primary = status.primary
                 return []
         plan = restart_plan.plan_restart(status, names)
@@ -125,15 +128,15 @@ class RollingRestart:
     def _wait_for_comparisons(self, status: ClusterStatus, names: Sequence[str]) -> list[str]:
         """A controller knows what waits for a restart only once it has compared its mysqld with the newest settings.
 
-        Wait for that on `names`, or on all members that answer. Return those on which it has not happened."""
+        Wait for that on `names`, or on all members, if they answer. Return those that are not known to have done so."""
         api, silent = self._cluster.api, restart_plan.pending_unknown(status, names)
         state = api.fetch(self._cluster.in_order(status), "/v1/member", PATIENT_SECONDS, MemberFacts).state
         if not state.settings.mysqld:  # then the controllers may be of a release that makes no such report
             return []
         asked_for = {name: member for name, member in state.members.items() if not names or name in names}
-        awaited = {name: member for name, member in asked_for.items() if member.mysql and name not in silent}
+        awaited = {name: member for name, member in asked_for.items() if name not in silent}
         reports = wait_for_reports(api, awaited, state.settings_number, min(SET_SECONDS, self._timeout))
-        return [name for name in awaited if name not in reports]
+        return [name for name, member in asked_for.items() if member.mysql and name not in reports]
 
     def _in_turn(self) -> Iterator[Step]:
         """A running mysqld stops only in a healthy cluster, and as a replica if MySQL allows a switchover."""
@@ -166,8 +169,8 @@ class RollingRestart:
 
     def _restart(self, name: str) -> None:
         self._turn = name
-        server, before = self._servers[name], self._facts(name)
-        told = before.report.variables if before else None
+        server, before = self._servers[name], self._require_facts(name)
+        told = before.report.variables
         tried = sorted(told.pending.keys() - told.fatal) if told else []
         try:
             server.restart(answers=partial(self._answers, name), timeout=self._timeout, progress=self._progress)
@@ -176,7 +179,7 @@ class RollingRestart:
                 error.add_note(f"if it starts without the new {', '.join(tried)}, raftctl takes that back by itself")
             raise
         self.done.append(self.left.pop(0))
-        if before and tried:
+        if tried:
             self._require_applied(name, tried, before.state.settings.mysqld)
         self._progress(f"{name} is back, and catches up")
         if name == self.primary:  # its group has elected another one
@@ -185,11 +188,22 @@ class RollingRestart:
     def _status(self) -> ClusterStatus:
         return self._cluster.patient_status(self._status_seconds)
 
+    def _ask(self, name: str) -> MemberFacts:
+        return self._cluster.ask(self._cluster.inventory.host(name).member, self._answer_seconds)
+
     def _facts(self, name: str) -> MemberFacts | None:
         try:
-            return self._cluster.ask(self._cluster.inventory.host(name).member, CALL_SECONDS)
+            return self._ask(name)
         except CallError:
             return None
+
+    def _require_facts(self, name: str) -> MemberFacts:
+        """Without them, nobody would check that the restart has applied the new values."""
+        try:
+            return retry(partial(self._ask, name), CallError, timeout=self._answer_seconds, every=_POLL_SECONDS)
+        except CallError as cause:
+            text = f"the controller of {name} does not answer, so its mysqld was not restarted"
+            raise RefusedError(text, reason="not-healthy", causes=[str(cause)], hint="see `raftctl status`") from None
 
     def _answers(self, name: str, seconds: float) -> bool:
         facts = self._facts(name)

@@ -90,6 +90,7 @@ def model(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Model:
         orders.add_down(name)
     made = Model(orders.inventory)
     monkeypatch.setattr(Cluster, "status", lambda *_: made.status())
+    monkeypatch.setattr(Cluster, "ask", lambda _, member, __: healthy()[member.name])
     monkeypatch.setattr(Cluster, "post", lambda *_: {"target": "db2"})
     monkeypatch.setattr(operation, "Mysqld", made.mysqld)
     monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: made.now, sleep=made.sleep))

@@ -3,6 +3,7 @@
 import itertools
 import json
 import time
+from unittest import mock
 
 import pytest
 
@@ -12,6 +13,7 @@ from raftctl.client.selection import Selection, Via
 from raftctl.client.variables import wait_for_reports
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.variables import VariablesReport
+from raftctl.errors import RefusedError
 from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart import RollingRestart
 from tests.support.builders.member_facts import healthy, replace
@@ -94,6 +96,47 @@ def test_a_member_that_does_not_tell_is_reported_if_it_was_asked_for(orders, raf
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout).get("pending_unknown") == unknown
     assert ("db1" in done.stderr) == bool(unknown)
+
+
+def test_a_member_that_answers_only_in_the_end_is_not_judged_by_an_old_report(orders):
+    facts = serve(orders, DONE)
+    answer_in_turn(orders.controllers["db1"], [(500, b"")], (200, with_report(facts, OUTDATED)))
+    rolling = RollingRestart(open_cluster(selection(orders)), print, timeout=6)
+    assert rolling.prepare((), print, only_pending=True) == []
+    assert rolling.pending_unknown == ["db1"]
+
+
+def test_a_member_that_tells_of_a_pending_restart_only_in_the_end_is_not_unknown(orders, monkeypatch):
+    facts = serve(orders, WAITS)
+    answer_in_turn(orders.controllers["db1"], [(500, b"")] * 2, (200, facts))
+    assert members_to_restart(orders, monkeypatch) == ["db2", "db3", "db1"]
+
+
+def about_to_restart_db3(orders, timeout):
+    rolling, mysqld = RollingRestart(open_cluster(selection(orders)), print, timeout=timeout), mock.Mock()
+    mysqld.new_errors.return_value = []
+    rolling.left, rolling._servers = ["db3"], {"db3": mysqld}
+    return rolling, mysqld
+
+
+def test_one_missed_answer_before_a_restart_does_not_hide_that_a_value_was_not_applied(orders, monkeypatch):
+    monkeypatch.setattr("raftctl.operations.restart._TAKE_BACK_SECONDS", 0.0)
+    serve(orders, WAITS)
+    db3 = orders.controllers["db3"]
+    answer_in_turn(db3, [(500, b"")], db3.replies[MEMBER])
+    rolling, _ = about_to_restart_db3(orders, None)
+    with pytest.raises(RefusedError) as refused:
+        rolling._restart("db3")
+    assert refused.value.reason == "setting-not-applied"
+
+
+def test_mysqld_is_not_restarted_while_its_controller_stays_silent(orders):
+    serve(orders, WAITS)
+    orders.controllers["db3"].replies[MEMBER] = (500, b"")
+    rolling, mysqld = about_to_restart_db3(orders, 1)
+    with pytest.raises(RefusedError) as refused:
+        rolling._restart("db3")
+    assert (refused.value.reason, rolling.left, mysqld.restart.called) == ("not-healthy", ["db3"], False)
 
 
 def test_a_slow_primary_checks_a_new_value(orders):
