@@ -37,12 +37,13 @@ from raftctl.status.clocks import best_informed
 from raftctl.status.evidence import RESTORING, Answer, DirectAnswer
 from raftctl.status.issues import contact_remark
 from raftctl.status.model import ClusterStatus, Health, Issue, IssueCode, MemberRow
-from raftctl.waiting import Deadline
+from raftctl.waiting import POLL_SECONDS, Deadline
 
 _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, members only in the Raft log, mysqlds
 MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
 PATIENT_SECONDS = 12.0  # total time for the second attempt, before raftctl refuses a change because there is no quorum
 SLOW_MEMBER_SECONDS = 5.0  # for each round of the second attempt, if only a controller that others hear was missing
+ELECTION_SECONDS = 2.0  # for a leader to appear while a majority answers; a transfer of leadership takes far less
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
 
@@ -70,6 +71,23 @@ class Cluster:
         return self.inventory.name
 
     def status(self, timeout: float | None = None) -> ClusterStatus:
+        """Return a `snapshot`, if possible not one of an election. Takes at most `timeout` seconds.
+
+        A healthy cluster has no leader for a moment whenever the leadership moves. So if only a leader is missing,
+        take further snapshots, for `ELECTION_SECONDS` and while half of `timeout` is left."""
+        deadline = Deadline(timeout or 0.0)
+        now = self.snapshot(timeout)
+        election = Deadline(ELECTION_SECONDS)
+        while now.quorum.lacks_only_a_leader and not election.has_passed:
+            if timeout is not None and deadline.left - POLL_SECONDS < timeout / 2:
+                break
+            time.sleep(POLL_SECONDS)
+            later = self.snapshot(timeout and deadline.left)
+            if later.quorum.reachable >= later.quorum.required:  # else the members may only have had too little time
+                now = later
+        return now
+
+    def snapshot(self, timeout: float | None = None) -> ClusterStatus:
         """Ask all members at once and build the cluster's status.
 
         Takes at most `timeout` seconds, even if members are down. If no controller answers directly, `--via auto` tries
@@ -88,7 +106,7 @@ class Cluster:
         return max(found, key=lambda now: any(row.via for row in now.members))
 
     def overview(self, timeout: float | None = None) -> ClusterStatus:
-        """Get the cluster's status from one controller. If it is incomplete, call `self.status`.
+        """Get the cluster's status from one controller. If it is incomplete or lacks a leader, call `self.status`.
 
         Asking one controller is cheaper than asking each member: it needs only one TLS handshake.
         But it does not test whether this machine can reach the other members.
@@ -101,7 +119,7 @@ class Cluster:
         seconds = self._round_seconds(self.api, timeout, len(self._ways(timeout)))
         first = dict(list(members.items())[:1])
         for found in self.api.fetch_all(first, "/v1/status", seconds, ClusterStatus).values():
-            if isinstance(found, ClusterStatus) and _is_complete(found, members):
+            if isinstance(found, ClusterStatus) and _is_conclusive(found, members):
                 return found
         return self.status(timeout and max(0.1, deadline.left))
 
@@ -287,8 +305,8 @@ class _ByCredential(Cluster):
         super().__init__(inventory, Via.API, direct=client, tunnelled=None)
         self._grant, self._members = inventory.grant, inventory.members()
 
-    def status(self, timeout: float | None = None) -> ClusterStatus:
-        """Like `Cluster.status`. The log says who the members are: nobody keeps a credential's list up to date."""
+    def snapshot(self, timeout: float | None = None) -> ClusterStatus:
+        """Like `Cluster.snapshot`. The log says who the members are: nobody keeps a credential's list current."""
         self._grant.require_unexpired()
         seconds, members = self._round_seconds(self.api, timeout, 1), self._members
         answers, errors = _ask_each(self.api, members, seconds)
@@ -356,7 +374,7 @@ def _no_quorum(now: ClusterStatus) -> NoQuorumError:
     survivors = [row.name for row in answering if row.should_vote or not has_data]  # each one named gets a vote
     if not survivors:  # the fault may be on this machine: its network, its certificate or its clock
         hint = "run `raftctl doctor`: it checks the hosts, their controllers and the certificates"
-    elif now.quorum.reachable >= now.quorum.required:
+    elif now.quorum.lacks_only_a_leader:
         hint = "wait some seconds for a leader. If `raftctl status` shows none, check the network between the members"
     else:
         hint = (
@@ -434,9 +452,10 @@ def open_if_possible(
         return msgspec.structs.replace(unasked, issues=(why,))
 
 
-def _is_complete(found: ClusterStatus, members: Mapping[str, Member]) -> bool:
-    """Whether all members answered, including those that only the inventory knows."""
-    return all(row.via for row in found.members) and members.keys() <= {row.name for row in found.members}
+def _is_conclusive(found: ClusterStatus, members: Mapping[str, Member]) -> bool:
+    """Whether all members answered, including those that only the inventory knows, and not during an election."""
+    is_complete = all(row.via for row in found.members) and members.keys() <= {row.name for row in found.members}
+    return is_complete and not found.quorum.lacks_only_a_leader
 
 
 def _member(row: MemberRow) -> Member:

@@ -88,7 +88,7 @@ def _quorum_issues(evidence: Evidence, rows: tuple[MemberRow, ...]) -> Iterator[
         return
     if not quorum.ok:
         what = f"{quorum.reachable} of {quorum.voters} voters answer, {quorum.required} are required"
-        if quorum.reachable >= quorum.required:
+        if quorum.lacks_only_a_leader:
             what = f"{quorum.reachable} of {quorum.voters} voters answer, but no leader has contact with a majority"
         yield Issue(IssueCode.NO_QUORUM, None, what)
     for row in rows:

@@ -181,6 +181,11 @@ class Quorum(msgspec.Struct, frozen=True):
     reachable: int
     ok: bool
 
+    @property
+    def lacks_only_a_leader(self) -> bool:
+        """Whether enough voters answer to elect one. Either they are doing so, or they cannot reach each other."""
+        return not self.ok and self.reachable >= self.required
+
 
 class Durability(msgspec.Struct, frozen=True):
     mode: str | None = None

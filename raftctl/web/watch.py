@@ -224,7 +224,8 @@ class Watch:
 
     def _look(self, before: Look | None) -> Look:
         began, cluster = time.time(), self._cluster.get()
-        status = cluster.status(self._timeout) if isinstance(cluster, Cluster) else cluster
+        # `status` would wait for the end of an election, and the page would then count as stale.
+        status = cluster.snapshot(self._timeout) if isinstance(cluster, Cluster) else cluster
         return after_look(before, status, began_ms=int(began * 1000), ended_ms=int(time.time() * 1000))
 
     def _overview(self, _: ClusterStatus | None) -> ClusterStatus:

@@ -40,11 +40,10 @@ def asked(orders: FakeCluster) -> dict[str, list[str]]:
     "change",
     [
         dict,
-        leaderless,
         lambda found: with_state(found, primary=""),
         lambda found: found | {"db3": with_mysql_state(found["db3"], MySQLState.DOWN)},
     ],
-    ids=["healthy", "no leader", "no primary", "mysqld down"],
+    ids=["healthy", "no primary", "mysqld down"],
 )
 def test_one_controller_that_reaches_all_members_is_enough(
     orders: FakeCluster, change: Callable[[Answers], Answers]
