@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import ssl
 import time
 import urllib.request
@@ -57,10 +58,12 @@ def panels_without_data(prometheus, stage, began):
     board, empty = json.loads(generated("grafana")), set()
     match, _, label = board["templating"]["list"][1]["query"].removeprefix("label_values(")[:-1].rpartition(", ")
     assert prometheus.get(f"label/{label}/values", **{"match[]": match}) == [stage.cluster.name]
+    # Prometheus counts its steps from the start. The last one must not lie before the samples of this second.
+    steps = {"start": math.floor(began), "end": math.ceil(time.time()), "step": 1}
     for panel in board["panels"]:
         for target in panel.get("targets", ()):
             query = target["expr"].replace("$cluster", stage.cluster.name).replace("$__rate_interval", "20s")
-            found = prometheus.get("query_range", query=query, start=began, end=time.time(), step=1)["result"]
+            found = prometheus.get("query_range", query=query, **steps)["result"]
             if not found:
                 empty.add(panel["title"])
             if panel["type"] == "stat":
