@@ -72,7 +72,6 @@ def test_a_rebuilt_server_has_everything_and_replicates(mysqld_factory: MySQLFac
 
 def test_the_check_finds_what_mysql_would_refuse_and_stops_nothing(mysqld_factory, writers):
     db1, db2 = start_members(mysqld_factory, "db1", "db2")
-    follow(db2, db1)
     donor = db1.as_source_of(db2)
     with db2.admin() as conn, db2.root() as root:
         check_clone(conn, donor, timeout=DEADLINE_S)
