@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import raftctl
+from raftctl.bootstrap.install.units import NICE
 from raftctl.hosts.services import UNIT_DIRECTORY
 from tests.machines import stages
 from tests.machines.life import label_the_work_directory, repository, write_inventory, writing
@@ -17,6 +18,7 @@ from tests.support.releases import Release
 pytestmark = [pytest.mark.docker, pytest.mark.long, pytest.mark.timeout(3600)]
 
 LAST_RELEASE = "1.3.0"
+EXPEL_SECONDS = 20  # while another member joins, the machine can be silent in its group for over 10 s
 
 
 @pytest.fixture(params=SECURITY)
@@ -25,9 +27,17 @@ def hosts(request, tmp_path):
         yield started
 
 
+def give_mysqld_the_controllers_priority(hosts):
+    """An emulated controller can use a whole CPU. A seed that gets only the rest misses MySQL's deadlines in a join."""
+    directory = "/etc/systemd/system/mysql.service.d"
+    drop_in = f"printf '[Service]\\nNice={NICE}\\n' > {directory}/priority.conf"
+    hosts.run_as_dba(f"mkdir -pZ {directory} && {drop_in} && systemctl daemon-reload")
+
+
 def test_a_group_fails_over_and_is_backed_up(hosts):
     with repository(hosts) as backup:
-        write_inventory(hosts, engine="group", backup=backup)
+        give_mysqld_the_controllers_priority(hosts)
+        write_inventory(hosts, engine="group", group={"member_expel_timeout": EXPEL_SECONDS}, backup=backup)
         label_the_work_directory(hosts)
         hosts.raftctl("bootstrap", "--yes")
         with writing(hosts) as life:
