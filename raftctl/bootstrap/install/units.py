@@ -19,9 +19,11 @@ from raftctl.errors import HostError
 from raftctl.member_files.layout import HostLayout
 
 DROP_IN_DIRECTORY: Final = "/etc/systemd/system"
-STOP_SECONDS: Final = 60
+# Then the unit kills mysqld, so this must catch only a pre-stop command that hangs. The command's own deadlines add
+# up to about a minute, and on an overloaded host its start alone can take as long.
+STOP_SECONDS: Final = 300
 _LOCAL_PROGRAMS: Final = ("/usr/local/bin", "/usr/local/sbin", "/usr/local/lib", "/usr/local/etc")
-NICE: Final = -10  # CPU priority of the controller and the watchdog
+NICE: Final = -10  # CPU priority of the controller, the watchdog and the pre-stop command
 
 _HARDENING: Final = """\
 # CAP_KILL and CAP_DAC_OVERRIDE: mysqld and its files belong to the user mysql
@@ -172,7 +174,7 @@ def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> s
 
     The controller starts before mysqld and stops after it. mysqld can start or stop safely only with its help."""
     run = f"{program} controller"
-    pre_stop = f'timeout {STOP_SECONDS} {run} pre-stop --config "$$0" --timeout 20'
+    pre_stop = f'nice -n {NICE} timeout {STOP_SECONDS} {run} pre-stop --config "$$0" --timeout 20'
     restart = "" if needs.restarts_always else "Restart=on-failure\n"
     stop = f'test -z "$$MAINPID" || {pre_stop} || kill -KILL "$$MAINPID"'
     return f"""\
@@ -198,7 +200,7 @@ Environment=MYSQLD_PARENT_PID=1
 # After a crash, mysqld starts only when its unacknowledged transactions are known (rule R9). "+" means: as root.
 ExecStartPre=-+{run} pre-start --config {_argument(layout.config)}
 # SIGTERM would confirm commits that nobody acknowledged: switch over first, or else use SIGKILL (rule R8).
-# Without MAINPID, mysqld has already ended.
+# Without MAINPID, mysqld has already ended. Without the priority, a busy mysqld could starve the command.
 # The unit's own ExecStop would run first, and shut the primary down.
 ExecStop=
 ExecStop=+/bin/sh -c '{stop}' {_argument(layout.config)}

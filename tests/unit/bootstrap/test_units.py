@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import re
+import shlex
+import signal
+import subprocess
 from typing import Any
 
 import pytest
@@ -77,6 +81,33 @@ def test_the_controller_outlives_a_child_that_the_kernel_kills_for_its_memory() 
 def test_nothing_ends_mysqld_before_the_switchover_or_during_its_shutdown() -> None:
     stop = re.findall(r"(?m)^(?:ExecStop|TimeoutStopSec)=.*", units.mysqld_drop_in(LAYOUT, "raftctl"))
     assert (stop[0], stop[2]) == ("ExecStop=", "TimeoutStopSec=2h")
+
+
+def stop_through_the_unit(tmp_path, pre_stop: str) -> int:
+    """Run ExecStop with this script as raftctl, and then send SIGTERM as systemd does. Return the fatal signal."""
+    program = tmp_path / "raftctl"
+    program.write_text(f"#!/bin/sh\n{pre_stop}\n")
+    program.chmod(0o700)
+    (line,) = re.findall(r"(?m)^ExecStop=\+(.*)", units.mysqld_drop_in(LAYOUT, str(program)))
+    with subprocess.Popen(["sleep", "120"]) as mysqld:
+        try:
+            environment = os.environ | {"MAINPID": str(mysqld.pid)}
+            subprocess.run(shlex.split(line.replace("$$", "$")), env=environment, cwd=tmp_path, check=True, timeout=60)
+        finally:
+            mysqld.terminate()
+    return -mysqld.returncode
+
+
+def test_the_pre_stop_command_gets_the_controllers_priority_as_far_as_the_host_allows(tmp_path) -> None:
+    allowed = subprocess.run(["nice", "-n", str(units.NICE), "nice"], capture_output=True, check=True, timeout=60)
+    assert stop_through_the_unit(tmp_path, "nice > priority") == signal.SIGTERM
+    assert int((tmp_path / "priority").read_text()) == int(allowed.stdout)
+
+
+@pytest.mark.parametrize("pre_stop", ["exit 1", "exec sleep 120"])
+def test_mysqld_gets_no_sigterm_if_the_pre_stop_command_fails_or_hangs(tmp_path, monkeypatch, pre_stop) -> None:
+    monkeypatch.setattr(units, "STOP_SECONDS", 1)
+    assert stop_through_the_unit(tmp_path, pre_stop) == signal.SIGKILL
 
 
 def test_a_unit_that_always_restarts_keeps_doing_so() -> None:
