@@ -21,12 +21,12 @@ DryRun = Annotated[bool, typer.Option("--dry-run", help="Print the plan and chan
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 
 
-def show_plan(lines: Sequence[str], output: Output) -> None:
-    """Print the plan on stdout, as the result of a `--dry-run`."""
+def show_plan(lines: Sequence[str], output: Output, **fields: object) -> None:
+    """Print the plan on stdout, as the result of a `--dry-run`. A document also gets `fields`."""
     if output is Output.TABLE:
         say_plan(lines, output)
     else:
-        render.emit({"plan": list(lines)}, output)
+        render.emit({"plan": list(lines), **fields}, output)
 
 
 def say_plan(lines: Sequence[str], output: Output) -> None:

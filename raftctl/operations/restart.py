@@ -212,20 +212,24 @@ class RollingRestart:
     def _require_applied(self, name: str, tried: Sequence[str], wanted: Mapping[str, str]) -> None:
         """No further member restarts unless this one runs with the new values. The controllers take them back."""
         failed, outcome = list(tried), "`raftctl config show` says what is still pending"
+        is_value_to_blame = False
         for _ in Deadline(_TAKE_BACK_SECONDS).tries(_POLL_SECONDS):
             if (facts := self._facts(name)) is None or (told := facts.report.variables) is None:
                 continue
             if taken := [one for one in tried if facts.state.settings.mysqld.get(one) != wanted.get(one)]:
                 wait_for_reports(self._cluster.api, facts.state.members, facts.state.settings_number, PATIENT_SECONDS)
                 failed, outcome = taken, "the change is taken back, and it runs as before"
+                is_value_to_blame = True
                 break
             if not (failed := [one for one in tried if one in told.pending]):
                 return
+            is_value_to_blame = any(one in told.fatal for one in failed)
+        again = "after a crash or a kill, mysqld does not try a new value: then repeat this command"
         error = RefusedError(
             f"the mysqld of {name} did not start with the new {', '.join(failed)}",
             reason="setting-not-applied",
             causes=self._servers[name].new_errors(),
-            hint=f"see `raftctl logs {name}`, and set another value",
+            hint=f"see `raftctl logs {name}`" + (", and set another value" if is_value_to_blame else f"; {again}"),
         )
         error.add_note(outcome)
         raise error

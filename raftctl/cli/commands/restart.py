@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.confirmation import DryRun, Yes, approved, warn
+from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan, warn
 from raftctl.cli.failovers import telling_failovers
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
@@ -70,8 +70,11 @@ def restart(
             where = " on the other members" if rolling.pending_unknown else ""
             result([f"nothing to do: no setting waits for a restart{where}"], idle | unknown, options.output)
             return
+        if dry_run:
+            show_plan(plan_of(steps), options.output, **unknown)
+            return
         question = f"Restart mysqld on {', '.join(rolling.left)}?"
-        if not approved(question, plan_of(steps), options.output, dry_run=dry_run, yes=yes):
+        if not approved(question, plan_of(steps), options.output, yes=yes):
             return
         for caution in rolling.warnings if yes else ():  # --yes shows no plan
             warn(caution)

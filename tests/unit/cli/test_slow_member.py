@@ -6,8 +6,10 @@ import time
 from unittest import mock
 
 import pytest
+from typer.testing import CliRunner
 
 from raftctl.cli.commands.config_mysqld import VariableChange
+from raftctl.cli.main import app
 from raftctl.client.cluster import MEMBER_SECONDS, open_cluster
 from raftctl.client.selection import Selection, Via
 from raftctl.client.variables import wait_for_reports
@@ -16,6 +18,7 @@ from raftctl.cluster.variables import VariablesReport
 from raftctl.errors import RefusedError
 from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart import RollingRestart
+from raftctl.runner.steps import Step
 from tests.support.builders.member_facts import healthy, replace
 
 MEMBER = "GET /v1/member"
@@ -98,6 +101,19 @@ def test_a_member_that_does_not_tell_is_reported_if_it_was_asked_for(orders, raf
     assert ("db1" in done.stderr) == bool(unknown)
 
 
+def test_a_dry_run_with_a_plan_also_reports_the_members_that_do_not_tell(orders, monkeypatch):
+    def prepare(rolling, *_, **__):
+        rolling.pending_unknown = ["db1"]
+        return [Step(pytest.fail, plan=["restart db2"])]
+
+    serve(orders, WAITS)
+    monkeypatch.setattr(RollingRestart, "prepare", prepare)
+    monkeypatch.setattr("raftctl.client.lookup.require_administrator", lambda _: None)
+    options = ["-i", str(orders.inventory), "--via", "api", "-o", "json"]
+    done = CliRunner().invoke(app, [*options, "restart", "--pending", "--dry-run"], catch_exceptions=False)
+    assert json.loads(done.stdout) == {"plan": ["restart db2"], "pending_unknown": ["db1"]}
+
+
 def test_a_member_that_answers_only_in_the_end_is_not_judged_by_an_old_report(orders):
     facts = serve(orders, DONE)
     answer_in_turn(orders.controllers["db1"], [(500, b"")], (200, with_report(facts, OUTDATED)))
@@ -128,6 +144,19 @@ def test_one_missed_answer_before_a_restart_does_not_hide_that_a_value_was_not_a
     with pytest.raises(RefusedError) as refused:
         rolling._restart("db3")
     assert refused.value.reason == "setting-not-applied"
+
+
+@pytest.mark.parametrize("fatal", [(), (VARIABLE,)])
+def test_another_value_is_advised_only_if_mysqld_has_failed_with_this_one(orders, monkeypatch, fatal):
+    monkeypatch.setattr("raftctl.operations.restart._TAKE_BACK_SECONDS", 0.0)
+    serve(orders, WAITS)
+    rolling, mysqld = about_to_restart_db3(orders, None)
+    replies = orders.controllers["db3"].replies
+    afterwards = with_report(replies[MEMBER][1], replace(WAITS, fatal=fatal))
+    mysqld.restart.side_effect = lambda **_: replies.update({MEMBER: (200, afterwards)})
+    with pytest.raises(RefusedError) as refused:
+        rolling._restart("db3")
+    assert (refused.value.reason, "another value" in refused.value.hint) == ("setting-not-applied", bool(fatal))
 
 
 def test_mysqld_is_not_restarted_while_its_controller_stays_silent(orders):
