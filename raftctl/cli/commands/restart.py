@@ -106,12 +106,13 @@ def restart(
 def _add_way_on(error: RaftctlError, rolling: RollingRestart, options: Options, *, returns: bool) -> None:
     """Add to `error` how far the run has come, and how to continue."""
     error.add_note(f"restarted: {', '.join(rolling.done) or 'none'}; left: {', '.join(rolling.left) or 'none'}")
-    if isinstance(error, RefusedError) and error.reason == "setting-not-applied":
-        return
-    then = f"Then continue with `{command_for(rolling.left, options)}`" if rolling.left else "No restart is left to do"
+    advice = [error.hint or "see `raftctl status`"]
+    if not (isinstance(error, RefusedError) and error.reason == "setting-not-applied"):  # its own hint says how
+        way_on = f"Then continue with `{command_for(rolling.left, options)}`"
+        advice.append(way_on if rolling.left else "No restart is left to do")
     if returns:
-        then += ". Afterwards set failover.prefer_zone again, or the primary may stay outside that zone"
-    error.hint = f"{error.hint or 'see `raftctl status`'}. {then}"
+        advice.append("Afterwards set failover.prefer_zone again, or the primary may stay outside that zone")
+    error.hint = ". ".join(advice)
 
 
 def command_for(names: Sequence[str], options: Options) -> str:

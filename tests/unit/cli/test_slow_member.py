@@ -9,6 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftctl.cli.commands.config_mysqld import VariableChange
+from raftctl.cli.commands.restart import _add_way_on
 from raftctl.cli.main import app
 from raftctl.client.cluster import MEMBER_SECONDS, open_cluster
 from raftctl.client.selection import Selection, Via
@@ -157,6 +158,15 @@ def test_another_value_is_advised_only_if_mysqld_has_failed_with_this_one(orders
     with pytest.raises(RefusedError) as refused:
         rolling._restart("db3")
     assert (refused.value.reason, "another value" in refused.value.hint) == ("setting-not-applied", bool(fatal))
+
+
+@pytest.mark.parametrize("returns", [True, False])
+@pytest.mark.parametrize("reason", ["setting-not-applied", "not-healthy"])
+def test_a_run_that_fails_for_any_reason_tells_how_the_primary_gets_back_to_its_zone(reason, returns):
+    error = RefusedError("it has failed", reason=reason)
+    _add_way_on(error, mock.Mock(done=["db1"], left=["db2"]), mock.Mock(), returns=returns)
+    assert ("failover.prefer_zone" in error.hint) == returns
+    assert ("restart db2" in error.hint) == (reason == "not-healthy")
 
 
 def test_mysqld_is_not_restarted_while_its_controller_stays_silent(orders):
