@@ -540,7 +540,7 @@ class Node:
 
     def _lease_extended(self, is_new: bool) -> None:
         if is_new and self.watchdog is not None:
-            self.watchdog.renew()
+            self.watchdog.renew()  # before mysqld can be opened with this lease
             self._poke()
 
     def _poke(self) -> None:
@@ -551,16 +551,17 @@ class Node:
         """Return the next message for the watchdog: how long mysqld may stay writable."""
         state, now = self.log.state, clock.now()
         ttl = state.settings.lease_ttl
-        writable = state.primary == self.name or reconciler.may_be_writable
+        is_limited = state.primary == self.name or reconciler.may_be_writable
+        left = max(self.lease.left(now), reconciler.step.own_failsafe_seconds(state, now))
         is_leased = rules_for(state.engine).needs_lease and (
             state.phase is not Phase.UNINITIALIZED or reconciler.returns
         )
         return Renewal(
             pid=os.getpid(),
             sent=now,
-            seconds=max(self.lease.left(now), reconciler.step.own_failsafe_seconds(state, now)) if writable else ttl,
+            seconds=left if is_limited else ttl,
             ttl=ttl if is_leased else 0.0,
-            writable=writable,
+            writable=reconciler.step.may_be_or_become_writable(state, now),
             leaving=self._leaving,
         )
 

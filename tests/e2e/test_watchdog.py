@@ -17,6 +17,7 @@ import pytest
 
 from raftctl.cluster.state import HistoryEntry
 from raftctl.controller.mysqld_unit.pre_stop import pre_stop
+from raftctl.controller.watchdog.watchdog import OWN_ESCALATION_SECONDS, SPEAKS_SECONDS
 from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import is_dying
 from raftctl.hosts.services import Unit
@@ -138,6 +139,27 @@ def test_controller_told_to_stop_is_not_restarted_by_the_watchdog(stage: Stage) 
         assert writer.wait_for(20, 60), stage.story()
     assert {"begin-failover", "fenced"} & {entry.kind for entry in stage.history()[count:]}
     stage.verify(writer)
+
+
+def test_a_read_only_primary_without_a_quorum_is_not_killed_for_answering_late(stage: Stage) -> None:
+    """`force-members` needs that mysqld. The controller is stopped, so that only the watchdog judges."""
+    old = stage.healthy_primary()
+    for name in set(stage.sandbox.layout.names) - {old}:
+        stage.sandbox.kill(name, Target.HOST)
+    stage.wait(
+        lambda now: any(m.name == now.primary == old and m.mysql and m.mysql.writable is False for m in now.members),
+        f"{old} is the primary, and read-only",
+    )
+    stage.sandbox.stop(old, Target.CONTROLLER)
+    mysqld = pid_of(stage, old, Unit.MYSQLD)
+    stage.sandbox.freeze(old, Target.MYSQLD)
+    time.sleep(2 * (SPEAKS_SECONDS + OWN_ESCALATION_SECONDS))
+    survived = Path(f"/proc/{mysqld}").exists() and not is_dying(mysqld)
+    stage.sandbox.thaw(old, Target.MYSQLD)
+    assert survived
+    for name in stage.sandbox.layout.names:
+        stage.sandbox.start(name, Target.HOST)
+    stage.wait_healthy()
 
 
 def test_fencing_waits_for_no_log_and_no_service_manager(stage: Stage) -> None:

@@ -27,9 +27,9 @@ class Renewal:
     """The controller's message to the watchdog: do not fence mysqld for the next `seconds`.
 
     `sent`: the time from which `seconds` count, from `controller.process.clock`.
-    `seconds`: the rest of the primary's lease or failsafe. A whole lease if `writable` is False.
+    `seconds`: the rest of the primary's lease or failsafe. A whole lease for a read-only replica.
     `ttl`: the configured length of a lease. 0.0 if no lease is needed: in a MySQL group, or before bootstrap.
-    `writable`: True if mysqld might accept writes now.
+    `writable`: True if mysqld might accept writes now, or be opened before the next message.
     `leaving`: True if the controller is shutting down on purpose. The watchdog must not restart it."""
 
     pid: int

@@ -61,6 +61,7 @@ class LocalStep:
         self.last_probe = ProbeResult(0, state=MySQLState.UNKNOWN)
         self.opened_epoch: int | None = None  # until a probe has a result
         self._may_have_opened = False  # since the last observation
+        self._was_seen_closed = False  # to clients and to sources, and no action has tried to open it since
         self._running: do.Action | None = None
 
     # --- a round ---------------------------------------------------------------------------------------
@@ -83,6 +84,8 @@ class LocalStep:
             self.started_read_only = self._may_have_opened = False
         if probe.observation is not None or probe.state is not None:  # a late answer says nothing
             self.opened_epoch = None
+        if (seen := probe.observation) is not None:
+            self._was_seen_closed = seen.is_read_only and not any(source.applies for source in seen.sources)
         self.last_probe = probe
         return self.memory.observed(planned, probe, known, now)
 
@@ -110,6 +113,8 @@ class LocalStep:
         self.memory.begins(action, now)
         self._running = action
         self._may_have_opened |= isinstance(action, do.EnableWrites)
+        if isinstance(action, do.EnableWrites | do.FollowSource):  # mysqld may have restarted since the plan was made
+            self._was_seen_closed = self.started_read_only = False
 
     def done(self, action: do.Action, epoch: int, now: float, answer: Answer = None) -> None:
         """`epoch`: that of the state in which it was planned."""
@@ -196,6 +201,14 @@ class LocalStep:
         raftctl's MySQL account is broken. raftctl must not kill that mysqld, or nobody could repair the account."""
         seen = self.memory.report.observation
         return not self.started_read_only and (seen is None or seen.accepts_writes or self._may_have_opened)
+
+    def may_be_or_become_writable(self, state: ClusterState, now: float) -> bool:
+        """Whether the watchdog must take a silent mysqld for writable, and so kill it when no permission is left.
+
+        A primary with a lease may be opened at any moment. Without a lease it cannot be, so a read-only one stays up:
+        else every slow start would end in a kill, and `force-members` would never reach it."""
+        stays_closed = (self.started_read_only or self._was_seen_closed) and self.lease.left(now) == 0
+        return self.may_be_writable or (state.primary == self._me and not stays_closed)
 
     def is_open_primary(self, state: ClusterState, now: float) -> bool:
         """Whether mysqld serves as primary, with a lease or the failsafe if needed (`GET /primary`).

@@ -10,13 +10,14 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Quorum, Terms
+from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import HistoryEntry, Settings
 from raftctl.planner.backup_duties import last_rebuild
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.failsafe import Agreement
-from raftctl.planner.local.memory import Memory
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.step import LocalStep
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
@@ -149,6 +150,35 @@ def test_it_does_not_count_if_commits_wait_for_nobody(step):
 def test_it_does_not_count_without_terms(step):
     step.terms.stored(Agreement(None))
     assert step.failsafe_seconds(STEADY, 100.0) == 0.0
+
+
+def test_the_watchdog_spares_a_silent_primary_only_if_it_is_read_only_and_has_no_lease_to_open_it(step):
+    assert step.may_be_or_become_writable(STEADY, 100.0), "nothing is known of mysqld"
+    step.started_read_only = True
+    assert not step.may_be_or_become_writable(STEADY, 100.0)
+    step.lease.asked(1, 100.0)
+    step.lease.granted(seq=1, epoch=STEADY.epoch, ttl=4.0)
+    assert [step.may_be_or_become_writable(STEADY, now) for now in (103.0, 104.0)] == [True, False]
+
+
+def see_read_only(step, **changes):
+    seen = replace(a_report("db1", state=STEADY).observation, read_only=True, super_read_only=True, **changes)
+    step.observed(STEADY, ProbeResult(1, observation=seen), Circumstances(confirmed=False), STEADY, 100.0)
+
+
+@pytest.mark.parametrize("applies", [True, False])
+def test_it_does_not_spare_one_on_which_a_source_may_still_write(step, applies):
+    see_read_only(step, sources=(SourceChannel("old", ReceiverState.OFF, applies=applies),))
+    assert step.may_be_or_become_writable(STEADY, 100.0) == applies
+
+
+@pytest.mark.parametrize("has_restarted", [True, False])
+def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_open_it(step, has_restarted):
+    see_read_only(step)
+    step.started_read_only = has_restarted
+    step.begins(do.EnableWrites(1), 100.0)
+    step.observed(STEADY, ProbeResult(2, state=MySQLState.DOWN), Circumstances(confirmed=False), STEADY, 101.0)
+    assert step.may_be_or_become_writable(STEADY, 101.0)
 
 
 # --- planned restarts ---
