@@ -86,6 +86,8 @@ class LocalStep:
             self.opened_epoch = None
         if (seen := probe.observation) is not None:
             self._was_seen_closed = seen.is_read_only and not any(source.applies for source in seen.sources)
+        elif has_ended:  # the next process may start writable
+            self._was_seen_closed = False
         self.last_probe = probe
         return self.memory.observed(planned, probe, known, now)
 

@@ -172,6 +172,14 @@ def test_it_does_not_spare_one_on_which_a_source_may_still_write(step, applies):
     assert step.may_be_or_become_writable(STEADY, 100.0) == applies
 
 
+@pytest.mark.parametrize("starts_read_only", [True, False])
+def test_what_was_seen_of_an_ended_mysqld_does_not_spare_the_next_one(step, starts_read_only):
+    see_read_only(step)
+    step.observed(STEADY, ProbeResult(2, state=MySQLState.DOWN), Circumstances(confirmed=False), STEADY, 101.0)
+    step.started_read_only = starts_read_only
+    assert step.may_be_or_become_writable(STEADY, 102.0) != starts_read_only
+
+
 @pytest.mark.parametrize("has_restarted", [True, False])
 def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_open_it(step, has_restarted):
     see_read_only(step)
