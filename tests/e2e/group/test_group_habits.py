@@ -196,8 +196,10 @@ def test_secondaries_that_cannot_apply_a_grant_are_rebuilt(stage: Stage) -> None
             lambda s: any(row.mysql and "(MySQL error 1410)" in (row.mysql.error or "") for row in s.members),
             "status to show the applier's error",
         )
-        for name in secondaries:
-            stage.wait_for_entries("rebuilt", name)
+        # Each keeps a copy of its data first, which takes a restart, and the donor serves one CLONE at a time.
+        for step in ("rebuild-started", "rebuilt"):
+            for name in secondaries:
+                stage.wait_for_entries(step, name)
         assert writer.wait_for(20, 60), stage.story()
     stage.verify(writer)
     assert entries(stage, "writes-held", primary)
