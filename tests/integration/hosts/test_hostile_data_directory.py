@@ -22,8 +22,8 @@ pytestmark = [
 ROOT = Path(__file__).resolve().parents[3]
 
 
-def attack(task: str, stride: int) -> None:
-    command = [sys.executable, "-m", "tests.support.faults.hostile_user", task, str(stride)]
+def attack(task: str, *names: str, stride: int) -> None:
+    command = [sys.executable, "-m", "tests.support.faults.hostile_user", task, str(stride), *names]
     done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=1100, check=False)
     assert done.returncode == 0, done.stderr[-3000:]
     *harm, summary = done.stdout.splitlines()
@@ -33,10 +33,10 @@ def attack(task: str, stride: int) -> None:
 
 @pytest.mark.parametrize("task", TASKS)
 def test_a_file_that_is_swapped_does_no_harm(task: str) -> None:
-    attack(task, stride=29)
+    attack(task, *TASKS[task].names, stride=29)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("task", TASKS)
-def test_a_file_that_is_swapped_at_any_step_does_no_harm(task: str) -> None:
-    attack(task, stride=1)
+@pytest.mark.parametrize(("task", "name"), [(task, name) for task in TASKS for name in TASKS[task].names])
+def test_a_file_that_is_swapped_at_any_step_does_no_harm(task: str, name: str) -> None:
+    attack(task, name, stride=1)

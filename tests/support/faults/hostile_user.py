@@ -3,10 +3,10 @@
 A step is a call that the code under test makes into the system: the swap happens right before it. So every moment
 between two calls can be tried, one after the other, and the same way each time. Runs as a process of its own, as root:
 
-    python -m tests.support.faults.hostile_user TASK STRIDE
+    python -m tests.support.faults.hostile_user TASK STRIDE FILE...
 
-It tries every step if STRIDE is 1, every third if it is 3. Prints what went wrong, a line each, and how many swaps it
-tried.
+It swaps each FILE in turn: at every step if STRIDE is 1, at every third if it is 3. Prints what went wrong, a line
+each, and how many swaps it tried.
 """
 
 from __future__ import annotations
@@ -351,10 +351,10 @@ TASKS = {
 # --- trying it all ----------------------------------------------------------------------------------
 
 
-def attack(task: Task, place: Place, stride: int) -> Iterator[str]:
+def attack(task: Task, place: Place, stride: int, names: list[str]) -> Iterator[str]:
     """Yields "" for each swap that did no harm, else what happened."""
     first = 0
-    for name in task.names:
+    for name in names:
         for oddity, swap in SWAPS.items():
             for victims in swap.victims:
                 first = (first + 1) % stride
@@ -389,7 +389,7 @@ def _attack_once(task: Task, place: Place, swap: Swap, name: str, victim: Path, 
         signal.alarm(0)
 
 
-def main(name: str, stride: int) -> None:
+def main(task: str, stride: int, names: list[str]) -> None:
     def hung(*_: object) -> None:
         raise Hung
 
@@ -397,7 +397,7 @@ def main(name: str, stride: int) -> None:
     home = Path(tempfile.mkdtemp(prefix="hostile-", dir="/dev/shm"))
     home.chmod(0o711)
     try:
-        results = list(attack(TASKS[name], Place(home), stride))
+        results = list(attack(TASKS[task], Place(home), stride, names))
     finally:
         shutil.rmtree(home)
     for line in filter(None, results):
@@ -407,4 +407,4 @@ def main(name: str, stride: int) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]))
+    main(sys.argv[1], int(sys.argv[2]), sys.argv[3:])
