@@ -111,7 +111,8 @@ def test_new_connections_wait_for_an_open_transaction_and_reach_the_new_primary(
     transaction.execute("COMMIT")
     assert [one.result() for one in waiting] == [site.target] * 2
     assert all(one.has_hung_up() for one in (*idle, transaction))
-    assert not site.is_holding()
+    # A client that repeats its SYN can reach the new primary a moment before the old one ends its hold.
+    wait_until(lambda: not site.is_holding(), what="the end of the hold", timeout=5.0)
 
 
 @pytest.mark.only_engine("semi-sync")
