@@ -181,11 +181,19 @@ def test_what_was_seen_of_an_ended_mysqld_does_not_spare_the_next_one(step, star
 
 
 @pytest.mark.parametrize("has_restarted", [True, False])
-def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_open_it(step, has_restarted):
+@pytest.mark.parametrize("probed", [MySQLState.DOWN, MySQLState.UNRESPONSIVE, None], ids=["down", "silent", "late"])
+def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_open_it(step, has_restarted, probed):
     see_read_only(step)
     step.started_read_only = has_restarted
     step.begins(do.EnableWrites(1), 100.0)
-    step.observed(STEADY, ProbeResult(2, state=MySQLState.DOWN), Circumstances(confirmed=False), STEADY, 101.0)
+    step.observed(STEADY, ProbeResult(2, state=probed), Circumstances(confirmed=False), STEADY, 101.0)
+    assert step.may_be_or_become_writable(STEADY, 101.0)
+
+
+def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_start_a_source(step):
+    see_read_only(step)
+    assert not step.may_be_or_become_writable(STEADY, 100.0)
+    step.begins(do.FollowSource("old"), 100.0)
     assert step.may_be_or_become_writable(STEADY, 101.0)
 
 
