@@ -137,6 +137,18 @@ def blackout_in_a_promotion(world, **how):
     yield from expect_writes(world)
 
 
+def blackout_in_a_promotion_without_a_refill(world):
+    """The replica's own relay log must allow a failover: it gets no chance to refill it from the spoiled primary."""
+    primary = yield from _promotion(world)
+    yield from until(world, lambda: primary.unflushed)
+    epoch, replica = world.state.epoch, "db3" if primary.name == "db2" else "db2"
+    black_out(world, "db2", "db3")
+    world.apply_rate[replica] = 0.0  # it discards its relay log only after it has applied it
+    yield from expect(world, lambda: world.state.epoch > epoch, "the spoiled primary stays")
+    world.apply_rate[replica] = 1.0
+    yield from expect_writes(world)
+
+
 def blackout_while_only_the_new_primary_has_the_last_write(world):
     yield from blackout_in_a_promotion(world, last_write_on=("db2",))
     if world.counted["primary relaxed"]:
@@ -187,6 +199,7 @@ MOMENTS = [
     (replica_loses_power_just_after, {}),
     (blackout_in_a_promotion, {}),
     (blackout_in_a_promotion, DISK),
+    (blackout_in_a_promotion_without_a_refill, {}),
     (blackout_while_only_the_new_primary_has_the_last_write, {}),
     (blackout_just_after_a_promotion, {}),
     (blackout_of_lagging_replicas, {}),
@@ -285,7 +298,7 @@ def relaxes_despite_disk(state, others):
         (OpensRelaxed, blackout_just_after_a_promotion, {}, {"R21"}),
         (FencedWhileRelaxed, relaxed_replica_is_promoted_with_the_last_write, {}, {"outage"}),
         (relaxes_the_last_copy, blackout_while_only_the_new_primary_has_the_last_write, {}, {"outage"}),
-        (ReliesOnAnUnsyncedReplica, blackout_in_a_promotion, {}, {"outage"}),
+        (ReliesOnAnUnsyncedReplica, blackout_in_a_promotion_without_a_refill, {}, {"outage"}),
         (relaxes_several, blackout_of_lagging_replicas, {}, {"R21"}),
         (relaxes_despite_disk, blackout_without_the_primary, DISK, {"outage", "ack-set"}),
     ],
