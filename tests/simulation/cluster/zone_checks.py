@@ -49,7 +49,14 @@ def _works(state: ClusterState, view: ClusterView, member: str) -> bool:
         return False
     if state.phase is not Phase.FAILOVER:
         is_heard = view.silence_seconds(member) < state.settings.election_timeout
-        return not state.primary or (is_heard and receives(state, report))
+        return not state.primary or (is_heard and receives(state, report) and not _has_left(state, view, member))
     seen = view.members[member]
     is_expected = seen.hung_up_seconds is None and max(seen.age, view.waited_seconds) < MOMENT_SECONDS
     return is_expected and member != state.previous_primary and report.fenced_epoch != state.epoch
+
+
+def _has_left(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether it has hung up on the leader, and the primary lacks replicas. Its last report may still be fresh."""
+    source = view.observation(state, state.primary)
+    is_missed = source is not None and source.semi_sync.clients < state.source_acks
+    return is_missed and view.members[member].hung_up_seconds is not None
