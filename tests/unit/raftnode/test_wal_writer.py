@@ -62,7 +62,7 @@ async def test_everything_submitted_is_written_in_order(tmp_path: Path) -> None:
         if n % 100 == 0:
             writer.compact(snapshot(index=n - 10))
     async with asyncio.timeout(30):
-        while written[-1:] != [500]:  # noqa: ASYNC110
+        while written[-1:] != [500] or len(compacted) < 5:  # noqa: ASYNC110
             await asyncio.sleep(0.005)
     assert written == sorted(set(written))
     writer.submit(Write(501, HardState(501), ()))
