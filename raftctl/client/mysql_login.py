@@ -16,7 +16,7 @@ from raftctl.hosts.reach import located, mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
-from raftctl.mysql.connection.errors import LockWaitTimeout
+from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 
@@ -83,9 +83,10 @@ def log_in(endpoint: Endpoint) -> Connection:
 def despite_brief_locks(endpoint: Endpoint, change: Callable[[Connection], T]) -> T:
     """Log in and make a change that can be repeated. Raises MySQLError.
 
-    On a replica, an account change gives way to the applier after a second, which a busy server can exceed."""
+    On a replica, an account change gives way to the applier after a second, which a busy server can exceed.
+    A change also fails if it began while the controller had `super_read_only` off for a change of its own."""
     for _ in range(LOCK_ATTEMPTS - 1):
-        with contextlib.suppress(LockWaitTimeout), log_in(endpoint) as conn:
+        with contextlib.suppress(LockWaitTimeout, ReadOnly), log_in(endpoint) as conn:
             return change(conn)
     with log_in(endpoint) as conn:
         return change(conn)

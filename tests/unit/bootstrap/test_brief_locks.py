@@ -6,7 +6,7 @@ import pytest
 
 from raftctl.client import mysql_login
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.errors import LockWaitTimeout
+from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly
 
 
 @pytest.fixture
@@ -24,13 +24,15 @@ def change_after(monkeypatch):
     return run
 
 
-def test_a_change_is_repeated_until_the_lock_is_gone(change_after):
-    assert change_after([LockWaitTimeout("busy")] * (mysql_login.LOCK_ATTEMPTS - 1)) == "done"
+@pytest.mark.parametrize("error", [LockWaitTimeout, ReadOnly])
+def test_a_change_is_repeated_until_the_lock_is_gone(change_after, error):
+    assert change_after([error("busy")] * (mysql_login.LOCK_ATTEMPTS - 1)) == "done"
 
 
-def test_a_lock_that_stays_is_reported(change_after):
-    with pytest.raises(LockWaitTimeout):
-        change_after([LockWaitTimeout("a backup")] * mysql_login.LOCK_ATTEMPTS)
+@pytest.mark.parametrize("error", [LockWaitTimeout, ReadOnly])
+def test_a_lock_that_stays_is_reported(change_after, error):
+    with pytest.raises(error):
+        change_after([error("it stays")] * mysql_login.LOCK_ATTEMPTS)
 
 
 def test_no_other_error_is_repeated(change_after):
