@@ -4,14 +4,24 @@ from __future__ import annotations
 
 import datetime as dt
 import re
+import time
 from typing import Final
 
+from raftctl.cli.confirmation import warn
 from raftctl.errors import UsageError
 
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)?", re.ASCII
 )
 _EXAMPLES: Final = "'2030-12-31 14:59:00' in this machine's time zone, or 2030-12-31T14:59:00.25+01:00"
+
+
+def cluster_time_or_own(told: float | None) -> float:
+    """Return the time that the cluster has told. If it has told none, warn and return this machine's."""
+    if told is not None:
+        return told
+    warn("no controller tells the cluster's time, so this machine's clock stands in for it")
+    return time.time()
 
 
 def parse_time(text: str, flag: str, *, now: float | None = None) -> float:
@@ -39,6 +49,6 @@ def _moment(written: dt.datetime, given: str) -> float:
     return first
 
 
-def local_time(time: float, timespec: str = "auto") -> str:
+def local_time(moment: float, timespec: str = "auto") -> str:
     """Return it in this machine's zone, as in RFC 3339."""
-    return dt.datetime.fromtimestamp(time, dt.UTC).astimezone().isoformat(timespec=timespec)
+    return dt.datetime.fromtimestamp(moment, dt.UTC).astimezone().isoformat(timespec=timespec)

@@ -148,12 +148,16 @@ class Cluster:
             )
         return max(found, key=lambda entries: entries[-1].index if entries else 0)
 
-    def now(self, timeout: float | None = None) -> float:
-        """Return the cluster's time, or this machine's if no controller tells it."""
-        asked = time.time()
+    def now(self, timeout: float | None = None) -> float | None:
+        """Return the cluster's time, or None if no controller tells it; those before 1.4.0 do not.
+
+        Without a `timeout`, asks once more with a longer limit if all are silent."""
         answers = self.fetch_all("/v1/member", timeout, MemberFacts).values()
-        clocks = best_informed(answer for answer in answers if not isinstance(answer, str))
-        return clocks.now if clocks else asked
+        facts = [answer for answer in answers if not isinstance(answer, str)]
+        if not facts and timeout is None:
+            return self.now(PATIENT_SECONDS)
+        clocks = best_informed(facts)
+        return clocks.now if clocks else None
 
     def _ways(self, timeout: float | None) -> list[ApiClient]:
         """Return the clients in the order in which to try them."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import statistics
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -198,11 +197,11 @@ class Places:
         self._is_silent = True
         return None
 
-    def now(self) -> float:
-        """Return the cluster's time, or this machine's if no controller tells it."""
+    def now(self) -> float | None:
+        """Return the cluster's time, or None if no controller tells it."""
         seen = self.look()
         told = [report.backup.now for report in seen.reports.values() if report.backup] if seen else []
-        return statistics.median_low(told) if told else time.time()
+        return statistics.median_low(told) if told else None
 
     def own_history(self) -> str:
         """Return the history that the cluster continues, "" if it has none or does not answer."""

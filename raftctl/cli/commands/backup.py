@@ -10,7 +10,7 @@ import typer
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
 from raftctl.cli.options import Options, members, with_options
-from raftctl.cli.times import parse_time
+from raftctl.cli.times import cluster_time_or_own, parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
@@ -219,7 +219,7 @@ def find(
     places = places_for(options, on, source)
     with shown() as progress:
         if since or until:
-            job = timed(job, now := places.now())
+            job = timed(job, now := cluster_time_or_own(places.now()))
         places.first(Open(), progress)
         is_complete = places.wait_for_archive(Target(time=job.until if (job.until or now) < now else None), progress)
         place, found = places.first(replace(job, history=job.history or places.own_history()), progress)

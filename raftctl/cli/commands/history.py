@@ -10,6 +10,7 @@ import typer
 
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, with_options
+from raftctl.cli.times import cluster_time_or_own
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, table
 
@@ -57,7 +58,7 @@ def history(
     cluster = open_cluster(options)
     entries = timed(cluster.history(options.timeout))
     if since is not None:
-        earliest = cluster.now(options.timeout) - since
+        earliest = cluster_time_or_own(cluster.now(options.timeout)) - since
         entries = [entry for entry in entries if entry.at_ms / 1000 >= earliest]
     entries = entries[-(last if last is not None else 0 if since else LAST) :]
     if options.output is Output.TABLE:

@@ -106,3 +106,9 @@ def test_a_cache_that_others_can_enter_gets_no_scratch_files(tmp_path, monkeypat
     assert scratch_directory() == tmp_path / "backup"
     (tmp_path / "backup").chmod(0o777)
     assert scratch_directory().stat().st_mode & 0o777 == 0o700
+
+
+def test_the_time_is_the_clusters_or_none(places):
+    assert places.now() == 10
+    places.look = lambda: None
+    assert places.now() is None

@@ -9,9 +9,10 @@ import time
 from rich.console import Console
 
 from raftctl.cli.commands.history import draw
+from raftctl.cluster.clocks import ClockFacts
 from raftctl.cluster.state import HistoryEntry
 from raftctl.status.history import timed
-from tests.support.builders.member_facts import replace
+from tests.support.builders.member_facts import healthy, replace
 
 BEGAN = 1_700_000_000_000
 
@@ -106,10 +107,19 @@ def test_the_reason_stays_on_a_narrow_terminal_and_wraps(orders, raftctl, monkey
     """)
 
 
-def test_since_leaves_out_what_is_older(orders, raftctl):
+def test_since_counts_from_this_machines_clock_with_a_warning_if_the_cluster_tells_no_time(orders, raftctl):
     now = replace(entries()[0], at_ms=int(time.time() * 1000))
     orders.add("db1", {"GET /v1/history": (200, [*entries(), now])})
-    assert len(json.loads(raftctl("history", "--since", "1h", "-o", "json").stdout)) == 1
+    ran = raftctl("history", "--since", "1h", "-o", "json")
+    assert len(json.loads(ran.stdout)) == 1
+    assert ran.stderr.startswith("warning: ")
+
+
+def test_since_counts_from_the_clusters_time(orders, raftctl):
+    facts = replace(healthy()["db1"], clocks=ClockFacts(now=BEGAN / 1000 + 10, wrong={}, compared=3))
+    orders.add("db1", {"GET /v1/history": (200, entries()), "GET /v1/member": (200, facts)})
+    ran = raftctl("history", "--since", "30s", "-o", "json")
+    assert ([entry["index"] for entry in json.loads(ran.stdout)], ran.stderr) == ([7, 8, 9], "")
 
 
 def stripped(text: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Callable
 
 import pytest
@@ -13,11 +14,12 @@ from raftctl.client.api import ApiClient, dial_directly
 from raftctl.client.cluster import MEMBER_SECONDS, Cluster
 from raftctl.client.dial import either
 from raftctl.client.selection import Via
+from raftctl.cluster.clocks import ClockFacts
 from raftctl.cluster.state import HistoryEntry, Member
 from raftctl.errors import HostError, UsageError
 from raftctl.inventory.load import load_inventory
 from tests.support.builders.fake_controllers import FakeCluster
-from tests.support.builders.member_facts import healthy
+from tests.support.builders.member_facts import healthy, replace
 
 ENTRY = HistoryEntry(index=7, at_ms=0, kind="promote", epoch=1, by="raftctl")
 
@@ -76,6 +78,19 @@ def test_ssh_is_not_used_where_the_controllers_answer_directly(cluster_by: MakeC
     assert ways(cluster) == {"api"}
     assert cluster.history() == [ENTRY]
     assert tunnelled.dials == 0
+
+
+def test_controllers_that_are_all_slow_are_asked_for_the_time_again(cluster_by, orders):
+    facts = replace(healthy()["db1"], clocks=ClockFacts(now=1000.0, wrong={}, compared=3))
+
+    def answer_late(_body):
+        time.sleep(3 * MEMBER_SECONDS + 0.5)
+        return 200, facts
+
+    orders.everyone("GET /v1/member", answer_late)
+    cluster = cluster_by(Way(True), Way(False), Via.API)
+    assert cluster.now() == 1000.0
+    assert cluster.now(timeout=0.3) is None
 
 
 def test_what_was_found_for_the_status_is_the_way_of_a_change(cluster_by: MakeCluster) -> None:
