@@ -74,6 +74,7 @@ class GroupMemory:
 
     def __init__(self) -> None:
         self.error = ""
+        self._server_uuid = ""  # of the data that `error` is about; a rebuild changes it
         self._group: GroupView | None = None  # the last view of the running mysqld
         self._is_starting = False  # mysqld was down, and has not answered since
         self._observed_at = 0.0
@@ -97,6 +98,8 @@ class GroupMemory:
         self._group, self._is_starting, self._observed_at = group, False, now
         self._applier.note(seen, group, now)
         self._writes.note(state, seen, group, stays_closed=context.group.closure is Closure.UNEXPLAINED)
+        if seen.server_uuid != self._server_uuid:
+            self._server_uuid, self.error = seen.server_uuid, ""
         if group.state is GroupState.ONLINE:
             self.error, self._kills = "", 0
             self._plugin_hangs.stop()

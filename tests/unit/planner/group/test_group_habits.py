@@ -213,6 +213,15 @@ def test_any_applier_error_that_recurs_ends_in_a_rebuild_and_rebuilds_back_off()
         assert [is_rebuilt(uuid, "c", now + waited) for waited in (pause - 1, pause)] == [False, True]
 
 
+def test_an_error_is_shown_until_the_member_is_rebuilt() -> None:
+    db3, error = Controller("db3"), "applier: row too large"
+    db3.sees(outside("old", error=error), 0.0)
+    db3.sees(outside("old"), 1.0)
+    assert db3.memory.report.mysql.error == error
+    db3.sees(outside("new"), 2.0)
+    assert not db3.memory.report.mysql.error
+
+
 def test_an_applier_that_makes_progress_is_not_rebuilt() -> None:
     db3 = Controller("db3")
     for number in range(90, 96):
