@@ -16,7 +16,6 @@ from raftctl.cluster.commands import (
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
@@ -163,13 +162,14 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
         return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
     if said := report.damage:
         return Refusal(Reason.DAMAGED_DATA, f"InnoDB of {member} reports damaged data: {said}", member)
-    return next(iter(why_forgotten(state, (report,))), None) or _not_following(report)
+    return next(iter(why_forgotten(state, (report,))), None) or _not_following(state, report)
 
 
-def _not_following(report: MemberReport) -> Refusal | None:
+def _not_following(state: ClusterState, report: MemberReport) -> Refusal | None:
     channel = report.observation.channel if report.observation else None
     member = report.member
-    if channel is None or channel.receiver is not ReceiverState.ON:
+    # The source counts too: once writes stop, a replica that was about to change its source no longer does.
+    if channel is None or not receives(state, report):
         return Refusal(Reason.NOT_REPLICATING, f"{member} is not connected to the primary", member)
     if not channel.applier_running:
         why = f": {channel.applier_error}" if channel.applier_error else " without an error"

@@ -38,6 +38,13 @@ def test_a_switchover_goes_to_the_highest_priority() -> None:
     assert (command.target, command.by) == ("db3", "ann")
 
 
+def test_a_replica_that_still_follows_the_target_of_a_cancelled_switchover_is_no_target() -> None:
+    follower = a_report("db3", state=STEADY, seen=a_replica(channel=a_channel(source="db2")))
+    refused = request_switchover(STEADY, a_view(STEADY, reports=[follower]), target="db3", by="ann")
+    assert isinstance(refused, list)
+    assert [one.reason for one in refused] == [Reason.NOT_REPLICATING]
+
+
 def test_the_target_is_promoted_once_it_has_all_transactions() -> None:
     promote = decide(SWITCHOVER, quiet(SWITCHOVER)).command
     assert isinstance(promote, c.Promote)
