@@ -46,6 +46,7 @@ CALL_SECONDS: Final = 2.0
 CLEAN_STOP_SECONDS: Final = Patience(60.0)  # a shutdown that is idle for this long is killed, which is safe
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
+REFUSED_SECONDS: Final = 2.0  # a replica that changes its source, or a new Raft leader, is ready within this time
 RELEASE_SECONDS: Final = 3.0
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
 
@@ -116,8 +117,8 @@ class _PlannedStop:
             if not is_replaced():
                 self._api.post({me: member}, "/v1/pre-stop", {}, max(CALL_SECONDS, deadline.left))
 
-        # The leader refuses during a switchover, which may drain for seconds, and for a moment after an aborted one.
-        retry(ask, RaftctlError, timeout=deadline.left if steps_down else 0.0)
+        # Giving up costs a kill, and many refusals last only a moment. A switchover under way may drain for seconds.
+        retry(ask, RaftctlError, timeout=deadline.left if steps_down else min(deadline.left, REFUSED_SECONDS))
         if not wait_until(is_replaced, timeout=deadline.left):
             raise HostError("no member took over in time")
         self._is_primary = False
