@@ -106,7 +106,7 @@ def test_running_sandbox_of_0_1_0_keeps_data_settings_history_and_certificates(t
         fails_over(stage)
 
 
-@pytest.mark.parametrize("version", ["1.0.0", "1.2.0", "1.3.0"])
+@pytest.mark.parametrize("version", ["1.0.0", "1.2.0", "1.3.0", "1.4.0"])
 def test_running_sandbox_gets_this_release_without_its_flags(tmp_path: Path, version: str) -> None:
     release = Release(version, tmp_path)
     with made_by(release, "--nodes", "1") as stage:

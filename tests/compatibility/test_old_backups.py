@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtur
 IDS = "SELECT id FROM app.t"
 
 
-@pytest.mark.parametrize(("version", "is_verified_when_made"), [("1.2.0", False), ("1.3.0", True)])
+@pytest.mark.parametrize(("version", "is_verified_when_made"), [("1.2.0", False), ("1.3.0", True), ("1.4.0", True)])
 def test_backups_of_an_earlier_release_restore_whole_and_go_on(tmp_path, version, is_verified_when_made):
     release = Release(version, tmp_path)
     settings = (f"--set={one}" for one in (*CALM, *sandbox_settings(tmp_path, is_quick=False)))
