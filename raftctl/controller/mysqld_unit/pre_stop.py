@@ -46,7 +46,7 @@ CALL_SECONDS: Final = 2.0
 CLEAN_STOP_SECONDS: Final = Patience(60.0)  # a shutdown that is idle for this long is killed, which is safe
 KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
-REFUSED_SECONDS: Final = 2.0  # a replica that changes its source, or a new Raft leader, is ready within this time
+REFUSED_SECONDS: Final = 2.0  # a refused switchover is requested again for this long; writes go on meanwhile
 RELEASE_SECONDS: Final = 3.0
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
 
