@@ -14,18 +14,14 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl import __version__
 from raftctl.client.api import split_address
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
-from raftctl.cluster.sources import in_brief
 from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.timers import times_of, with_times
-from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
@@ -64,6 +60,7 @@ from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing
+from raftctl.planner.member_facts import member_facts
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
@@ -484,29 +481,23 @@ class Node:
 
     def facts(self) -> MemberFacts:
         """Return what this controller knows about itself and the cluster (`GET /v1/member`)."""
-        report, state, status = self.report(), self.state, self.raft.status()
+        status = self.raft.status()
         contact_age, wanted = status.quorum_contact_age, self.log.timers.wanted
-        of_primary = self.leader.book.latest(state.primary or state.previous_primary)
-        seen = of_primary.mysql.observation if of_primary and of_primary.mysql else None
-        earlier = self.leader.book.earlier(self.name)
-        unheard = self.leader.unheard(set(status.voters) - {self.name})
-        return MemberFacts(
-            node=report.member,
-            version=__version__,
-            raft=RaftFacts(
-                state=status.role.value,
-                term=status.term,
-                leader=status.leader,
-                commit_index=status.commit_index,
-                applied_index=status.applied_index,
-                log_index=status.last_index,
-                voters=status.voters,
-                learners=status.learners,
-            ),
-            report=msgspec.structs.replace(report, knows_version=CLUSTER_VERSION, unheard=unheard),
-            state=msgspec.structs.replace(
-                state, history=(), credentials={}, sources=in_brief(state), settings=with_times(state.settings, *wanted)
-            ),
+        raft = RaftFacts(
+            state=status.role.value,
+            term=status.term,
+            leader=status.leader,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            log_index=status.last_index,
+            voters=status.voters,
+            learners=status.learners,
+        )
+        memory = self.reconciler.memory if self.reconciler else None
+        known = member_facts(self.state, raft, self.report(), self.leader.book, memory, clock.now())
+        return msgspec.structs.replace(
+            known,
+            state=msgspec.structs.replace(known.state, settings=with_times(known.state.settings, *wanted)),
             connected=status.connected,
             quorum_contact_seconds=contact_age if contact_age is not None and math.isfinite(contact_age) else None,
             secrets=self._secrets_file.in_use if self._secrets_file is not None else "",
@@ -514,10 +505,7 @@ class Node:
             certificate=self.certificates.facts,
             password_in_use=self.reconciler is None or self.reconciler.password_in_use,
             held_back=tuple(refusal.text for refusal in self.leader.refusals),
-            primary_held=seen.holds if seen else GTIDSet(),
             outlook=self.leader.fault_tolerance(),
-            executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
-            primary_long_ago=self.leader.book.executed_long_ago(state.primary),
             source_errors=self.reconciler.watcher(SourceHistoryWatch).errors if self.reconciler else {},
             clocks=self.log.wall.facts(),
             kept=self.reconciler.keeper.kept if self.reconciler else (),

@@ -1,0 +1,36 @@
+"""Build a controller's answer to `GET /v1/member` from what it remembers. `status` is made of these answers.
+
+The controller adds what only its host knows, such as its certificates. The simulation uses the answer as it is."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftctl import __version__
+from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.sources import in_brief
+from raftctl.cluster.state import ClusterState
+from raftctl.cluster.versions import CLUSTER_VERSION
+from raftctl.planner.local.memory import Memory
+from raftctl.planner.reports import ReportBook
+
+
+def member_facts(
+    state: ClusterState, raft: RaftFacts, report: MemberReport, book: ReportBook, memory: Memory | None, now: float
+) -> MemberFacts:
+    """`book` has the reports that this member has heard. `memory` is None on a witness."""
+    of_primary, earlier = book.latest(state.primary or state.previous_primary), book.earlier(report.member)
+    others = sorted(set(raft.voters) - {report.member})
+    unheard = tuple(name for name in others if book.age(name, now) >= state.settings.silence_deadline)
+    return MemberFacts(
+        node=report.member,
+        version=__version__,
+        raft=raft,
+        report=replace(report, knows_version=CLUSTER_VERSION, unheard=unheard),
+        state=replace(state, history=(), credentials={}, sources=in_brief(state)),
+        primary_held=of_primary.transactions if of_primary else GTIDSet(),
+        executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
+        primary_long_ago=book.executed_long_ago(state.primary),
+        still_seconds=round(now - memory.moved_at, 1) if memory else None,
+    )
