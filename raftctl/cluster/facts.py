@@ -16,6 +16,8 @@ from raftctl.cluster.variables import ClientUsage, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0
+STUCK_SECONDS = 30.0
+STARTED_OVER_SECONDS = 60.0
 SLOW_FSYNC_SECONDS_MAX = 3.0
 NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
@@ -104,6 +106,43 @@ class Stall(msgspec.Struct, frozen=True):
         return self.where in ("lock", "refused")
 
 
+class Blocker(msgspec.Struct, frozen=True):
+    """A client's session whose lock holds up the applier."""
+
+    session: int
+    account: str
+
+
+class Wait(msgspec.Struct, frozen=True):
+    """A member has not filled its role for `seconds`, and has come no nearer to it for `still_seconds`.
+
+    `failed_attempts`: how often its work had to start over, last `failed_seconds` ago. `error`: the last one."""
+
+    seconds: float
+    still_seconds: float
+    failed_attempts: int = 0
+    failed_seconds: float | None = None
+    error: str = ""
+
+    @property
+    def stands_still(self) -> bool:
+        return self.still_seconds >= STUCK_SECONDS
+
+    @property
+    def is_stuck(self) -> bool:
+        """The one rule for every wait: it has stopped advancing, or has lately started over and is not brief."""
+        has_started_over = self.failed_seconds is not None and self.failed_seconds < STARTED_OVER_SECONDS
+        return self.stands_still or (has_started_over and self.seconds >= STUCK_SECONDS)
+
+
+class RecentFailover(msgspec.Struct, frozen=True):
+    """A failover began `seconds` ago, while `previous_primary` was the primary."""
+
+    previous_primary: str
+    seconds: float
+    why: str
+
+
 class PathFailure(msgspec.Struct, frozen=True):
     """Why a member could not get another one's binary log in a rehearsal (rule R17).
 
@@ -134,7 +173,9 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `incomplete`: a CLONE started here but did not finish, or the host lost power while mysqld skipped fsyncs.
         Treat the server as empty, whatever `observation` says.
     `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement.
-    `unreplicated`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16)."""
+    `unreplicated`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16).
+    `behind_seconds`: how long it has lacked a write that the primary has reported, wherever that write is held up.
+    `awaits_members_seconds`: how long a commit of this group member has waited for others to prepare it."""
 
     state: MySQLState
     observation: MySQLObservation | None = None
@@ -154,6 +195,17 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     backlog_seconds: float | None = None  # to apply what it has received; None if unknown, and before release 1.3.0
     starting: bool = False  # it is DOWN, but its service is at work: in the pre-start check, or in crash recovery
     prepares_rebuild: bool = False  # a rebuild is planned or under way, and has erased nothing yet
+    behind_seconds: float = 0.0
+    awaits_members_seconds: float = 0.0
+    blockers: tuple[Blocker, ...] = ()
+
+    @property
+    def lag_seconds(self) -> float | None:
+        """The age of the oldest acknowledged write that it has not applied, None if unknown.
+
+        This is the figure for readers and people. The planners ask the observation how far the applier is behind."""
+        applying = self.observation.apply_lag_seconds if self.observation else None
+        return (self.behind_seconds or None) if applying is None else max(applying, self.behind_seconds)
 
     @property
     def errant_writes(self) -> GTIDSet:
@@ -361,7 +413,9 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `primary_held`: the GTIDs on the primary's disk, according to its last report to this member.
     `executed_earlier`: what this member's mysqld had executed one to two seconds ago.
     `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member.
-    `still_seconds`: how long nothing has moved on this member's mysqld. None if its release does not tell."""
+    `still_seconds`: how long nothing has moved on this member's mysqld. None if its release does not tell.
+    `wait`: None while it fills its role, on a witness, and if its release does not tell.
+    `refused` (leader only): the commands that `status` may advise and the leader would refuse now, with the reasons."""
 
     node: str
     version: str  # raftctl's version
@@ -381,6 +435,9 @@ class MemberFacts(msgspec.Struct, frozen=True):
     primary_long_ago: GTIDSet = GTIDSet()
     kept: tuple[Kept, ...] = ()
     still_seconds: float | None = None
+    wait: Wait | None = None
+    refused: dict[str, str] = {}
+    recent_failover: RecentFailover | None = None
     clocks: ClockFacts | None = None  # None just after its start, and if its release compares none
     source_errors: dict[str, str] = {}  # by channel: why this member could not follow that source, "" if it could
     copies: dict[str, tuple[str, ...]] = {}  # by member: the addresses of other machines that call in its name

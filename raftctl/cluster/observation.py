@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -16,6 +17,15 @@ NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST
 TOO_MANY_CONNECTIONS = 1040
 RELAY_LOG_UNREADABLE = (13121, 1594)  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE, and its number for clients
 APPLIER_FATAL = 13117  # ER_SERVER_REPLICA_FATAL_ERROR has many causes
+# The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
+# exists already; a foreign key fails; a type does not fit.
+DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
+_FAILED_TRANSACTION = re.compile(r"failed executing transaction '([0-9a-f-]{36}(?::[a-z_]\w*)?:[0-9]+)'")
+
+
+def failed_gtid(applier_error: str) -> str:
+    """Return the GTID at which MySQL's message says that the applier has stopped, "" if it names none."""
+    return found[1] if (found := _FAILED_TRANSACTION.search(applier_error)) else ""
 
 
 class Reader(msgspec.Struct, frozen=True):
@@ -75,7 +85,8 @@ class Channel(msgspec.Struct, frozen=True):
 
     `apply_lag_seconds`: 0 if everything received is applied, None if unknown.
     `heard_seconds`: age of the last heartbeat or transaction from the source, by the replica's own clock.
-    `is_in_transaction`: the receiver has only a part of the last transaction."""
+    `is_in_transaction`: the receiver has only a part of the last transaction.
+    `received_age_seconds`: how long ago the source committed the last transaction that has arrived, if any."""
 
     source_host: str
     source_port: int
@@ -92,6 +103,7 @@ class Channel(msgspec.Struct, frozen=True):
     is_in_transaction: bool = False
     source_ip: str = ""  # MySQL's SOURCE_HOST, if the controller has put the member's host name into `source_host`
     heard_mark: str = ""  # changes whenever the source is heard; only between the probe and `SilenceMeter`
+    received_age_seconds: float | None = None
 
     @property
     def source(self) -> str:
@@ -234,7 +246,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
 
     @property
     def holds(self) -> GTIDSet:
-        """Executed or received transactions: everything that this server has on disk."""
+        """Executed or received transactions: everything that this server has, if only in memory."""
         held = self.gtid_executed | self.gtid_received
         return held | self.group.gtid_received if self.group else held
 

@@ -60,7 +60,7 @@ from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing
-from raftctl.planner.member_facts import member_facts
+from raftctl.planner.member_facts import member_facts, recent_failover
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
@@ -245,6 +245,7 @@ class Node:
             context.services,
             is_down=lambda: reconciler.last_probe.state is MySQLState.DOWN,
             show=partial(setattr, reconciler, "pre_start_note"),
+            worked=partial(setattr, reconciler, "start_job"),
         )
         self.mysqld_listeners += [self._bandwidth.poke, self._recovery.poke]
         watchdog = WatchdogLink(
@@ -506,6 +507,8 @@ class Node:
             password_in_use=self.reconciler is None or self.reconciler.password_in_use,
             held_back=tuple(refusal.text for refusal in self.leader.refusals),
             outlook=self.leader.fault_tolerance(),
+            refused=self.leader.refused_commands(),
+            recent_failover=recent_failover(self.state, self.log.now_ms()),
             source_errors=self.reconciler.watcher(SourceHistoryWatch).errors if self.reconciler else {},
             clocks=self.log.wall.facts(),
             kept=self.reconciler.keeper.kept if self.reconciler else (),

@@ -84,6 +84,12 @@ _SOURCE = re.compile(r"(?=[0-9a-f]{8}-[0-9a-f]{4}-)", re.IGNORECASE)
 _OWNED = re.compile(r":([0-9]+)#([0-9]+)")
 
 
+def of_applier(conn: Connection) -> dict[int, str]:
+    """Return the id and account of each client session that blocks the applier now. Raises MySQLError."""
+    rows = conn.query(_CLIENTS.format(blocking=_OF_THE_APPLIER, only=""), (conn.endpoint.user,))
+    return {row["id"]: row["account"] for row in rows}
+
+
 def free_applier(conn: Connection, *, timeout: float) -> list[str]:
     """Kill the client sessions that block the applier now, and return their accounts.
 

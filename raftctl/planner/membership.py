@@ -255,7 +255,7 @@ class Membership:
         if _follows(state, view, name):
             return []
         text = f"{name} does not replicate{_note(report.note)}"
-        return [Refusal(Reason.NOT_REPLICATING, text, name, _rebuild_hint(state, name))]
+        return [Refusal(Reason.NOT_REPLICATING, text, name, _rebuild_hint(state, view, name))]
 
     # --- plans for people ------------------------------------------------------------------------------
 
@@ -429,10 +429,12 @@ def _errant(state: ClusterState, view: ClusterView, name: str) -> Refusal | None
     if report is None or not (found := report.errant):
         return None
     text = f"{name} has {found.count()} transactions that {state.primary} lacks: {found}"
-    return Refusal(Reason.ERRANT_TRANSACTIONS, text, name, _rebuild_hint(state, name))
+    return Refusal(Reason.ERRANT_TRANSACTIONS, text, name, _rebuild_hint(state, view, name))
 
 
-def _rebuild_hint(state: ClusterState, name: str) -> str:
+def _rebuild_hint(state: ClusterState, view: ClusterView, name: str) -> str:
+    if refusal := rebuilds.refuse_series(state, view, name):
+        return f"a rebuild is not possible, because {refusal.text}. `raftctl status` has the next step"
     return f"`raftctl member rebuild {name}` replaces its data with a copy of {state.primary}'s"
 
 

@@ -159,7 +159,7 @@ def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> 
         replicas=len([m for m in state.sync_set if m not in (state.primary, *state.passive)]),
         writable=writable,
         semi_sync=seen is not None and (seen.semi_sync.source_enabled or seen.semi_sync.replica_enabled),
-        lag_seconds=0.0 if writable else seen.apply_lag_seconds if seen else None,
+        lag_seconds=0.0 if writable else mysql.lag_seconds if seen and mysql else None,
         group=seen.group if seen else None,
         tolerance=node.leader.fault_tolerance(),
         vip=node.report().vip,

@@ -54,7 +54,7 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
 def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
     if mysql is None or mysql.state is not MySQLState.REPLICA or mysql.observation is None or mysql.incomplete:
         return False
-    lag = mysql.observation.apply_lag_seconds
+    lag = mysql.lag_seconds
     return lag is not None and lag <= lag_max
 
 

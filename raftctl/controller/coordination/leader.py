@@ -33,6 +33,7 @@ from raftctl.controller.coordination.messages import (
     rejected,
 )
 from raftctl.controller.process.tasks import wait_for
+from raftctl.planner.advised import refused_commands
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import predict_tolerance
 from raftctl.planner.handover import quicker_leaders
@@ -97,6 +98,7 @@ class Leader:
         self._wake = log.watch()
         self.refusals: tuple[Refusal, ...] = ()
         self._tolerance: tuple[ClusterState, float, FaultTolerance | None] | None = None
+        self._refused: dict[str, str] = {}
         self._recorded: set[tuple[Reason, int]] = set()
         self._why_away = ""
         self._readmissions = ReadmissionBackoff()
@@ -215,12 +217,17 @@ class Leader:
         state = self._log.state
         if self._tolerance is None or self._tolerance[0] is not state or self._clock() >= self._tolerance[1]:
             try:
-                found = predict_tolerance(state, self.view())
+                found = predict_tolerance(state, view := self.view())
+                self._refused = refused_commands(state, view)
             except Exception:  # the rest of /v1/member and /metrics must still be served
                 logger.exception("cannot work out how many failures the cluster can take")
-                found = None
+                found, self._refused = None, {}
             self._tolerance = state, self._clock() + (TOLERANCE_SECONDS if found else TOLERANCE_RETRY_SECONDS), found
         return self._tolerance[2]
+
+    def refused_commands(self) -> dict[str, str]:
+        """Return the commands that `status` must not advise now. They are worked out with the fault tolerance."""
+        return self._refused if self.fault_tolerance() else {}
 
     async def run(self) -> None:
         while True:

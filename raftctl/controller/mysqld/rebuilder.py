@@ -52,6 +52,7 @@ from raftctl.planner.donors import near_donor, neighbours
 from raftctl.planner.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.local.waiting import Job
 from raftctl.planner.rebuilds import is_cancelled, may_cancel_itself
 from raftctl.waiting import POLL_SECONDS, Deadline
 
@@ -71,6 +72,7 @@ REFUSALS_MAX: Final = 4  # so many attempts that erase nothing end a requested r
 NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
 RESET_SECONDS: Final = 30.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
+_SYNC: Final = "FILE SYNC"
 _WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
 
 
@@ -97,6 +99,7 @@ class CloneWatch:
         self.began = 0.0
         self.pauses = RebuildPauses()
         self.replica_epoch = 0  # see `CloneMark`
+        self.failures, self.error = 0, ""  # of the copies that had begun. The error is kept until one is complete
         self._adopted = False  # an earlier process of the controller began the running CLONE
         self._sent = False  # before that, the transactions that only this member has are being saved
         self._progress: CloneProgress | None = None
@@ -166,6 +169,17 @@ class CloneWatch:
         else:
             self.pauses.refused(now, is_queued=is_queued, writes_wait=writes_wait)
 
+    def lost(self, error: str) -> None:
+        """Record that the copy must start over, if it had begun."""
+        if self._sent:
+            self.failures, self.error = self.failures + 1, error
+
+    def job(self) -> Job:
+        """Syncing the copied files shows no progress, and `is_futile` limits it."""
+        progress = self._progress if self.running else None
+        done = progress.bytes_done + progress.dropped_tables if progress else 0
+        return Job(done, self.running and self._stage == _SYNC, self.failures, self.error)
+
     def sending(self, before: str) -> None:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
 
@@ -204,7 +218,7 @@ class CloneWatch:
     def completed(self) -> None:
         """Delete the file that marks the CLONE as incomplete. Raises OSError."""
         clone_mark.remove(self._directory)
-        self._mark = None
+        self._mark, self.error = None, ""
         self.pauses.reset()
 
     def is_futile(self, primary: str, progress: CloneProgress | None, now: float) -> str:
@@ -303,6 +317,7 @@ class Rebuilder:
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
             writes_wait = self.context.log.state.is_short_of_replicas()
+            self.clone_watch.lost(failure)
             self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error), writes_wait=writes_wait)
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
@@ -470,7 +485,8 @@ class Rebuilder:
             self._aborted = f"aborted: {why}"
             await self.end_mysqld()
             if self._task is None or self._task.done():  # an earlier process of the controller began it
-                self.ended(f"CLONE from {clone_watch.donor}: {self._aborted}")
+                clone_watch.lost(failure := f"CLONE from {clone_watch.donor}: {self._aborted}")
+                self.ended(failure)
         elif not clone_watch.may_be_blocked(now):
             self._blocked = None
         elif now - self._freed_at >= BLOCKED_SECONDS:

@@ -37,6 +37,7 @@ from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import W, Watcher
 from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
+from raftctl.controller.watchers.blocked_applier import BlockedApplierWatch
 from raftctl.controller.watchers.client_usage import ClientUsageWatch
 from raftctl.controller.watchers.corruption import CorruptionWatch
 from raftctl.controller.watchers.disk import DiskWatch
@@ -72,6 +73,7 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.local.step import LocalStep, Turn
+from raftctl.planner.local.waiting import Job
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
 
@@ -99,6 +101,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     CertificateWatch,
     FitnessWatch,
     ProgressWatch,
+    BlockedApplierWatch,
     LoginWatch,
     RehearsalWatch,
     high_water.HighWaterWatch,
@@ -126,6 +129,7 @@ class MysqldReconciler:
         self.lease = lease
         self.returns = returns
         self.pre_start_note = ""  # why the pre-start check makes mysqld wait
+        self.start_job = Job()
         self._wake = log.watch()
 
         self._clone_watch = CloneWatch(context.directory)
@@ -336,6 +340,9 @@ class MysqldReconciler:
             self.poke()
         if report.member == self._log.state.primary:
             self._lag.heard(report)
+            uptime = self._log.wall.uptime_of(report.member)
+            age = max(uptime.least - report.clock.uptime, 0.0) if uptime and report.clock else 0.0
+            self.memory.write_ages.heard(report, self._context.clock(), age_seconds=age)
         for watcher in self.watchers.values():
             watcher.heard(report)
 
@@ -394,6 +401,7 @@ class MysqldReconciler:
             unanswered_seconds=waited.stalled_seconds if waited else self.observer.unanswered_seconds,
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
+            job=self.start_job.plus(self._clone_watch.job()).plus(Job(self.keeper.copied_bytes)),
         )
 
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:

@@ -10,8 +10,10 @@ from raftctl.controller.process.tasks import Periodic
 from raftctl.errors import HostError
 from raftctl.hosts.held_process import cpu_ns
 from raftctl.hosts.services import ServiceManager, Unit
+from raftctl.planner.local.waiting import Job
 
 LOOK_SECONDS: Final = 5.0
+WORK_NS: Final = 250_000_000  # an idle mysqld needs longer for so much CPU time than a wait may stand still
 
 
 def cpu_seconds(pid: int) -> int | None:
@@ -20,7 +22,9 @@ def cpu_seconds(pid: int) -> int | None:
 
 
 class RecoveryNote(Periodic):
-    """Passes one line about the mysqld that `is_down` to `show`. Poke it when that may have changed.
+    """Passes one line about the mysqld that `is_down` to `show`, and its progress to `worked`.
+
+    Poke it when `is_down` may have changed.
 
     The line changes while mysqld works, which commands that wait for this member take as progress. MySQL logs
     percentages only with log_error_verbosity = 3, and the controller may not read another user's I/O counters."""
@@ -29,9 +33,18 @@ class RecoveryNote(Periodic):
     checks_at_start = True
     expected = (HostError,)
 
-    def __init__(self, services: ServiceManager, *, is_down: Callable[[], bool], show: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        services: ServiceManager,
+        *,
+        is_down: Callable[[], bool],
+        show: Callable[[str], None],
+        worked: Callable[[Job], None] = lambda _: None,
+    ) -> None:
         super().__init__()
-        self._services, self._is_down, self._show = services, is_down, show
+        self._services, self._is_down, self._show, self._worked = services, is_down, show, worked
+        self._processes: set[int] = set()  # since mysqld last answered
+        self._failures = 0
         self._waits = ""
 
     def waits(self, why: str) -> None:
@@ -51,3 +64,15 @@ class RecoveryNote(Periodic):
         used = cpu_seconds(pid) if pid else None
         works = "" if used is None else f"mysqld starts, recovers or shuts down: {used} s of CPU time so far"
         self._show(self._waits or works)
+        self._worked(self._job(pid))
+
+    def _job(self, pid: int | None) -> Job:
+        """The first process may only have been shutting down. So a start has failed once there is a third one."""
+        if not self._is_down():
+            self._processes.clear()
+        elif pid and pid not in self._processes:
+            self._processes.add(pid)
+            self._failures += len(self._processes) > 2
+        done = (cpu_ns(pid) or 0) // WORK_NS if pid else 0
+        error = "mysqld has ended during its start, and starts again" if len(self._processes) > 2 else ""
+        return Job(done, failures=self._failures, error=error)

@@ -45,6 +45,7 @@ class KeptDataWatch(Watcher):
         self._is_uncovered = False  # the file COVERED is known to be gone
         self.kept: tuple[Kept, ...] = ()
         self.note = ""  # what the pre-start check does now
+        self.copied_bytes = 0  # by that check, as far as `note` tells
 
     def _read_clock(self) -> None:
         """Only the event loop may ask for the cluster's time. The threads count on from here."""
@@ -159,7 +160,8 @@ class KeptDataWatch(Watcher):
         request = REQUEST.load(self._directory)
         if request is None or request.error:
             return ""
-        return f"{_copies(request.copy)}: {kept_files.size_of([Path(request.copy.path)]) >> 20} MiB are done"
+        self.copied_bytes = kept_files.size_of([Path(request.copy.path)])
+        return f"{_copies(request.copy)}: {self.copied_bytes >> 20} MiB are done"
 
     def _review(self) -> tuple[Kept, ...]:
         kept = []

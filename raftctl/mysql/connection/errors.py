@@ -13,8 +13,10 @@ _CREDENTIALS: Final = re.compile(r"\b(IDENTIFIED|PASSWORD FOR)\b.*", re.IGNORECA
 
 
 def without_passwords(message: str) -> str:
-    """A replication error may quote a statement with a password's hash. Viewers read these errors, so cut that off."""
-    return _CREDENTIALS.sub(r"\1 ...", message)
+    """A replication error may quote a statement with a password's hash. Viewers read these errors, so cut that off.
+
+    It may also quote a row, whose text must not pass for a command that raftctl advises."""
+    return _CREDENTIALS.sub(r"\1 ...", message).replace("`raftctl ", "'raftctl ")
 
 
 class ConnectFailed(MySQLError):

@@ -295,6 +295,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
         heard_seconds=max(0.0, float(first["now_s"] - first["heard_s"])) if first["heard_s"] else None,
         heard_mark=first["heard_mark"],
         is_in_transaction=bool(first.get("is_in_transaction")),
+        received_age_seconds=float(first["now_s"] - first["queued_s"]) if first["queued_s"] else None,
     )
 
 

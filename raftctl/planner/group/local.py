@@ -14,7 +14,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needs_others, present_members
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.observation import DIVERGED, MySQLObservation, failed_gtid
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
@@ -28,7 +28,7 @@ from raftctl.planner.semi_sync.housekeeping import (
     keep_settings,
     with_accounts,
 )
-from raftctl.planner.semi_sync.replica import DIVERGED, GIVEN_UP, INCOMPLETE, rebuild_from
+from raftctl.planner.semi_sync.replica import GIVEN_UP, INCOMPLETE, rebuild_from
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
@@ -367,6 +367,8 @@ def _is_new(state: ClusterState, primary_executed: GTIDSet) -> bool:
 
 def _lasting_error(seen: MySQLObservation, context: LocalContext) -> str:
     """Return the applier's error if no retry can fix it, else ""."""
+    if (gtid := failed_gtid(view_of(seen).error)) and GTIDSet.parse(gtid) <= seen.gtid_executed:
+        return ""  # a person has skipped that transaction, and MySQL shows the error until the next join
     codes = (*view_of(seen).applier_errors, *([seen.channel.applier_error_code] if seen.channel else ()))
     diverged = ", ".join(str(code) for code in codes if code in _DIVERGED)
     if diverged or (context.group.applier_fails_for_good and not context.disk_stalled):

@@ -1,7 +1,9 @@
-"""Keep a replica's lag true while clocks are wrong.
+"""A replica's lag, without trusting wall clocks. Times are uptimes.
 
-MySQL's figure subtracts the primary's wall clock, at the commit, from the replica's. GTIDs and uptimes bound the lag
-without either. The oldest transaction that waits here is:
+`WriteAges` gives the figure for readers and people: how long the replica has lacked a write, wherever that is held up.
+
+`LagMeter` corrects MySQL's own figure, which covers only what the replica has received. That figure subtracts the
+primary's wall clock, at the commit, from the replica's. But the oldest transaction that waits here is:
 - at least as old as the first sight of it, here or on the primary;
 - at most as old as the primary's last report without it.
 
@@ -21,6 +23,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 
 MARK_SECONDS: Final = 0.4
+FRESH_SECONDS: Final = 15.0  # generous, because a narrow link delays the reports too
+OVERDUE_SECONDS: Final = 1.0  # a replica that keeps up has applied a reported write by then
 MARK_SHARE: Final = 0.01  # marks are at least this share of the lag apart, so a day of lag has about a thousand
 
 
@@ -44,11 +48,48 @@ class _Timeline:
         while len(self._marks) > 1 and self._marks[1][1] <= executed:
             del self._marks[0]
 
+    @property
+    def latest(self) -> GTIDSet:
+        return self._marks[-1][1] if self._marks else GTIDSet()
+
     def arrival(self, backlog: GTIDSet) -> tuple[float, float]:
         """Return the uptimes between which the host got the first of these. One that is unknown is infinite."""
         marks = self._marks
         first = bisect.bisect_left(marks, True, key=lambda mark: bool(mark[1] & backlog))
         return marks[first - 1][0] if first else -math.inf, marks[first][0] if first < len(marks) else math.inf
+
+
+class WriteAges:
+    """By when the primary had committed which writes, on this host's clock. It outlasts a change of primary."""
+
+    def __init__(self) -> None:
+        self._committed = _Timeline()
+        self._heard_at = self._marked_at = -math.inf
+
+    def heard(self, report: MemberReport, now: float, *, age_seconds: float = 0.0) -> None:
+        """Take a report of the primary, which has been on its way for at least `age_seconds`."""
+        mysql, seen = report.mysql, report.observation
+        if mysql is None or seen is None or mysql.state is not MySQLState.PRIMARY:
+            return
+        self._heard_at, self._marked_at = now, max(self._marked_at, now - age_seconds)
+        # Replication delivers neither of these two, and each has its own problem in `status`.
+        self._committed.add(self._marked_at, seen.gtid_executed - mysql.unreplicated - mysql.harmless)
+
+    def missing(self, executed: GTIDSet) -> GTIDSet:
+        return self._committed.latest - executed
+
+    def behind_seconds(self, seen: MySQLObservation, now: float) -> float:
+        """Return the age of the oldest write that this member has not applied. Without fresh reports, that is 0."""
+        self._committed.forget_before(seen.gtid_executed)
+        if now - self._heard_at > FRESH_SECONDS or not (missing := self.missing(seen.gtid_executed)):
+            return 0.0
+        after, before = self._committed.arrival(missing)
+        least = max(now - before, 0.0)
+        # If the write is older than this controller's first report, the last one that has arrived tells its age.
+        received_age = seen.channel.received_age_seconds if seen.channel else None
+        if after == -math.inf and least >= OVERDUE_SECONDS and received_age is not None:
+            return round(max(least, received_age), 3)
+        return round(least, 3)
 
 
 class LagMeter:
@@ -75,6 +116,8 @@ class LagMeter:
         self._here.add(uptime, seen.holds)
         self._here.forget_before(seen.gtid_executed)
         self._on_primary.forget_before(seen.gtid_executed)
+        if ahead_seconds and seen.channel and (age := seen.channel.received_age_seconds) is not None:
+            seen = replace(seen, channel=replace(seen.channel, received_age_seconds=age - ahead_seconds))
         told, backlog = seen.apply_lag_seconds, seen.backlog
         if told is None or not (told or backlog):
             return seen

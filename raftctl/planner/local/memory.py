@@ -15,6 +15,7 @@ from raftctl.cluster.durability import may_lower_acks
 from raftctl.cluster.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
+    Blocker,
     Fitness,
     MemberReport,
     MySQLFacts,
@@ -32,6 +33,7 @@ from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicat
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.apply_rate import ApplyRate
 from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
+from raftctl.planner.local.lag import WriteAges
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
 from raftctl.planner.local.proofs import Answer, Proofs
@@ -39,11 +41,13 @@ from raftctl.planner.local.sources import Following
 from raftctl.planner.local.stalls import (
     HANGING_SECONDS,
     ApplierRetryBackoff,
+    AwaitedMembers,
     JoinBackoff,
     StalledCommits,
     closed_primary,
     stalled_applier,
 )
+from raftctl.planner.local.waiting import Job, WaitMeter
 from raftctl.planner.plans import (
     Authority,
     CatchUp,
@@ -110,6 +114,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     damage: str = ""
     saved: str = ""
     note: str = ""
+    job: Job = Job()
+    blockers: tuple[Blocker, ...] = ()
     stall: Stall | None = None
     commit_is_slow: bool = False
     is_draining: bool = False
@@ -166,6 +172,9 @@ class Memory:
         self.went_backwards = ""  # how, at the last probe
         self.is_slow = False  # known only in a MySQL group, where the member itself must act on it
         self.moved_at = now  # when something last moved on this mysqld
+        self.write_ages = WriteAges()
+        self.waiting = WaitMeter(me)
+        self._awaited = AwaitedMembers()
         self._executed = GTIDSet()
         self._visited: set[object] = set()  # where it has been since its last transaction
         self._twin = ""
@@ -227,7 +236,7 @@ class Memory:
         self._planned = plan.actions
         self.errant_to_keep = plan.errant if plan.keeps_errant else GTIDSet()
         self.report = self._make_report(state, probe, plan, context, known, now)
-        self._note_movement(seen, known, now)
+        self._note_progress(state, seen, known, now)
         return plan
 
     def _revise_proofs(self, seen: MySQLObservation | None, known: Circumstances) -> None:
@@ -296,7 +305,18 @@ class Memory:
         # Without its own privileges, the controller's other actions fail. Else they must not wait for this one.
         return msgspec.structs.replace(plan, actions=(repair, *plan.actions) if repair.own else (*plan.actions, repair))
 
-    def _note_movement(self, seen: MySQLObservation | None, known: Circumstances, now: float) -> None:
+    def _note_progress(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> None:
+        is_hindered = known.stall or known.blockers or self._me in known.failed_paths
+        is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned) and not is_hindered
+        self._note_movement(seen, known, now, is_applying=is_applying)
+        missing = seen.backlog | self.write_ages.missing(seen.gtid_executed) if seen else GTIDSet()
+        self.waiting.note(state, self.report, known.job, now, missing=missing.count(), is_applying=is_applying)
+
+    def _note_movement(
+        self, seen: MySQLObservation | None, known: Circumstances, now: float, *, is_applying: bool
+    ) -> None:
         """One long transaction of the applier counts as movement, and so do the bytes of a CLONE. A circle does not."""
         state = self.report.mysql.state if self.report.mysql else None
         if seen is not None and seen.gtid_executed != self._executed:
@@ -304,8 +324,7 @@ class Memory:
         position = (self.report.epoch, state, known.note)
         if state in _SETTLED:
             self._visited &= {position}  # it has arrived, so its next fault begins a new way
-        is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned)
-        if position not in self._visited or (is_applying and not known.stall and self._me not in known.failed_paths):
+        if position not in self._visited or is_applying:
             self.moved_at = now
         self._visited.add(position)
 
@@ -425,7 +444,7 @@ class Memory:
             source_acks=rules.proven_acks(state, self._me, seen, context) if seen else None,
             killed=known.killed,
             has_outside_acks=self.outside_acks.are_about(now),
-            mysql=self._facts(state, probe, plan, known),
+            mysql=self._with_delays(state, self._facts(state, probe, plan, known), seen, known, now),
             note=self._note(probe, plan, known),
             fitness=known.fitness,
             unsynced=known.unsynced,
@@ -478,6 +497,22 @@ class Memory:
             unreplicated=self._unreplicated(state, seen, known),
             stall=known.stall,
             prepares_rebuild=plan.rebuilds and not known.incomplete,
+        )
+
+    def _with_delays(
+        self, state: ClusterState, facts: MySQLFacts, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> MySQLFacts:
+        """Add how far it is behind the primary, and what keeps it or the primary's commits waiting."""
+        others = (report.observation for name, report in known.heard.items() if name != self._me)
+        awaited = self._awaited.note(seen, others, now)
+        if seen is None or known.rebuilding:
+            return facts
+        behind = self.write_ages.behind_seconds(seen, now)
+        return msgspec.structs.replace(
+            facts,
+            behind_seconds=0.0 if state.primary == self._me else behind,
+            awaits_members_seconds=awaited,
+            blockers=known.blockers,
         )
 
     def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:

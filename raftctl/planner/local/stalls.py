@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from raftctl.backoff import Backoff, doubled
@@ -85,6 +85,27 @@ class StalledCommits:
         self.replica_connected = False
         self._flushes += 1
         self._unflushed.note(bool(self._owned), now, anew=True)
+
+
+class AwaitedMembers:
+    """Detects commits in a MySQL group that wait for the other members, as with the consistency level AFTER.
+
+    The group has delivered such a commit to the others, but the member on which it began has not finished it."""
+
+    def __init__(self) -> None:
+        self._pending = GTIDSet()
+        self._waiting = Stopwatch()
+
+    def note(self, seen: MySQLObservation | None, others: Iterable[MySQLObservation | None], now: float) -> float:
+        """Return how long the oldest of them has waited."""
+        pending = GTIDSet()
+        if seen is not None and seen.group is not None and seen.group.has_majority and seen.writable:
+            views = (other.group for other in others if other and other.group)
+            delivered = GTIDSet.union_of(view.gtid_received for view in views if view.view_id == seen.group.view_id)
+            pending = delivered - seen.holds
+        still_pending = self._pending & pending
+        self._pending = still_pending or pending
+        return round(self._waiting.note(bool(pending), now, anew=not still_pending))
 
 
 class NoProgress:

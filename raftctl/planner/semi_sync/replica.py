@@ -8,7 +8,7 @@ from raftctl.cluster.commands import Cause
 from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
+from raftctl.cluster.observation import DIVERGED, Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Data, LocalContext, LocalPlan, Suitability
@@ -30,9 +30,6 @@ from raftctl.planner.semi_sync.housekeeping import (
 
 # The source could not read its binary logs for this replica (ER_SOURCE_FATAL_ERROR_READING_BINLOG since 8.0.26).
 READING_ERRORS = frozenset({1236, 13114})
-# The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
-# exists already; a foreign key fails; a type does not fit.
-DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
 INCOMPLETE = "its data are incomplete, after an unfinished CLONE or a power cut in a catch-up"
 GIVEN_UP = "it has writes whose loss a person has accepted"
 UNREADABLE = "its relay log cannot be read"
