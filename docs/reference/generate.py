@@ -279,13 +279,16 @@ the cluster's health. In JSON they are in `notices`.
     for title, critical in (("Writes do not work, or are not safe", True), ("Something needs attention", False)):
         text += f"\n## {title}\n\n| code | meaning | what to do |\n|---|---|---|\n"
         for entry in (code.entry for code in IssueCode if code.critical is critical):
-            advice = ". ".join(filter(None, [entry.advice.format(member="NAME"), entry.manual]))
+            cases = [f"If {form.when}: {form.advice}" for form in entry.cases.values()]
+            advice = ". ".join(filter(None, [entry.advice, entry.manual, *cases]))
+            advice = advice.replace(": {detail}", " with the SQL that `status` prints")
+            advice = advice.replace("reach {detail}", "reach the primary").format(member="NAME", detail="NAME")
             text += f"| `{entry.code}` | {entry.meaning} | {advice} |\n"
     return f"""{text}
 ## Checks, messages and alerts
 
-- A `critical` code makes the cluster's health `critical`, any other `degraded`. `info` counts as a warning, except in
-  messages.
+- A `critical` code makes the cluster's health `critical`, any other `degraded`. `check` warns of `info` too,
+  because redundancy is missing meanwhile; messages and alerts call it `info`.
 - `raftctl check all` reports every code, and `availability` all but those of `backup`, the forecast and slow members.
   `no-quorum` and
   `quorum-unknown` are CRITICAL in every topic. For lag, `-w` and `-c` decide.

@@ -13,6 +13,7 @@ from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow,
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
+STOPPED: Final = "not replicating"
 
 
 def count(number: int, noun: str) -> str:
@@ -45,7 +46,7 @@ def member_address(row: MemberRow) -> str:
 
 
 def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
-    """Return UNREACHABLE, NOT_ASKED or a MySQLState. None for a witness that answers."""
+    """Return UNREACHABLE, NOT_ASKED, STOPPED or a MySQLState. None for a witness that answers."""
     if row.via is None:
         tried = any((one.code, one.member) == (IssueCode.MEMBER_UNREACHABLE, row.name) for one in status.issues)
         return UNREACHABLE if tried else NOT_ASKED
@@ -54,7 +55,16 @@ def member_state(row: MemberRow, status: ClusterStatus) -> str | None:
     state = MySQLState(row.mysql.state)
     if state is MySQLState.REPLICA and row.mysql.writable and row.mysql.group and row.mysql.group.role == "primary":
         return MySQLState.PRIMARY  # in multi-primary mode; the JSON calls only one member so
-    return state
+    has_stopped = any((one.code, one.member) == (IssueCode.REPLICA_NOT_REPLICATING, row.name) for one in status.issues)
+    return STOPPED if state is MySQLState.JOINING and has_stopped else state
+
+
+def failover_text(status: ClusterStatus) -> str:
+    """Say that there was a failover lately, "" if there was none."""
+    if (failover := status.recent_failover) is None:
+        return ""
+    ago = f"{failover.seconds:.0f} s" if failover.seconds < 120 else f"{failover.seconds / 60:.0f} min"
+    return f"failover from {failover.previous_primary} {ago} ago"
 
 
 def forecast_text(status: ClusterStatus) -> str:

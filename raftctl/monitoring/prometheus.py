@@ -104,12 +104,12 @@ def alert_of(code: IssueCode) -> Rule:
         expression += f" unless on (cluster) {_issue(entry.alert_unless)}"
     if entry.alert_also:
         expression += f' or on (cluster) label_replace({entry.alert_also}, "code", "{code}", "", "")'
-    advice = entry.advice.format(member=_MEMBER)
+    advice = entry.advice.format(member=_MEMBER, detail=_MEMBER)
     return _alert(
         code.title().replace("-", ""),
         expression,
         lasts=entry.alert_after or (_CRITICAL_FOR if code.critical else _WARNING_FOR),
-        severity="critical" if code.critical else "warning",
+        severity=entry.severity.value,
         summary=f"{code}{{{{ with $labels.member }}}} on {{{{ . }}}}{{{{ end }}}}",
         description=f"{_DETAILS} What to do: {advice}." if advice else _DETAILS,
     )

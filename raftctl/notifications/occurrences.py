@@ -16,7 +16,6 @@ from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry
 from raftctl.cluster.stored_results import StoredResult, result_of
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
-from raftctl.status.advice import advice
 from raftctl.status.catalogue import Urgency, entry_of
 from raftctl.status.history import (
     STEPS,
@@ -27,6 +26,7 @@ from raftctl.status.history import (
     entry_why,
 )
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
+from raftctl.status.steps import advice
 
 Key = tuple[str, str]  # an issue's code, and its member or ""
 

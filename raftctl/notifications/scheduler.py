@@ -19,7 +19,7 @@ from raftctl.notifications import occurrences
 from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
 from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
 from raftctl.status.advice import problems
-from raftctl.status.catalogue import Topic, entry_of
+from raftctl.status.catalogue import Loss, Topic, entry_of
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
@@ -36,7 +36,6 @@ _AGAIN_SECONDS: Final = 0.25
 
 ELECTION_PATIENCES: Final = 4  # if enough voters answer, they get so many times `Look.patience` to elect a leader
 UPDATES_MAX: Final = 3  # messages about writes that stop or resume while the quorum is lost
-_NEXT_FAULTS: Final = (IssueCode.SINGLE_POINT_OF_FAILURE, IssueCode.ZONE_CANNOT_BE_LOST)
 _NO_QUORUM: Final = (IssueCode.NO_QUORUM.value, "")
 
 
@@ -96,6 +95,8 @@ class Scheduler:
         self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
         full = {member for code, member in found if code == IssueCode.DISK_FULL}
         self._seen |= {k: now for k in found if k[0] == IssueCode.REPLICA_LAGGING and k[1] in full}  # a consequence
+        copying = {member for code, member in found if code == IssueCode.REBUILDING}
+        self._seen |= {k: now for k in found if k[0] in RETURNING and k[1] in copying}  # `no-progress` tells a failure
         events = self._untold(look)
         self._waiting = {event.id: self._waiting.get(event.id, now) for event in events}
         is_critical = any(code in CRITICAL for code, _ in found)
@@ -163,9 +164,8 @@ class Scheduler:
                 due[code, member] = self._seen[code, member] + STILL_SERVES_SECONDS
             elif full_since and code in (IssueCode.DISK_FULL, IssueCode.ACKS_SHORT):
                 due[code, member] = min(full_since) + FULL_DISK_SECONDS
-            elif not is_consequence and not (code in _NEXT_FAULTS and is_short):
-                seconds = BRIEF_SECONDS if code in URGENT else occurrences.TRANSIENT_SECONDS
-                due[code, member] = self._seen[code, member] + seconds
+            elif not is_consequence and not (Loss.REDUNDANCY in entry_of(code).follows and is_short):
+                due[code, member] = self._seen[code, member] + (entry_of(code).message_after_seconds or 0.0)
         return due
 
     def _ends(self, told: Mapping[Key, ToldIssue], found: Mapping[Key, list[Issue]], look: Look) -> dict[Key, float]:

@@ -10,12 +10,13 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLState, ZoneTolerance
+from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLFacts, MySQLState, Wait, ZoneTolerance
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.cluster.zones import by_zone
+from raftctl.status.advice import with_next_steps
 from raftctl.status.backups import judge_backups
 from raftctl.status.clocks import clock_issues
 from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
@@ -81,7 +82,7 @@ def build_status(
     )
     issues += slow_failover(state, tolerance.forecast) + tuple(variable_issues(evidence)) + of_sources
     issues += tuple(clock_issues(evidence))
-    return ClusterStatus(
+    status = ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
         incarnation=state.incarnation if state else None,
@@ -109,7 +110,10 @@ def build_status(
         sources=sources,
         zones=tolerance.zones or _unjudged_zones(evidence),
         failover_forecast_seconds=tolerance.forecast.seconds if tolerance.forecast else None,
+        recent_failover=evidence.newest.recent_failover if evidence.newest else None,
     )
+    leader = evidence.facts.get(evidence.leader or "")
+    return with_next_steps(status, leader.refused if leader else {})
 
 
 def judge(issues: tuple[Issue, ...], rows: tuple[MemberRow, ...]) -> Health:
@@ -156,7 +160,11 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdi
         return row
     raft = answer.raft
     mysql = row.mysql and msgspec.structs.replace(
-        row.mysql, kept=answer.kept, still_seconds=answer.still_seconds, relaxed=answer.report.relaxed
+        row.mysql,
+        kept=answer.kept,
+        still_seconds=answer.still_seconds,
+        relaxed=answer.report.relaxed,
+        wait=_wait(answer),
     )
     return msgspec.structs.replace(
         row,
@@ -168,6 +176,14 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdi
         certificate_days_left=answer.certificate.days_left if answer.certificate else None,
         authority_days_left=answer.certificate.authority_days_left if answer.certificate else None,
     )
+
+
+def _wait(answer: MemberFacts) -> Wait | None:
+    """A release before 1.5.0 tells only for how long nothing has moved."""
+    mysql, still = answer.report.mysql, answer.still_seconds
+    if answer.wait or mysql is None or still is None or mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA):
+        return answer.wait
+    return Wait(still, still, error=mysql.error)
 
 
 def _vote(evidence: Evidence, name: str) -> str | None:
@@ -207,10 +223,10 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         gtid_executed=str(seen.gtid_executed),
         gtid_received=str(seen.gtid_received),
     )
-    return row if evidence.observation(name) is None else _living_row(evidence, name, row, seen)
+    return row if evidence.observation(name) is None else _living_row(evidence, name, row, mysql, seen)
 
 
-def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObservation) -> MySQLRow:
+def _living_row(evidence: Evidence, name: str, row: MySQLRow, mysql: MySQLFacts, seen: MySQLObservation) -> MySQLRow:
     row = msgspec.structs.replace(
         row,
         connections=seen.connections,
@@ -222,7 +238,8 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
     )
     primary = evidence.state.primary if evidence.state else ""
     if seen.group is not None and seen.group.members:
-        return _group_row(evidence, name, row, seen, seen.group)
+        row = _group_row(evidence, name, row, seen, seen.group)
+        return msgspec.structs.replace(row, lag_seconds=mysql.lag_seconds) if row.replicating_from else row
     if name == primary or (seen.writable and not primary):
         return msgspec.structs.replace(
             row,
@@ -234,9 +251,9 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObserva
         )
     channel, ahead = seen.channel, evidence.observation(primary)
     if channel is not None and channel.receiver is ReceiverState.ON:
-        source, lag = _name_of(evidence, channel.source, channel.source_uuid), channel.apply_lag_seconds
+        source, lag = _name_of(evidence, channel.source, channel.source_uuid), mysql.lag_seconds
     else:
-        source, lag = None, None
+        source, lag = None, mysql.behind_seconds or None
     error = _channel_error(seen, evidence.members[primary].mysql if primary else None)
     return msgspec.structs.replace(
         row,
@@ -273,7 +290,6 @@ def _group_row(evidence: Evidence, name: str, row: MySQLRow, seen: MySQLObservat
     return msgspec.structs.replace(
         row,
         replicating_from=source if group.has_majority else None,
-        lag_seconds=group.apply_lag_seconds if group.has_majority else None,
         gtid_gap=(ahead.gtid_executed - seen.gtid_executed).count() if ahead else None,
         receive_gap=(ahead.gtid_executed - seen.holds).count() if ahead else None,
     )

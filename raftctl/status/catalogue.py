@@ -1,16 +1,19 @@
 """The catalogue of the problems that `raftctl status` reports.
 
-A new code needs one entry here, and the line in `issues.py` that raises it. Health, advice, `raftctl check`, messages,
-alert rules and docs/reference/problems.md follow from the entry. Other programs read the codes: never change one."""
+A new code needs one entry here, and the line in `issues.py` that raises it. Health, its place as a cause or an effect,
+its advice, `raftctl check`, messages, alert rules and docs/reference/problems.md follow from the entry. Other programs
+read the codes: never change one."""
 
 from __future__ import annotations
 
 import dataclasses
 import enum
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftctl.cluster.clocks import CLOCK_FIX, CLOCKS_APART_SECONDS
-from raftctl.cluster.events import Severity
+from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.facts import STUCK_SECONDS
 
 
 class Topic(enum.StrEnum):
@@ -32,16 +35,15 @@ class Urgency(enum.Enum):
 
     URGENT = 2.5  # a shorter one is not told, such as the restart of a controller
     TRANSIENT = 30.0  # usual for a while, such as lag
-    NEVER = None  # an event of the history tells it
+    FORGOTTEN = 21600.0  # usual during planned work that takes hours
 
 
-class Wait(enum.Enum):
+class WaitsFor(enum.Enum):
     """What must make progress, if the advice is to wait."""
 
     LEADER = enum.auto()
     RAFT_LOG = enum.auto()
     MYSQLD = enum.auto()
-    REPLICATION = enum.auto()
 
 
 class Loss(enum.Enum):
@@ -49,6 +51,7 @@ class Loss(enum.Enum):
 
     ITSELF = "this member"
     ITS_CONTROLLER = "this member's controller"
+    ITS_MYSQLD = "this member's disk, network or data"
     PRIMARY = "the primary"
     QUORUM = "the quorum"
     REQUIRED_REPLICAS = "replicas that commits need"
@@ -56,6 +59,61 @@ class Loss(enum.Enum):
     REDUNDANCY = "another member"
     VOTER = "a member that votes"
     OTHER_ZONES = "all data members outside the primary's zone"
+    GROUP_COMMITS = "a group's commits"
+
+
+class Depth(enum.IntEnum):
+    """How deep a cause lies. Of a member's issues, the deepest one explains those that can follow from it."""
+
+    CLOCK = enum.auto()
+    DISK = enum.auto()
+    NETWORK = enum.auto()
+    DATA = enum.auto()
+    COPY = enum.auto()
+    WRITES = enum.auto()
+    LOSS = enum.auto()  # of a host, a controller or a mysqld. The causes above also explain such a loss
+    LOGIN = enum.auto()
+    FITNESS = enum.auto()
+    ERRANT = enum.auto()
+    REPLICATION = enum.auto()
+    JOINING = enum.auto()
+    SPEED = enum.auto()
+    LAG = enum.auto()
+
+
+class Attention(enum.IntEnum):
+    """When to attend to a problem, among those of equal severity."""
+
+    NOW = enum.auto()
+    NEXT_FAULT = enum.auto()  # it is about a fault that has not happened
+    LATER = enum.auto()  # it can wait until an incident is over
+
+
+class Case(enum.StrEnum):
+    """A form of a problem that needs other advice than its usual one."""
+
+    CUT_OFF = "cut-off"
+    EXCLUDED = "excluded"
+    LOGIN_REFUSED = "login-refused"
+    ROWS_DIFFER = "rows-differ"
+    APPLIER_FAILS = "applier-fails"
+    CANNOT_BE_COPIED = "cannot-be-copied"
+    STATEMENT_FAILS = "statement-fails"
+    NO_DONOR = "no-donor"
+    NOT_RECEIVED = "not-received"
+    GAP = "gap"
+    BLOCKED = "blocked"
+    AWAITS_MEMBERS = "awaits-members"
+
+
+@dataclasses.dataclass(frozen=True)
+class Form:
+    """How a case differs from its entry. `when` is for the reference page. "{detail}" stands for the issue's own."""
+
+    when: str
+    advice: str
+    depth: Depth | None = None
+    costs: tuple[Loss, ...] = ()  # what the cluster loses by it, on any member
 
 
 @dataclasses.dataclass(frozen=True)
@@ -73,14 +131,20 @@ class Entry:
 
     advice: str = ""  # "" if the issue's own text says what to do
     manual: str = ""  # further advice, only for the reference page
-    waits_for: Wait | None = None
+    cases: Mapping[Case, Form] = dataclasses.field(default_factory=dict)
+    attention: Attention = Attention.NOW
+    waits_for: WaitsFor | None = None  # it is a state of waiting, so `no-progress` reports if that does not advance
+    ends_with_backlog: bool = False  # when its member has applied what it received
     blocks_return: bool = False  # its member does not return by itself
 
+    depth: Depth | None = None  # only for a code that explains others
+    still_acknowledges: bool = False  # as a cause, it takes nothing from the cluster but its redundancy
     revive: str = ""  # only for a code that says that its member is lost: how to get it back
     follows: tuple[Loss, ...] = ()  # the losses of which it is a consequence
     on_the_way_back: bool = False  # a member that was lost goes through this, so it gets no message of its own then
 
     urgency: Urgency = Urgency.TRANSIENT  # a critical issue is always urgent
+    told_by: Event | None = None  # this event of the history makes the message instead
     begun: str = ""  # the summaries in messages; by default the words of the code
     ended: str = ""
 
@@ -103,8 +167,12 @@ class Entry:
 
     @property
     def message_after_seconds(self) -> float | None:
-        seconds: float | None = (Urgency.URGENT if self.is_critical else self.urgency).value
-        return seconds
+        return None if self.told_by else (Urgency.URGENT if self.is_critical else self.urgency).value
+
+    @property
+    def can_wait(self) -> bool:
+        """Whether it can wait until an incident is over."""
+        return self.attention is Attention.LATER or Topic.BACKUP in self.topics
 
     def summary(self, member: str | None) -> str:
         words = self.code.replace("-", " ")
@@ -150,7 +218,7 @@ class IssueCode(enum.StrEnum):
         stops_writes=True,
         advice="wait some seconds. If there is still no primary, start the members that are down: without them, "
         "raftctl cannot choose a primary",
-        waits_for=Wait.LEADER,
+        waits_for=WaitsFor.LEADER,
         follows=(Loss.PRIMARY, Loss.QUORUM),
         ended="there is a primary again",
     )
@@ -161,10 +229,11 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.PRIMARY,),
         stops_writes=True,
         advice="wait: raftctl repairs or replaces it. If it does not, see `raftctl explain`",
-        waits_for=Wait.LEADER,
+        waits_for=WaitsFor.LEADER,
         follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
         begun="the primary {member} is not writable",
         ended="the primary is writable again",
+        ends_with_backlog=True,
     )
     PRIMARY_UNREACHABLE = Entry(
         "primary-unreachable",
@@ -197,7 +266,8 @@ class IssueCode(enum.StrEnum):
     WRITES_STALLED = Entry(
         "writes-stalled",
         meaning="writes have begun on the primary, and none has finished for 5 s. raftctl's own test write hangs or "
-        "fails too, or they wait for a global read lock or a locked table. Also if new logins hang",
+        "fails too, or they wait for a global read lock or a locked table. Also if new logins hang, or a "
+        "group's commits wait for a member, as they do with the consistency level `AFTER`",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         stops_writes=True,
@@ -205,6 +275,20 @@ class IssueCode(enum.StrEnum):
         "writes up. Unless that is a lock or a setting, automatic failover begins within a minute",
         begun="no write finishes on the primary {member}",
         ended="writes finish again",
+        depth=Depth.WRITES,
+        follows=(Loss.ITS_MYSQLD,),
+        cases={
+            Case.AWAITS_MEMBERS: Form(
+                "a group's commits wait for a member",
+                "look at SHOW PROCESSLIST on {detail}, and end what holds up the applier there",
+                costs=(Loss.GROUP_COMMITS,),
+            ),
+            Case.BLOCKED: Form(
+                "a client's lock on that member is the cause",
+                "unless that client ends soon, end its session: {detail}",
+                costs=(Loss.GROUP_COMMITS,),
+            ),
+        },
     )
     PRIMARY_BUSY = Entry(
         "primary-busy",
@@ -217,6 +301,8 @@ class IssueCode(enum.StrEnum):
         "you cannot wait, `raftctl failover --even-if-healthy` ends its sessions and promotes a replica",
         begun="the primary {member} is too busy to answer",
         ended="the primary answers again",
+        depth=Depth.WRITES,
+        follows=(Loss.ITS_MYSQLD,),
     )
     PRIMARY_SLOW = Entry(
         "primary-slow",
@@ -242,7 +328,7 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.REPLICATION,),
         advice="wait: its controller turns it on again. If it does not, see `raftctl logs {member}`",
-        waits_for=Wait.MYSQLD,
+        waits_for=WaitsFor.MYSQLD,
     )
     VIP_MISSING = Entry(
         "vip-missing",
@@ -258,7 +344,7 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.PRIMARY,),
         advice="wait some seconds: only one can commit, and the other becomes read-only. If it does not, run SET "
         "GLOBAL super_read_only = ON there",
-        waits_for=Wait.MYSQLD,
+        waits_for=WaitsFor.MYSQLD,
         begun="several members are writable",
         # Prometheus may reach both sides of a network partition. A MySQL group may have several primaries.
         alert_also="count by (cluster) (raftctl_writable == 1) > 1 unless on (cluster) raftctl_group_members",
@@ -292,6 +378,13 @@ class IssueCode(enum.StrEnum):
         urgency=Urgency.URGENT,
         begun="{member} is unreachable",
         ended="{member} is back",
+        cases={
+            Case.EXCLUDED: Form(
+                "`force-members` has excluded it",
+                "keep the host off until it can reach {detail}, or it may continue the old cluster and accept writes. "
+                "Then start it, and it joins by itself",
+            )
+        },
     )
     NO_LEADER_CONTACT = Entry(
         "no-leader-contact",
@@ -301,6 +394,7 @@ class IssueCode(enum.StrEnum):
         manual="Raft's port (8007) must be open in both directions",
         blocks_return=True,
         on_the_way_back=True,
+        depth=Depth.NETWORK,
     )
     MYSQLD_DOWN = Entry(
         "mysqld-down",
@@ -312,6 +406,7 @@ class IssueCode(enum.StrEnum):
         revive="start mysqld, unless it starts again by itself",
         urgency=Urgency.URGENT,
         ended="{member} is back",
+        follows=(Loss.ITS_MYSQLD,),
     )
     MYSQLD_UNRESPONSIVE = Entry(
         "mysqld-unresponsive",
@@ -321,35 +416,47 @@ class IssueCode(enum.StrEnum):
         revive="check the load, the memory and the disk",
         urgency=Urgency.URGENT,
         ended="{member} is back",
+        follows=(Loss.ITS_MYSQLD,),
     )
     MYSQLD_UNKNOWN = Entry(
         "mysqld-unknown",
-        meaning="the controller has not looked at mysqld yet",
+        meaning="the controller has not looked at mysqld yet, or cannot log in",
         topics=(Topic.REPLICATION,),
         advice="wait some seconds. If the problem remains, see `raftctl logs {member}`",
-        waits_for=Wait.MYSQLD,
+        waits_for=WaitsFor.MYSQLD,
         follows=(Loss.ITS_CONTROLLER,),
         on_the_way_back=True,
+        cases={
+            Case.LOGIN_REFUSED: Form(
+                "mysqld refuses the controller",
+                "remove the cause of the error. If raftctl's account is missing, as on a new data directory, run "
+                "`raftctl bootstrap`",
+                depth=Depth.LOGIN,
+            )
+        },
     )
     FENCED = Entry(
         "fenced",
         meaning="mysqld is read-only on purpose, for example because its controller has lost the majority",
         topics=(Topic.REPLICATION,),
-        advice="wait: it returns by itself. If it does not, `raftctl member rejoin {member}` says why",
-        waits_for=Wait.MYSQLD,
+        advice="wait: it returns by itself",
+        waits_for=WaitsFor.MYSQLD,
         follows=(Loss.ITSELF, Loss.PRIMARY, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
         on_the_way_back=True,
+        ends_with_backlog=True,
     )
     JOINING = Entry(
         "joining",
-        meaning="the member is catching up, or tries to",
+        meaning="the member connects to the primary, or catches up",
         severity=Severity.INFO,
         topics=(Topic.REPLICATION,),
         advice="wait: it is catching up",
-        waits_for=Wait.REPLICATION,
+        waits_for=WaitsFor.MYSQLD,
         follows=(Loss.PRIMARY, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
         on_the_way_back=True,
         alert_after="5m",
+        ends_with_backlog=True,
+        depth=Depth.JOINING,
     )
     REBUILDING = Entry(
         "rebuilding",
@@ -357,43 +464,101 @@ class IssueCode(enum.StrEnum):
         severity=Severity.INFO,
         topics=(Topic.REPLICATION,),
         advice="wait until all data is copied",
-        waits_for=Wait.MYSQLD,
+        waits_for=WaitsFor.MYSQLD,
+        depth=Depth.COPY,
+        follows=(Loss.ITS_MYSQLD,),
+    )
+    NO_PROGRESS = Entry(
+        "no-progress",
+        meaning=f"a member has been joining, starting, recovering, copying or taking over without progress for "
+        f"{STUCK_SECONDS:g} s, or that work has started over within the last minute. The line has the last error. "
+        "`check` reports it in the topics of the problem that does not end",
+        is_advisory=True,  # an operation goes by that problem
+        advice="this does not end by waiting: remove the cause of the error, or look for it with `raftctl logs "
+        "{detail}`",
+        urgency=Urgency.URGENT,
+        alert_after="10s",
     )
     REPLICA_NOT_REPLICATING = Entry(
         "replica-not-replicating",
         meaning="replication is not connected, has another source, or has stopped with an error",
         topics=(Topic.REPLICATION,),
-        advice="if it does not go on by itself, remove the cause of the error. `raftctl member rejoin "
-        "{member}` tries again, and says what else to do",
-        manual="If its rows differ from the primary's, run `raftctl member rebuild NAME`",
-        follows=(Loss.PRIMARY,),
+        advice="remove the cause of the error: raftctl keeps trying. See `raftctl logs {member}`",
+        follows=(
+            Loss.GROUP_COMMITS,
+            Loss.PRIMARY,
+        ),
         on_the_way_back=True,
+        depth=Depth.REPLICATION,
+        cases={
+            Case.ROWS_DIFFER: Form(
+                "its rows or tables differ from the primary's",
+                "its data differ from the primary's, so run `raftctl member rebuild {member}`",
+            ),
+            Case.APPLIER_FAILS: Form(
+                "its applier has another error",
+                "remove the cause of the error: raftctl keeps trying. If you cannot, run `raftctl member rebuild "
+                "{member}`",
+            ),
+            Case.STATEMENT_FAILS: Form(
+                "it fails on a statement, and runs another series of MySQL than the primary",
+                "CLONE cannot copy between two series of MySQL. If the statement changes no data, skip it: {detail}",
+            ),
+            Case.CANNOT_BE_COPIED: Form(
+                "its applier has another error in such a cluster",
+                "CLONE cannot copy between two series of MySQL, so repair the rows on {member} by hand, or finish the "
+                "upgrade and rebuild it then",
+            ),
+            Case.NO_DONOR: Form(
+                "the primary is lost too",
+                "do not erase {member}, which may have the last writes: see docs/operate/recovery.md",
+            ),
+        },
     )
     REPLICA_LAGGING = Entry(
         "replica-lagging",
-        meaning="the replica is more than 10 s behind, not counting its `SOURCE_DELAY`",
+        meaning="the replica lacks a write that the primary acknowledged more than 10 s ago, not counting its "
+        "`SOURCE_DELAY`",
         topics=(Topic.LAG,),
         advice="look for long transactions, tables without a primary key, or a slow disk",
         on_the_way_back=True,
         alert_after="5m",
+        depth=Depth.LAG,
+        still_acknowledges=True,
+        follows=(Loss.GROUP_COMMITS,),
+        cases={
+            Case.NOT_RECEIVED: Form(
+                "the writes have not arrived",
+                "unless the lag falls by itself, check the link from the primary to {member}. If that is well, see "
+                "`raftctl logs {member}`",
+            ),
+            Case.GAP: Form(
+                "it has later writes, and has never received these",
+                "replication does not fill this gap, so run `raftctl member rebuild {member}`",
+            ),
+            Case.BLOCKED: Form(
+                "a client's lock holds up its applier", "unless that client ends soon, end its session: {detail}"
+            ),
+        },
     )
     NOT_IN_SYNC_SET = Entry(
         "not-in-sync-set",
         meaning="the replica cannot acknowledge writes or become the primary",
         topics=(Topic.REPLICATION,),
-        advice="it returns when it has caught up. If it does not, `raftctl member rejoin {member}` says why",
-        waits_for=Wait.REPLICATION,
+        advice="wait: it returns when it has caught up",
+        waits_for=WaitsFor.MYSQLD,
         follows=(Loss.ITSELF,),
         on_the_way_back=True,
         ended="{member} is back in the sync set",
         alert_after="5m",
+        ends_with_backlog=True,
     )
     NOT_ACKNOWLEDGING = Entry(
         "not-acknowledging",
         meaning="the replica should acknowledge, but does not",
         topics=(Topic.REPLICATION,),
         advice="wait: its controller corrects this. If it does not, see `raftctl logs {member}`",
-        waits_for=Wait.MYSQLD,
+        waits_for=WaitsFor.MYSQLD,
         on_the_way_back=True,
     )
     ERRANT_TRANSACTIONS = Entry(
@@ -405,6 +570,8 @@ class IssueCode(enum.StrEnum):
         manual="`mysqlbinlog` on that host shows the transactions",
         blocks_return=True,
         urgency=Urgency.URGENT,
+        depth=Depth.ERRANT,
+        still_acknowledges=True,
     )
     OUTSIDER_ACKNOWLEDGES = Entry(
         "outsider-acknowledges",
@@ -421,6 +588,7 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.REPLICATION,),
         manual="do what the line says",
         urgency=Urgency.URGENT,
+        depth=Depth.FITNESS,
     )
     ACKNOWLEDGEMENTS_FORGOTTEN = Entry(
         "acknowledgements-forgotten",
@@ -442,14 +610,16 @@ class IssueCode(enum.StrEnum):
         meaning="InnoDB reports damaged data",
         topics=(Topic.PRIMARY, Topic.REPLICATION),
         advice="wait: raftctl rebuilds it once another member is the primary. Check the disk and memory of its host",
-        waits_for=Wait.MYSQLD,
-        urgency=Urgency.NEVER,
+        waits_for=WaitsFor.MYSQLD,
+        told_by=Event.DATA_DAMAGED,
+        depth=Depth.DATA,
     )
     NOT_A_MEMBER = Entry(
         "not-a-member",
         meaning="in the inventory, but not in the cluster",
         topics=(Topic.CONTROLLERS,),
         advice="run `raftctl member add {member}`, or remove it from the inventory",
+        attention=Attention.LATER,
     )
     NOT_A_VOTER = Entry(
         "not-a-voter",
@@ -458,7 +628,7 @@ class IssueCode(enum.StrEnum):
         severity=Severity.INFO,
         advice="wait: it will vote as soon as it has caught up",
         manual="If it does not run, start it, or run `raftctl member remove NAME`",
-        waits_for=Wait.RAFT_LOG,
+        waits_for=WaitsFor.RAFT_LOG,
         follows=(Loss.ITS_CONTROLLER,),
         alert_after="5m",
     )
@@ -467,7 +637,7 @@ class IssueCode(enum.StrEnum):
         meaning="the member is being removed",
         severity=Severity.INFO,
         advice="wait, or run `raftctl member rejoin {member}` to keep it",
-        waits_for=Wait.LEADER,
+        waits_for=WaitsFor.LEADER,
         alert_after="5m",
     )
 
@@ -477,6 +647,10 @@ class IssueCode(enum.StrEnum):
         meaning="the primary accepts writes, but its controller repeats an action in vain",
         topics=(Topic.PRIMARY,),
         advice="remove the cause of the error; see `raftctl logs {member}`",
+        follows=(
+            Loss.GROUP_COMMITS,
+            Loss.ITS_MYSQLD,
+        ),
     )
     SINGLE_POINT_OF_FAILURE = Entry(
         "single-point-of-failure",
@@ -485,6 +659,7 @@ class IssueCode(enum.StrEnum):
         advice="repair the members that this line names. `raftctl explain {member}` shows the steps",
         follows=(Loss.REDUNDANCY,),
         alert_after="5m",
+        attention=Attention.NEXT_FAULT,
     )
     FAILOVER_TOO_SLOW = Entry(
         "failover-too-slow",
@@ -497,6 +672,7 @@ class IssueCode(enum.StrEnum):
         begun="a failover would take too long",
         ended="a failover would no longer take too long",
         alert_after="1m",
+        attention=Attention.NEXT_FAULT,
     )
     CANNOT_SERVE = Entry(
         "cannot-serve",
@@ -516,6 +692,7 @@ class IssueCode(enum.StrEnum):
         advice="see `raftctl config show`. Set the variable again with `raftctl config set`, to the same value or "
         "another",
         alert_after="5m",
+        attention=Attention.LATER,
     )
     PATH_FAILS = Entry(
         "path-fails",
@@ -523,6 +700,10 @@ class IssueCode(enum.StrEnum):
         "failed there, or a schema is `READ ONLY` there and not on the primary. A failover promotes it last",
         topics=(Topic.REPLICATION,),
         manual="open the port, or remove the cause that the line names. raftctl repairs its own accounts",
+        follows=(
+            Loss.GROUP_COMMITS,
+            Loss.ITS_MYSQLD,
+        ),
     )
     CLOCK_WRONG = Entry(
         "clock-wrong",
@@ -532,12 +713,20 @@ class IssueCode(enum.StrEnum):
         is_advisory=True,
         advice=f"on {{member}}, {CLOCK_FIX}",
         alert_after="5m",
+        cases={
+            Case.CUT_OFF: Form(
+                "no certificate is valid by that clock",
+                f"on {{member}}, {CLOCK_FIX}. The member then returns by itself",
+                depth=Depth.CLOCK,
+            )
+        },
     )
     DATA_KEPT = Entry(
         "data-kept",
         meaning="before a rebuild, raftctl has kept committed transactions that the cluster lacks",
         topics=(Topic.REPLICATION,),
         manual="copy what you need to the primary, then run the command in the line",
+        attention=Attention.LATER,
     )
     VIP_NOT_READY = Entry(
         "vip-not-ready",
@@ -572,6 +761,7 @@ class IssueCode(enum.StrEnum):
         begun="a zone cannot be lost",
         alert_after="5m",
         alert_unless="writes-in-one-zone",
+        attention=Attention.NEXT_FAULT,
     )
     WRITES_UNPROTECTED = Entry(
         "writes-unprotected",
@@ -609,9 +799,9 @@ class IssueCode(enum.StrEnum):
         meaning="a change of primary has begun, and is not finished",
         topics=(Topic.PRIMARY,),
         advice="wait some seconds; `raftctl history` shows the steps",
-        waits_for=Wait.LEADER,
+        waits_for=WaitsFor.LEADER,
         follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
-        urgency=Urgency.NEVER,
+        told_by=Event.COMPLETE_PROMOTION,
     )
     DISK_FULL = Entry(
         "disk-full",
@@ -623,6 +813,7 @@ class IssueCode(enum.StrEnum):
         manual="Its message waits a few seconds longer than others, until it is known whether commits wait too",
         blocks_return=True,
         urgency=Urgency.URGENT,
+        depth=Depth.DISK,
     )
     DISK_STALLED = Entry(
         "disk-stalled",
@@ -632,6 +823,7 @@ class IssueCode(enum.StrEnum):
         advice="check the disk, the RAID controller or the storage network of its host",
         blocks_return=True,
         urgency=Urgency.URGENT,
+        depth=Depth.DISK,
     )
     MEMBER_SLOW = Entry(
         "member-slow",
@@ -645,6 +837,8 @@ class IssueCode(enum.StrEnum):
         begun="{member} is slow",
         ended="{member} is no longer slow",
         alert_after="10s",
+        depth=Depth.SPEED,
+        still_acknowledges=True,
     )
     MEMBER_BUSY = Entry(
         "member-busy",
@@ -654,6 +848,10 @@ class IssueCode(enum.StrEnum):
         advice="look for a large commit, a GRANT that waits for one, or too many running queries on {member}",
         begun="{member} is too busy to answer",
         ended="{member} answers again",
+        follows=(
+            Loss.GROUP_COMMITS,
+            Loss.ITS_MYSQLD,
+        ),
     )
     CONNECTIONS_USED_UP = Entry(
         "connections-used-up",
@@ -690,6 +888,7 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.CONTROLLERS,),
         manual="run the command in the line",
         urgency=Urgency.URGENT,
+        attention=Attention.LATER,
     )
     MYSQLD_CERTIFICATE = Entry(
         "mysqld-certificate",
@@ -699,6 +898,7 @@ class IssueCode(enum.StrEnum):
         "`server-cert.pem` and `server-key.pem` in the data directory, and restart mysqld. The replicas accept the "
         "new certificate by themselves",
         urgency=Urgency.URGENT,
+        attention=Attention.LATER,
     )
 
     # Outside sources
@@ -738,7 +938,7 @@ class IssueCode(enum.StrEnum):
         "reaches a later point until there is a new base backup",
         topics=(Topic.BACKUP,),
         advice="a new base backup follows by itself. `raftctl backup list` shows what can be restored",
-        urgency=Urgency.NEVER,
+        told_by=Event.ARCHIVE_GAP,
     )
     BACKUP_OVERDUE = Entry(
         "backup-overdue",
@@ -754,7 +954,7 @@ class IssueCode(enum.StrEnum):
         "cluster is refused. `restore --into` works",
         topics=(Topic.BACKUP,),
         advice="finish the upgrade of MySQL",
-        urgency=Urgency.NEVER,
+        urgency=Urgency.FORGOTTEN,
         alert_after="6h",
     )
     BACKUP_OUTDATED = Entry(
@@ -763,7 +963,7 @@ class IssueCode(enum.StrEnum):
         "data member has the keys of its encrypted data, or a rebuild may have spread rows which are in no binary log",
         topics=(Topic.BACKUP,),
         advice="a new base backup follows by itself",
-        urgency=Urgency.NEVER,
+        urgency=Urgency.FORGOTTEN,
         alert_after="6h",
     )
     VERIFICATION_FAILED = Entry(
@@ -773,7 +973,7 @@ class IssueCode(enum.StrEnum):
         topics=(Topic.BACKUP,),
         advice="raftctl repairs the repository, makes a new base backup, and tries again. If rows differ, run "
         "`raftctl checksum`, and look for sessions with `sql_log_bin = 0`",
-        urgency=Urgency.NEVER,
+        told_by=Event.VERIFICATION_FAILED,
     )
     VERIFICATION_SKIPPED = Entry(
         "verification-skipped",
@@ -819,6 +1019,11 @@ _ENTRIES: Final = {code.entry.code: code.entry for code in IssueCode}
 def entry_of(code: str) -> Entry:
     """Look up a stored code. One from a later release counts as a warning."""
     return _ENTRIES.get(code) or Entry(code, meaning="")
+
+
+def sql_on(members: Sequence[str], sql: str) -> str:
+    """Return the words that advise SQL. It stays on one line, like any command."""
+    return f"on {' and '.join(members)}, run this SQL as root: `{sql}`"
 
 
 def without_commands(text: str) -> str:

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.state import Phase
+from raftctl.status.catalogue import Loss
 from raftctl.status.model import ClusterStatus, IssueCode
 
 _PHASES: Final[dict[str | None, str]] = {
@@ -48,6 +49,8 @@ def headline(status: ClusterStatus) -> Headline:
         return Headline(Writes.SPLIT, "More than one member may accept writes")
     if IssueCode.ACKS_SHORT in codes:
         return Headline(Writes.WAIT, f"Writes wait on {status.primary}: too few replicas acknowledge")
+    if any(issue.form and Loss.GROUP_COMMITS in issue.form.costs for issue in status.issues):
+        return Headline(Writes.WAIT, f"Writes wait on {status.primary}: another member does not apply them")
     if not writable:
         return _without_writable(status)
     if not status.quorum.ok:

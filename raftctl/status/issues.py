@@ -22,12 +22,13 @@ from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Pha
 from raftctl.cluster.zones import commits_leave_zone, is_zoned
 from raftctl.planner.estimates import about
 from raftctl.planner.rehearsal import describe_path
+from raftctl.status.catalogue import Case
 from raftctl.status.dependencies import dependency_issues
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
+from raftctl.status.replication import awaited_members, has_stopped, lag_issues, not_replicating
 from raftctl.status.verdicts import Verdicts, verdict_issues
 
-LAG_WARNING_SECONDS = 10.0
 CERTIFICATE_WARNING_DAYS = 90.0
 FULL_DISK_WAIT_SECONDS = 1.0  # commits that wait so long while a replica's disk is full will not end by themselves
 
@@ -59,6 +60,7 @@ def find_issues(
         *dependency_issues(facts),
         *_vip_issues(state, facts),
         *_data_issues(state, facts),
+        *(awaited_members(evidence, state) if state else ()),
         *_path_issues(state, facts),
         *_fitness_issues(facts),
         *_forgetting_issues(state, facts),
@@ -95,9 +97,17 @@ def _quorum_issues(evidence: Evidence, rows: tuple[MemberRow, ...]) -> Iterator[
         if row.name not in evidence.facts:
             why = ". ".join(filter(None, [row.controller_error, of_mysql.get(row.name)])) or "it was not asked"
             text = f"the controller gives no status: {why}{contact_remark(row)}"
-            yield Issue(IssueCode.MEMBER_UNREACHABLE, row.name, text)
+            yield _unreachable(evidence.state, row, text)
         elif quorum.ok and not row.leader_contact:
             yield Issue(IssueCode.NO_LEADER_CONTACT, row.name, "the controller has no contact with the leader")
+
+
+def _unreachable(state: ClusterState | None, row: MemberRow, text: str) -> Issue:
+    """A member that `force-members` has excluded gets its vote back only when it has returned."""
+    was_forced = state is not None and state.incarnation > 1 and row.name in state.members.keys() - set(state.joining)
+    if state is not None and was_forced and row.should_vote and not (row.is_voter or row.leader_contact):
+        return Issue(IssueCode.MEMBER_UNREACHABLE, row.name, text, Case.EXCLUDED, state.last_primary)
+    return Issue(IssueCode.MEMBER_UNREACHABLE, row.name, text)
 
 
 def _writable_issues(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
@@ -212,22 +222,31 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
         )
         yield Issue(IssueCode.MYSQLD_CERTIFICATE, row.name, text)
     if (mysql := row.mysql) is not None:
+        yield from _state_issues(evidence, row, mysql)
         yield from _mysqld_issues(row, mysql)
         if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
-            yield from _replica_issues(state, row, mysql, is_held=_is_held_for_drain(evidence, row))
+            yield from _replica_issues(evidence, state, row, mysql)
     if state and state.phase is not Phase.UNINITIALIZED and row.role == MemberRole.DATA and not row.in_sync_set:
         text = "not in the sync set: it cannot acknowledge writes or become the primary"
         yield Issue(IssueCode.NOT_IN_SYNC_SET, row.name, text)
 
 
-def _mysqld_issues(row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
-    if mysql.state in _BY_STATE:
+def _state_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
+    if mysql.state == MySQLState.JOINING and has_stopped(evidence, row.name):
+        yield not_replicating(evidence, row, mysql)
+    elif mysql.state in _BY_STATE:
         code, text = _BY_STATE[mysql.state]
         text = "mysqld accepts no connections" if mysql.starting else text
         error = mysql.error or ""
         is_told = error.rpartition(": ")[2] in (row.note or "")  # the controller's note often includes the error
         why = "; ".join(filter(None, [row.note, "" if is_told else error]))
-        yield Issue(code, row.name, f"{text}: {why}" if why else text)
+        if code is IssueCode.MYSQLD_UNKNOWN and error:
+            yield Issue(code, row.name, f"mysqld refuses the controller: {why}", Case.LOGIN_REFUSED)
+        else:
+            yield Issue(code, row.name, f"{text}: {why}" if why else text)
+
+
+def _mysqld_issues(row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
     if mysql.disk_full:
         yield Issue(IssueCode.DISK_FULL, row.name, f"no space left in {mysql.disk_full}: mysqld waits for free space")
     elif (waits := mysql.disk_waits_seconds or 0.0) >= STALLED_SECONDS:
@@ -252,18 +271,15 @@ def _is_held_for_drain(evidence: Evidence, row: MemberRow) -> bool:
     return not (seen.channel.applier_running or seen.channel.applier_error or mysql.error)
 
 
-def _replica_issues(state: ClusterState, row: MemberRow, mysql: MySQLRow, *, is_held: bool) -> Iterator[Issue]:
-    if mysql.replicating_from is None or (mysql.error and not is_held):
-        text = f"replication does not work: {mysql.error}" if mysql.error else "replication is not connected"
-        yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
+def _replica_issues(evidence: Evidence, state: ClusterState, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
+    if mysql.replicating_from is None or (mysql.error and not _is_held_for_drain(evidence, row)):
+        yield not_replicating(evidence, row, mysql)
     elif state.primary and mysql.replicating_from != state.primary:
         text = f"replicates from {mysql.replicating_from} instead of {state.primary}"
         yield Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
     elif row.name in state.acknowledgers and state.required_acks and mysql.semi_sync is False:
         yield Issue(IssueCode.NOT_ACKNOWLEDGING, row.name, "should acknowledge writes, but its semi-sync is not active")
-    if not row.drained_until and (mysql.lag_seconds or 0.0) > LAG_WARNING_SECONDS + (mysql.delay_seconds or 0):
-        text = f"{mysql.lag_seconds:.0f} s behind in applying received transactions"
-        yield Issue(IssueCode.REPLICA_LAGGING, row.name, text)
+    yield from lag_issues(evidence, row, mysql)
 
 
 # --- what the controllers report ----------------------------------------------------------------------

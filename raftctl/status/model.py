@@ -9,8 +9,9 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.facts import Kept, ZoneTolerance
+from raftctl.cluster.facts import Kept, RecentFailover, Wait, ZoneTolerance
 from raftctl.cluster.observation import reader_text
+from raftctl.status.catalogue import Case, Depth, Form
 from raftctl.status.catalogue import IssueCode as IssueCode  # noqa: PLC0414 (part of this format)
 
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
@@ -27,12 +28,25 @@ class Health(enum.StrEnum):
     CRITICAL = "critical"
 
 
-class Issue(msgspec.Struct, frozen=True):
-    """One thing that is wrong. `member` is None if it concerns the whole cluster."""
+class Issue(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One thing that is wrong. `member` is None if it concerns the whole cluster.
+
+    `case` chooses other advice than the code's usual one, and `detail` is a part of the advice. Programs should rely on
+    neither."""
 
     code: IssueCode
     member: str | None
     text: str
+    case: Case | None = None
+    detail: str = ""
+
+    @property
+    def form(self) -> Form | None:
+        return self.code.entry.cases[self.case] if self.case else None
+
+    @property
+    def depth(self) -> Depth | None:
+        return (self.form and self.form.depth) or self.code.entry.depth
 
 
 class Notice(msgspec.Struct, frozen=True):
@@ -76,7 +90,9 @@ class MySQLRow(msgspec.Struct, frozen=True):
     With Group Replication, `semi_sync` is None and `group` is set.
     `gtid_gap`: how many of the primary's transactions are not executed here yet.
     `receive_gap`: how many of the primary's transactions are not received here yet.
-    `acknowledging_replicas`, `waiting_commits`: only on the primary. `lag_seconds`: only on a replica.
+    `acknowledging_replicas`, `waiting_commits`: only on the primary.
+    `lag_seconds`: only on a replica; the age of the oldest acknowledged write that it has not applied.
+    `wait`: how its way back to its role goes. None while it fills that role.
     `commits_wait_seconds`: how long the same commits have been waiting on the primary for an acknowledgement.
     `disk_waits_seconds`: how long mysqld's disk has been full or hanging.
     `disk_full`: the directory without free space, "" if none.
@@ -123,6 +139,11 @@ class MySQLRow(msgspec.Struct, frozen=True):
     backlog_seconds: float | None = None
     relaxed: bool | None = None
     starting: bool | None = None
+    wait: Wait | None = None
+
+    @property
+    def is_stuck(self) -> bool:
+        return self.wait is not None and self.wait.is_stuck
 
     @property
     def is_catching_up(self) -> bool:
@@ -285,7 +306,9 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
     `failures_tolerated`: how many more members can fail, in the worst case, while writes go on or resume by themselves.
     `failover_forecast_seconds`: how long writes would stop if the primary's host were lost now.
-    `group_mode`: single-primary or multi-primary; None with semi-sync."""
+    `group_mode`: single-primary or multi-primary; None with semi-sync.
+    `recent_failover`: the last one, for an hour.
+    `refused`: the commands that would be advised, but that the leader would refuse now, with its reasons."""
 
     cluster: str
     engine: str | None
@@ -314,6 +337,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     zones: tuple[ZoneTolerance, ...] = ()
     failover_forecast_seconds: float | None = None
     sources: tuple[SourceRow, ...] = ()
+    recent_failover: RecentFailover | None = None
+    refused: dict[str, str] = {}
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:

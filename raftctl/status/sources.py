@@ -10,8 +10,8 @@ from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
-from raftctl.status.issues import LAG_WARNING_SECONDS
 from raftctl.status.model import Issue, IssueCode, SourceRow, SourceState
+from raftctl.status.replication import LAG_WARNING_SECONDS
 
 
 def judge_sources(evidence: Evidence) -> tuple[tuple[SourceRow, ...], tuple[Issue, ...]]:

@@ -7,7 +7,7 @@ import json
 import time
 
 from raftctl.sandbox.cluster import Target
-from raftctl.status.advice import APPLYING, advice
+from raftctl.status.steps import APPLYING, advice
 from tests.support.as_root import codes, holding, roles, sql
 
 ROWS, UPDATES = 2**15, 400

@@ -1,4 +1,4 @@
-"""The mutants: each rule of Raft, and rules R14 to R23, broken on purpose by one replacement in the source."""
+"""The mutants: each rule of Raft, rules R14 to R24 and the claims of `status`, broken by one replacement."""
 
 from __future__ import annotations
 
@@ -565,5 +565,30 @@ MUTANTS += [
     Mutant("R18: end a large commit for its logins", LOGINS, "max(self._excused_until, until)", "-1", HANGING),
     Mutant(
         "R23: flee from logins that hang everywhere", LOGINS, "all(unanswered_by(heard, name)", "all(False", HANGING
+    ),
+]
+STATUS = "tests/simulation/test_status_model.py::test_status_is_true_during_each_fault"
+MUTANTS += [
+    Mutant(
+        "status: OK without the writes on their way",
+        "cluster/facts.py",
+        "max(applying, self.behind_seconds)",
+        "applying",
+        STATUS,
+    ),
+    Mutant("status: wait for ever", "cluster/facts.py", "return self.stands_still or (", "return False and (", STATUS),
+    Mutant(
+        "status: warn of a copy that advances",
+        "planner/local/waiting.py",
+        " or job.done not in (0, before.done)",
+        "",
+        STATUS,
+    ),
+    Mutant(
+        "status: advise a command that is refused",
+        "status/catalogue.py",
+        "so run `raftctl member rebuild {member}`",
+        "so run `raftctl member rejoin {member}`",
+        STATUS,
     ),
 ]

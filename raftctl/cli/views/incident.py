@@ -66,7 +66,7 @@ def _causes(problem: Problem, status: ClusterStatus, lines_max: int) -> Iterator
     for issues in alike[:_CAUSES_MAX]:
         names = ", ".join(issue.member or status.cluster for issue in issues)
         text = f"{names} ({issues[0].code}): {issues[0].text}"
-        yield Paragraph("cause:", text, lines_max if problem.step else None, style)
+        yield Paragraph("cause:", text, None if problem.is_told_by_cause else lines_max, style)
     yield Paragraph("cause:", _named(issue for issues in alike[_CAUSES_MAX:] for issue in issues), 1, style)
 
 

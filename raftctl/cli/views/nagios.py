@@ -16,6 +16,7 @@ from raftctl.errors import UsageError
 from raftctl.status import advice
 from raftctl.status.catalogue import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
+from raftctl.status.waiting import belongs_to
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
 _BROAD = (Topic.ALL, Topic.AVAILABILITY)
@@ -133,7 +134,7 @@ def _issues(status: ClusterStatus, topic: Topic) -> Iterable[tuple[Level, str]]:
         if issue.code in (IssueCode.REPLICA_LAGGING, IssueCode.SOURCE_LAGGING):  # -w and -c decide about lag
             continue
         lacks_quorum = issue.code in (IssueCode.NO_QUORUM, IssueCode.QUORUM_UNKNOWN)
-        if lacks_quorum or issue.code.entry.belongs_to(topic):
+        if lacks_quorum or belongs_to(issue, topic, status):
             level = Level.CRITICAL if lacks_quorum or issue.code.critical else Level.WARNING
             yield level, f"{issue.member}: {issue.text}" if issue.member else issue.text
 
@@ -158,11 +159,16 @@ def _lagging(
         lag = row.mysql.lag_seconds if row.mysql else None
         if lag is not None and row.mysql and row.mysql.delay_seconds:
             lag = max(lag - row.mysql.delay_seconds, 0.0)  # a delayed replica is meant to be that far behind
-        if lag is None:
-            if unknown_is_problem:
-                yield Level.WARNING, f"{row.name}: replication lag unknown"
-        elif critical.alerts(lag) or warning.alerts(lag):
+        if lag is not None and (critical.alerts(lag) or warning.alerts(lag)):
             yield Level.CRITICAL if critical.alerts(lag) else Level.WARNING, f"{row.name}: {lag:.1f} s behind"
+        elif unknown_is_problem and lag is None:
+            yield Level.WARNING, f"{row.name}: replication lag unknown"
+        elif unknown_is_problem and lag and not _replicates(row):
+            yield Level.WARNING, f"{row.name}: {lag:.1f} s behind, and does not replicate"
+
+
+def _replicates(row: MemberRow) -> bool:
+    return row.mysql is not None and row.mysql.replicating_from is not None and row.mysql.applier_running is not False
 
 
 def _healthy_text(status: ClusterStatus, topic: Topic) -> str:

@@ -52,6 +52,7 @@ _STATE_STYLE: dict[str, str] = {
     MySQLState.UNRESPONSIVE: "red",
     MySQLState.DOWN: "red",
     wording.UNREACHABLE: "red",
+    wording.STOPPED: "red",
     wording.NOT_ASKED: "dim",
 }
 _HEALTH_STYLE = {Health.OK: "bold green", Health.DEGRADED: "bold yellow", Health.CRITICAL: "bold red"}
@@ -225,7 +226,7 @@ def summary_text(status: ClusterStatus) -> str:
         parts.append("automatic failover paused")
     elif status.failover_automatic is False:
         parts.append("automatic failover off")
-    return ", ".join(parts)
+    return ", ".join(filter(None, [*parts, wording.failover_text(status)]))
 
 
 def _cells(row: MemberRow, status: ClusterStatus, *, in_group: bool) -> list[Cell]:

@@ -11,8 +11,8 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
-from raftctl.status.advice import AWAY, advice
 from raftctl.status.model import ClusterStatus, IssueCode
+from raftctl.status.steps import AWAY, advice
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 

@@ -284,6 +284,8 @@ class Controller:
         if report.seq > self.heard.get(report.member, 0):
             self.heard[report.member] = report.seq
             self.book.add(report, self.state, self._world.now)
+            if report.member == self.state.primary:
+                self.memory.write_ages.heard(report, self._world.now)
 
     def view(self) -> ClusterView:
         self.book.attend(self._world.now, gap_max=GAP_SECONDS)

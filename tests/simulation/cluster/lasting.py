@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -14,9 +15,11 @@ from msgspec.structs import replace
 from raftctl.cluster.facts import MemberFacts, RaftFacts
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
+from raftctl.planner.advised import refused_commands
 from raftctl.planner.fault_tolerance import predict_tolerance
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances
+from raftctl.planner.local.waiting import Job
 from raftctl.planner.member_facts import member_facts
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.requests import RequestPlan, plan_request
@@ -29,6 +32,7 @@ from tests.simulation.cluster.world import TICK, World
 
 ROW_MISSING: Final = 1032
 ACCESS_DENIED: Final = 1045
+COPY_FAILS: Final = "CLONE: the connection was reset"
 NARROW_RATE: Final = 0.06  # such a link carries about a third of the writes
 _RECEIVER_ERRORS: Final = {UNREACHABLE: "cannot connect", LOCKED: "account is locked", ACCESS_DENIED: "access denied"}
 _CALM: Final = {
@@ -48,10 +52,9 @@ class WatchedController(Controller):
     _world: LastingWorld
 
     def circumstances(self) -> Circumstances:
-        known, copied = super().circumstances(), self._world.copied.get(self.name)
-        if self.name not in self._world.cloning:
-            return known
-        return replace(known, rebuilding=True, note=f"CLONE: {copied} MiB")
+        world = self._world
+        job = Job(world.copied.get(self.name, 0), failures=world.failed_copies[self.name], error=COPY_FAILS)
+        return replace(super().circumstances(), rebuilding=self.name in world.cloning, job=job)
 
 
 class LastingWorld(World):
@@ -67,6 +70,7 @@ class LastingWorld(World):
         self.failing_copies: set[str] = set()
         self.copy_ticks: dict[str, int] = {}
         self.copied: dict[str, int] = {}
+        self.failed_copies = Counter[str]()
         self.down: set[str] = set()  # mysqlds that nothing restarts
         self.written_at: dict[tuple[str, int], float] = {}
         self.last_write = 0.0
@@ -79,6 +83,9 @@ class LastingWorld(World):
     def _acknowledged(self, mysqld: Mysqld, transaction: Transaction) -> None:
         super()._acknowledged(mysqld, transaction)
         self.written_at[transaction.gtid] = self.last_write = self.now
+
+    def check_acknowledged_held(self) -> None:
+        """The other worlds check this at each tick. With the backlogs of lasting faults, it would take minutes."""
 
     def staleness(self, name: str) -> float:
         """Return the age of the oldest acknowledged write that this member has not applied."""
@@ -118,8 +125,10 @@ class LastingWorld(World):
             return seen
         if mysqld.relay and mysqld.applier_running:
             channel = replace(channel, apply_lag_seconds=self.now - self.written_at.get(mysqld.relay[0].gtid, self.now))
+        last = next(reversed(mysqld.relay or mysqld.binlog), None) if mysqld.heard_at is not None else None
         channel = replace(
             channel,
+            received_age_seconds=last and self.now - self.written_at.get(last.gtid, self.now),
             applier_error="cannot find the record" if channel.applier_error_code else "",
             receiver_error=_RECEIVER_ERRORS.get(channel.receiver_error_code, channel.receiver_error),
         )
@@ -139,7 +148,8 @@ class LastingWorld(World):
             self.copied[name] += 1
             if name not in self.cloning:
                 has_data = bool(self.mysqlds[name].executed)
-                self.controllers[name].memory.rebuilt("" if has_data else "CLONE: the connection was reset")
+                self.failed_copies[name] += not has_data
+                self.controllers[name].memory.rebuilt("" if has_data else COPY_FAILS)
 
     def cloned(self, name: str, donor: Mysqld) -> None:
         if name not in self.failing_copies:
@@ -178,6 +188,7 @@ class LastingWorld(World):
             facts,
             quorum_contact_seconds=0.0,
             held_back=tuple(refusal.text for refusal in self.rules.decide(state, view).refusals),
+            refused=refused_commands(state, view),
             outlook=predict_tolerance(state, view),
         )
 

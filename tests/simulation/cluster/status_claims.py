@@ -15,8 +15,8 @@ from raftctl.controller.api.role import is_healthy_replica
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.status.advice import Problem, problems
 from raftctl.status.headline import Writes, headline
-from raftctl.status.issues import LAG_WARNING_SECONDS
 from raftctl.status.model import ClusterStatus, Health
+from raftctl.status.replication import LAG_WARNING_SECONDS
 from tests.simulation.cluster.lasting import FAULTS, Fault, LastingWorld, Undo, lose_host
 
 OK, WAIT, ADVICE = "ok-is-true", "waiting-heals", "advice-helps"
@@ -55,9 +55,12 @@ def _says_wait(problem: Problem) -> bool:
 
 
 class Incident:
-    """Draws one or two faults, watches `status`, and then does what it says."""
+    """Draws one or two faults, watches `status`, and then does what it says.
 
-    def __init__(self, seed: int) -> None:
+    With `only`, that one fault lasts."""
+
+    def __init__(self, seed: int, *, only: Fault | None = None) -> None:
+        self._only = only
         self.world, self._draws = LastingWorld(seed), random.Random(f"incident {seed}")
         self.faults: list[str] = []
         self.story: list[str] = []
@@ -70,10 +73,10 @@ class Incident:
 
     def run(self) -> None:
         self._watch(6.0)
-        hit = [self._cause_fault() for _ in range(self._draws.choice((1, 1, 2)))]
+        hit = [self._cause_fault() for _ in range(1 if self._only else self._draws.choice((1, 1, 2)))]
         self._watch(self._draws.choice((2.0, 8.0, 20.0)))
         for fault, undo in filter(None, hit):
-            if fault.may_heal and self._draws.random() < 0.25:
+            if fault.may_heal and not self._only and self._draws.random() < 0.25:
                 undo()
             else:
                 self._lasting.append((fault, undo))
@@ -82,7 +85,7 @@ class Incident:
         self._prove_survival()
 
     def _cause_fault(self) -> tuple[Fault, Undo] | None:
-        world, fault = self.world, self._draws.choice(FAULTS)
+        world, fault = self.world, self._only or self._draws.choice(FAULTS)
         names = [name for name in world.mysqlds if fault.hits_primary or name != world.state.primary]
         name = self._draws.choice([name for name in names if not any(name in one for one in self.faults)])
         self.faults.append(f"{fault.name} of {name}")

@@ -7,8 +7,8 @@ import re
 from typer.main import get_command
 
 from raftctl.cli.main import app
-from raftctl.status.advice import AWAY, FAILING, HELD, IDLE, advice
 from raftctl.status.model import Issue, IssueCode
+from raftctl.status.steps import AWAY, FAILING, HELD, advice
 from tests.support.builders.member_facts import healthy, leaderless, status_of
 
 
@@ -25,7 +25,8 @@ def test_only_a_lost_majority_is_a_reason_for_force_members():
 
 def test_each_command_in_the_advice_exists():
     texts = [code.entry.advice + code.entry.manual for code in IssueCode]
-    lines = [line for text in (*texts, AWAY, FAILING, HELD, IDLE) for line in re.findall("`raftctl (.*?)`", text)]
+    texts += [form.advice for code in IssueCode for form in code.entry.cases.values()]
+    lines = [line for text in (*texts, AWAY, FAILING, HELD) for line in re.findall("`raftctl (.*?)`", text)]
     assert lines
     program = get_command(app)
     for line in lines:

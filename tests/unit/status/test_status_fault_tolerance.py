@@ -15,10 +15,10 @@ from raftctl.cluster.state import Engine, Pause, Settings
 from raftctl.planner import fault_tolerance
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync import explain
-from raftctl.status.advice import AWAY, FAILING, advice
 from raftctl.status.build import build_status
 from raftctl.status.evidence import Answer
 from raftctl.status.model import ClusterStatus, Health, IssueCode
+from raftctl.status.steps import AWAY, advice, commands_in
 from tests.support.builders.member_facts import (
     UUIDS,
     cluster_state,
@@ -237,9 +237,9 @@ def test_a_group_whose_secondaries_cannot_apply():
     found = status(answers)
     assert (found.failures_tolerated, found.at_risk.transactions) == (0, 765)
     assert "db1" in single_points(found)
-    joining = next(issue for issue in found.issues if issue.code is IssueCode.JOINING)
-    assert "1410" in joining.text
-    assert advice(joining, found) == FAILING.format(member="db2")
+    failed = next(issue for issue in found.issues if issue.code is IssueCode.REPLICA_NOT_REPLICATING)
+    assert "1410" in failed.text
+    assert commands_in(advice(failed, found)) == {"member rebuild db2"}
 
 
 @pytest.mark.parametrize(("name", "tolerated"), [("db2", 0), ("db3", 1)])
@@ -320,9 +320,9 @@ def test_wait_only_for_a_member_that_makes_progress():
     for trouble in ({"receiver": ReceiverState.CONNECTING, "receiver_error": "denied"}, {"applier_error": "denied"}):
         answers = with_replica(healthy(), "db3", joining, **trouble)
         answers["db3"] = replace(answers["db3"], report=replace(answers["db3"].report, note="follows db1"))
-        text, what = advised(answers, IssueCode.JOINING)
+        text, what = advised(answers, IssueCode.REPLICA_NOT_REPLICATING)
         assert "denied" in text
-        assert what == FAILING.format(member="db3")
+        assert commands_in(what) == {"member rebuild db3" if "applier_error" in trouble else "logs db3"}
 
 
 @pytest.mark.parametrize("code", [IssueCode.NOT_A_VOTER, IssueCode.NOT_IN_SYNC_SET])

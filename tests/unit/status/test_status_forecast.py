@@ -11,8 +11,9 @@ from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
 from raftctl.planner.estimates import backlog_text
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
-from raftctl.status.advice import APPLYING, FAILING, START_WAITS, STARTING, STILL, advice, problems
+from raftctl.status.advice import problems
 from raftctl.status.model import IssueCode
+from raftctl.status.steps import APPLYING, START_WAITS, STARTING, advice
 from tests.support.builders import member_facts as build
 from tests.support.builders.member_facts import healthy, replace, with_mysql, with_state
 
@@ -94,10 +95,11 @@ def test_while_writes_wait_for_an_applier_the_advice_is_what_is_left(name, stop)
 
 
 def test_nobody_is_told_to_wait_for_an_applier_that_has_failed_or_stands_still():
-    assert told(applying(["db3"], applier_error="x"))["joining"] == FAILING.format(member="db3")
+    assert "joining" not in told(applying(["db3"], applier_error="x"))
     answers = applying(["db3"])
-    answers["db3"] = replace(answers["db3"], still_seconds=20)
-    assert told(answers)["joining"] == STILL.format(member="db3", seconds=20)
+    answers["db3"] = replace(answers["db3"], still_seconds=40)
+    assert [problem.causes[0].code for problem in problems(status(answers))] == ["acks-short", "no-progress"]
+    assert APPLYING.format(member="db3", left=backlog_text(60, 90)) not in told(answers).values()
 
 
 def test_the_stopped_applier_of_a_member_that_is_being_copied_is_no_error():

@@ -12,10 +12,11 @@ from raftctl.cli.views.status import draw
 from raftctl.cluster.facts import Fitness, Kept, MySQLState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
-from raftctl.status.advice import advice, problems
+from raftctl.status.advice import problems
 from raftctl.status.catalogue import Topic
 from raftctl.status.evidence import DirectAnswer
 from raftctl.status.model import Health
+from raftctl.status.steps import advice
 from tests.support.builders import member_facts as f
 
 
@@ -154,7 +155,8 @@ def test_the_cause_comes_first_with_its_symptoms_and_without_risky_advice(answer
     status = status_of(answers)
     first, *others = problems(status)
     assert ([issue.code for issue in first.causes], [one for one in others if not one.is_housekeeping]) == ([code], [])
-    assert not re.search("rebuild|remove |bootstrap|force", " ".join(commands(first)))
+    risky = [command for command in commands(first) if re.search("rebuild|remove |bootstrap|force", command)]
+    assert risky == (["member rebuild db3"] if code == "replica-not-replicating" else [])  # only that ends a conflict
     assert first.causes[0].text in nagios.judge(status, Topic.ALL).text
 
 

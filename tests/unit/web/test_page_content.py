@@ -115,7 +115,7 @@ def commands(found):
 
 
 def test_every_command_of_the_advice_can_be_copied():
-    for text in (one.entry.advice.format(member="db-1.example.com") for one in IssueCode):
+    for text in (one.entry.advice.format(member="db-1.example.com", detail="db2") for one in IssueCode):
         assert commands(parts(text)) == re.findall("`(raftctl [^`]*)`", text)
     assert commands(parts("it expires. Run: raftctl rotate certificates")) == ["raftctl rotate certificates"]
 

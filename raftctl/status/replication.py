@@ -1,0 +1,127 @@
+"""The issues of replication that fails or lags, and of a group's commits that wait for a member."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from raftctl.cluster.facts import STALLED_SECONDS, MySQLFacts, MySQLState
+from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.view import version_of
+from raftctl.status.catalogue import Case, sql_on, without_commands
+from raftctl.status.evidence import Evidence
+from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow
+
+LAG_WARNING_SECONDS: Final = 10.0
+_STATEMENT: Final = re.compile(r" on query\. Default database: .*? Query: ('.*?)(?: \(MySQL error \d+\))?$")
+
+
+def has_stopped(evidence: Evidence, name: str) -> bool:
+    """Whether an error or a person has stopped this member's replication, so that it is not merely joining."""
+    state, seen = evidence.state, evidence.observation(name)
+    if state is None or seen is None or name == state.primary:
+        return False
+    if _applier_error(seen):
+        return True
+    channel, primary = seen.channel, evidence.mysql(state.primary)
+    if channel is None or primary is None or primary.state is not MySQLState.PRIMARY or name in state.locked:
+        return False
+    if channel.receiver is ReceiverState.ON:
+        return not channel.applier_running
+    return bool(channel.receiver_error) and channel.source == state.members[state.primary].mysql
+
+
+def _applier_error(seen: MySQLObservation) -> str:
+    group = seen.group
+    if group is not None and group.applier_errors and group.state is not GroupState.ONLINE:
+        return group.error or f"applier: MySQL error {', '.join(map(str, group.applier_errors))}"
+    return f"applier: {seen.channel.applier_error}" if seen.channel and seen.channel.applier_error else ""
+
+
+def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issue:
+    seen = evidence.observation(row.name)
+    if seen is not None and (error := _applier_error(seen)):
+        return _failed_applier(evidence, row.name, seen, without_commands(error))
+    text = "replication is not connected"
+    if mysql.error:
+        runs = mysql.replicating_from is not None and mysql.applier_running is not False
+        text = f"{'its controller fails' if runs else 'replication does not work'}: {mysql.error}"
+    if row.note and "`raftctl " in row.note and row.note not in text:  # the controller says what would start it
+        text += f"; {row.note}"
+    return Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
+
+
+def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error: str) -> Issue:
+    """A rebuild ends any such error, but it needs a primary that runs the same series of MySQL."""
+    code, text = IssueCode.REPLICA_NOT_REPLICATING, f"replication does not work: {error}"
+    donor = evidence.observation(evidence.state.primary) if evidence.state else None
+    if donor is None:
+        return Issue(code, name, text, Case.NO_DONOR)
+    if version_of(donor)[:2] == version_of(seen)[:2]:
+        errors = {*(seen.group.applier_errors if seen.group else ()), seen.channel and seen.channel.applier_error_code}
+        return Issue(code, name, text, Case.APPLIER_FAILS if errors.isdisjoint(DIVERGED) else Case.ROWS_DIFFER)
+    gtid, statement = failed_gtid(error), _STATEMENT.search(error)
+    if not (gtid and statement):
+        return Issue(code, name, text, Case.CANNOT_BE_COPIED)
+    everyone = {member: evidence.observation(member) for member in sorted(evidence.members)}
+    alike = [member for member, one in everyone.items() if one and failed_gtid(_applier_error(one)) == gtid]
+    skip = f"SET gtid_next = '{gtid}'; BEGIN; COMMIT; SET gtid_next = 'AUTOMATIC'"
+    start = "" if seen.channel is None else "; START REPLICA SQL_THREAD"
+    text = f"MySQL {seen.version} fails on the statement {statement[1]} ({gtid}); {error}"
+    return Issue(code, name, text, Case.STATEMENT_FAILS, sql_on(alike, skip + start))
+
+
+def lag_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
+    lag, told = mysql.lag_seconds or 0.0, evidence.mysql(row.name)
+    if row.drained_until or lag <= LAG_WARNING_SECONDS + (mysql.delay_seconds or 0) or told is None:
+        return
+    applying = (told.observation.apply_lag_seconds if told.observation else None) or 0.0
+    if told.blockers:
+        text = f"{lag:.0f} s behind: {_lock_text(told)}"
+        yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.BLOCKED, _kill(row.name, told))
+    elif gap := _gap(evidence, row.name):
+        text = f"{lag:.0f} s behind: it lacks {gap}, although it has later transactions"
+        yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.GAP)
+    elif applying < lag / 2 and mysql.receive_gap != 0:
+        text = f"{lag:.0f} s behind: it applies what it gets, but the primary's writes arrive late or not at all"
+        yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.NOT_RECEIVED)
+    else:
+        yield Issue(IssueCode.REPLICA_LAGGING, row.name, f"{lag:.0f} s behind in applying received transactions")
+
+
+def _gap(evidence: Evidence, name: str) -> GTIDSet:
+    """Return the first of the primary's transactions that were passed over: they arrive in the order of their GTIDs."""
+    seen, ahead = evidence.observation(name), evidence.state and evidence.observation(evidence.state.primary)
+    if seen is None or not ahead:
+        return GTIDSet()
+    missing = (ahead.gtid_executed - seen.holds).intervals()
+    return GTIDSet(islice((one for one in missing if seen.gtid_executed.has(one.uuid, one.last + 1, one.tag)), 1))
+
+
+def awaited_members(evidence: Evidence, state: ClusterState) -> Iterator[Issue]:
+    """Name the member for which a group's commits wait. The others then wait too, so their backlog proves nothing."""
+    told = {name: mysql for name in sorted(evidence.peers) if (mysql := evidence.mysql(name))}
+    seconds = max((mysql.awaits_members_seconds for mysql in told.values()), default=0.0)
+    if seconds < STALLED_SECONDS or not state.primary:
+        return
+    waits = f"writes wait: commits with the consistency level AFTER have waited {seconds:.0f} s for"
+    if blocked := next((name for name in state.data_members if name in told and told[name].blockers), None):
+        text = f"{waits} {blocked}, where {_lock_text(told[blocked])}"
+        yield Issue(IssueCode.WRITES_STALLED, state.primary, text, Case.BLOCKED, _kill(blocked, told[blocked]))
+    elif others := [name for name in state.data_members if name not in told or not told[name].awaits_members_seconds]:
+        text = f"{waits} {' or '.join(others)}"
+        yield Issue(IssueCode.WRITES_STALLED, state.primary, text, Case.AWAITS_MEMBERS, " and ".join(others))
+
+
+def _lock_text(mysql: MySQLFacts) -> str:
+    sessions = ", ".join(f"{one.session} ({without_commands(one.account)})" for one in mysql.blockers)
+    return f"the applier waits for a lock of session {sessions}"
+
+
+def _kill(member: str, mysql: MySQLFacts) -> str:
+    return sql_on([member], "; ".join(f"KILL {one.session}" for one in mysql.blockers))

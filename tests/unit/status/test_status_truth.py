@@ -1,0 +1,246 @@
+"""`status` calls a stopped applier by its name, shows the true lag, and gives one step that can be taken."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from raftctl.cli.views.nagios import Level, judge
+from raftctl.cli.views.status import summary_text
+from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.facts import Blocker, MySQLState, RecentFailover, Wait
+from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.state import HistoryEntry, Phase
+from raftctl.controller.api.role import is_healthy_replica
+from raftctl.monitoring.prometheus import alert_of
+from raftctl.mysql.connection.errors import without_passwords
+from raftctl.planner.advised import refused_commands
+from raftctl.planner.member_facts import RECENT_SECONDS, recent_failover
+from raftctl.planner.view import ClusterView
+from raftctl.status.advice import problems
+from raftctl.status.catalogue import Case, Topic
+from raftctl.status.headline import Writes, headline
+from raftctl.status.model import IssueCode
+from raftctl.status.steps import IN_THE_CAUSE, commands_in
+from tests.support.builders import member_facts as f
+
+GTID = f"{f.UUIDS['db1']}:101"
+FLUSH_HOSTS = (
+    f"applier: Worker 1 failed executing transaction '{GTID}'; Error 'You have an error in your SQL syntax' on query. "
+    "Default database: ''. Query: 'flush hosts' (MySQL error 1064)"
+)
+
+
+def status_of(answers):
+    """The leader tells which commands it would refuse."""
+    heard = {name: one for name, one in answers.items() if not isinstance(one, str)}
+    view = ClusterView.of({name: one.report for name, one in heard.items()})
+    view = f.replace(view, listening_seconds=float("inf"), version_seconds=float("inf"))
+    leader = f.replace(heard["db2"], refused=refused_commands(heard["db2"].state, view))
+    return f.status_of(members={name: f.member(name) for name in answers}, answers=answers | {"db2": leader})
+
+
+def changed(answers, name, mysql=None, *, seen=None, group=None, note="", wait=None, **facts):
+    mysql = mysql or answers[name].report.mysql
+    observation = f.replace(mysql.observation, **(seen or {}))
+    if group:
+        observation = f.replace(observation, group=f.replace(observation.group, **group))
+    answer = f.with_mysql(answers[name], f.replace(mysql, observation=observation, **facts), note=note)
+    return answers | {name: f.replace(answer, wait=wait)}
+
+
+def causes(status):
+    return [(issue.code, issue.member) for issue in problems(status)[0].causes]
+
+
+def stopped(answers, name, **trouble):
+    mysql = f.replica_mysqld(name=name, executed=90, received=100, lag=None, **trouble)
+    return changed(answers, name, mysql, state=MySQLState.JOINING)
+
+
+# --- replication that has stopped ---------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("trouble", "commands"),
+    [
+        ({"applier_error": "cannot find the record"}, {"member rebuild db3"}),
+        ({"applier_running": False}, {"logs db3"}),
+        ({"receiver": ReceiverState.CONNECTING, "receiver_error": "access denied"}, {"logs db3"}),
+    ],
+)
+def test_replication_that_has_stopped_is_a_warning_and_not_joining(trouble, commands):
+    status = status_of(stopped(f.healthy(), "db3", **trouble))
+    assert causes(status) == [("replica-not-replicating", "db3")]
+    assert IssueCode.JOINING not in {issue.code for issue in status.issues}
+    assert commands_in(problems(status)[0].step) == commands
+
+
+def test_without_the_primary_nobody_is_told_to_fail_over_or_to_erase_a_broken_replica():
+    answers = stopped(stopped(f.healthy(), "db2", applier_error="x"), "db3", applier_error="x")
+    found = problems(status_of(f.cut_off(answers, "db1") | {"db1": "no answer"}))
+    advised = {command for problem in found for command in commands_in(problem.advice)}
+    assert {issue.case for problem in found[1:] for issue in problem.causes} == {Case.NO_DONOR}
+    assert not any(re.match("failover|member rebuild", command) for command in advised)
+
+
+def half_upgraded_group():
+    answers = f.healthy_group()
+    alone = answers["db1"].report.observation.group.members[:1]
+    closed = {"version": "8.0.33", "read_only": True, "super_read_only": True}
+    answers = changed(answers, "db1", seen=closed, group={"members": alone}, state=MySQLState.FENCED)
+    for name in ("db2", "db3"):
+        failed = {"members": (), "applier_errors": (1064,), "error": FLUSH_HOSTS}
+        answers = changed(answers, name, seen={"version": "8.4.2"}, group=failed, state=MySQLState.JOINING)
+    return answers
+
+
+def test_a_statement_that_the_newer_series_lacks_is_named_with_a_way_out():
+    status = status_of(half_upgraded_group())
+    first, *_ = problems(status)
+    assert causes(status) == [("replica-not-replicating", "db2"), ("replica-not-replicating", "db3")]
+    assert IssueCode.PRIMARY_NOT_WRITABLE in {issue.code for issue in first.consequences}
+    assert ("flush hosts" in first.causes[0].text, GTID in first.step, commands_in(first.advice)) == (True, True, set())
+
+
+# --- lag ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("answers", [f.healthy(), f.healthy_group()], ids=["semi-sync", "group"])
+def test_writes_that_have_not_arrived_count_as_lag(answers):
+    had = {"gtid_executed": f.gtids(40), "gtid_received": f.gtids(40)}
+    answers = changed(answers, "db3", seen=had, behind_seconds=70.0)
+    status = status_of(answers)
+    assert [row.mysql.lag_seconds for row in status.members] == [None, 0.0, 70.0]
+    assert [issue.case for issue in status.issues if issue.code == "replica-lagging"] == [Case.NOT_RECEIVED]
+    assert judge(status, Topic.LAG).level is Level.CRITICAL
+    assert [is_healthy_replica(answers["db3"].report.mysql, most) for most in (60, 80)] == [False, True]
+    assert answers["db3"].report.observation.apply_lag_seconds == 0.0  # the planners keep their figure
+
+
+def test_a_gap_that_no_replication_will_fill_needs_a_rebuild():
+    holed = f.gtids(100) - (f.gtids(41) - f.gtids(40))
+    answers = changed(
+        f.healthy_group(), "db3", seen={"gtid_executed": holed, "gtid_received": holed}, behind_seconds=70.0
+    )
+    problem = problems(status_of(answers))[0]
+    assert (problem.causes[0].case, commands_in(problem.step)) == (Case.GAP, {"member rebuild db3"})
+
+
+def test_commits_that_wait_for_a_locked_member_blame_that_member_and_its_session():
+    answers = changed(f.healthy_group(), "db1", awaits_members_seconds=20)
+    answers = changed(answers, "db2", behind_seconds=20.0, error="no answer")
+    answers = changed(answers, "db3", behind_seconds=20.0, blockers=(Blocker(42, "dump@localhost"),))
+    status = status_of(answers)
+    (problem,) = problems(status)
+    assert (causes(status), headline(status).writes) == ([("writes-stalled", "db1")], Writes.WAIT)
+    assert (re.findall(r"db[23]", problem.causes[0].text + problem.step), "`KILL 42`" in problem.step) == (
+        ["db3", "db3"],
+        True,
+    )
+
+
+# --- waiting ------------------------------------------------------------------------------------------
+
+STILL, MOVING, AGAIN = Wait(40, 35, error="the error"), Wait(9000, 1), Wait(40, 1, 1, 5.0, "the error")
+SHRUNK = f.healthy(state=f.cluster_state(sync_set=("db1", "db2")))
+PROMOTING = f.healthy(state=f.cluster_state(phase=Phase.PROMOTING))
+CLOSED = {"read_only": True, "super_read_only": True}
+WAITS = {
+    "joining": lambda wait: changed(SHRUNK, "db3", state=MySQLState.JOINING, wait=wait),
+    "rebuilding": lambda wait: changed(SHRUNK, "db3", state=MySQLState.REBUILDING, wait=wait),
+    "starting": lambda wait: changed(SHRUNK, "db3", state=MySQLState.DOWN, starting=True, wait=wait),
+    "not admitted": lambda wait: changed(SHRUNK, "db3", wait=wait),
+    "promoting": lambda wait: changed(PROMOTING, "db1", seen=CLOSED, state=MySQLState.JOINING, wait=wait),
+}
+
+
+@pytest.mark.parametrize("waiting", WAITS.values(), ids=WAITS)
+@pytest.mark.parametrize("wait", [STILL, AGAIN, MOVING], ids=["stands still", "starts over", "advances"])
+def test_one_rule_turns_any_wait_into_a_warning_with_its_error(waiting, wait):
+    status = status_of(waiting(wait))
+    found = [issue for issue in status.issues if issue.code is IssueCode.NO_PROGRESS]
+    assert ["the error" in issue.text for issue in found] == ([] if wait is MOVING else [True])
+    assert bool(re.match("wait|on db3, let ", problems(status)[0].step)) == (wait is MOVING)
+
+
+@pytest.mark.parametrize("waiting", WAITS.values(), ids=WAITS)
+def test_a_lack_of_progress_changes_no_topic_and_holds_up_no_operation(waiting):
+    still, moving = status_of(waiting(STILL)), status_of(waiting(MOVING))
+    assert [judge(still, topic).level for topic in Topic] == [judge(moving, topic).level for topic in Topic]
+    assert still.availability_issues == moving.availability_issues
+
+
+def test_a_wait_that_another_problem_explains_is_not_told_twice():
+    status = status_of(changed(SHRUNK, "db3", state=MySQLState.JOINING, wait=STILL, disk_full="/var"))
+    assert (causes(status), IssueCode.NO_PROGRESS in {one.code for one in status.issues}) == (
+        [("disk-full", "db3")],
+        False,
+    )
+
+
+@pytest.mark.parametrize("code", [code for code in IssueCode if code is not IssueCode.QUORUM_UNKNOWN])
+def test_each_problem_reaches_messages_and_alerts_with_its_severity(code):
+    entry = code.entry
+    assert entry.message_after_seconds is not None or entry.told_by is not None
+    assert alert_of(code)["labels"]["severity"] == entry.severity
+    assert entry.belongs_to(Topic.ALL)
+    assert entry.severity is not Severity.INFO or entry.waits_for  # so `no-progress` covers it
+
+
+# --- one step -----------------------------------------------------------------------------------------
+
+
+def test_a_new_data_directory_has_one_step():
+    error = "access denied; `raftctl bootstrap` repairs raftctl's account"
+    (problem,) = problems(status_of(changed(SHRUNK, "db3", state=MySQLState.UNKNOWN, error=error, wait=STILL)))
+    assert commands_in(problem.advice) == commands_in(problem.causes[0].text) == {"bootstrap"}
+
+
+def test_general_advice_gives_way_to_a_command_that_the_cause_names():
+    answers = stopped(f.healthy(), "db3", applier_running=False)
+    answers = changed(answers, "db3", note="its applier was stopped, and stays so until `raftctl resume`")
+    problem = problems(status_of(answers))[0]
+    assert (problem.step, commands_in(problem.causes[0].text)) == (IN_THE_CAUSE, {"resume"})
+
+
+def test_a_row_in_an_error_cannot_pass_for_advice():
+    assert not commands_in(without_passwords("Duplicate entry 'run `raftctl failover`' for key 'PRIMARY'"))
+
+
+@pytest.mark.parametrize(("incarnation", "case"), [(1, None), (2, Case.EXCLUDED)])
+def test_a_host_that_force_members_has_excluded_is_not_simply_to_be_started(incarnation, case):
+    answers = f.with_state(f.cut_off(SHRUNK, "db3"), incarnation=incarnation)
+    answers = {name: f.replace(one, raft=f.replace(one.raft, voters=("db1", "db2"))) for name, one in answers.items()}
+    problem = problems(status_of(answers | {"db3": "refused"}))[0]
+    assert (problem.causes[0].case, "db1" in problem.step) == (case, case is not None)
+
+
+def test_a_command_that_the_leader_would_refuse_is_not_advised():
+    answers = stopped(f.healthy(), "db3", applier_error="x")
+    answers["db2"] = f.replace(answers["db2"], refused={"member rebuild db3": "commits need db3", "failover": "no"})
+    status = f.status_of(members={}, answers=answers)
+    assert status.refused == {"member rebuild db3": "commits need db3"}
+    assert (commands_in(problems(status)[0].advice), "commits need db3" in problems(status)[0].step) == (set(), True)
+
+
+# --- a recent failover --------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("kind", "before", "seconds", "is_told"),
+    [
+        (Event.BEGIN_FAILOVER, "db1", 10, True),
+        (Event.GROUP_ELECTED, "db1", 10, True),
+        (Event.GROUP_ELECTED, "", 10, False),
+        (Event.BEGIN_SWITCHOVER, "db1", 10, False),
+        (Event.BEGIN_FAILOVER, "db1", RECENT_SECONDS + 1, False),
+    ],
+)
+def test_a_failover_is_mentioned_for_a_while(kind, before, seconds, is_told):
+    entry = HistoryEntry(index=9, at_ms=1000, kind=kind, epoch=2, before=before, after="", why="dead", by="")
+    found = recent_failover(f.cluster_state(history=(entry,)), 1000 + round(1000 * seconds))
+    assert found == (RecentFailover("db1", 10, "dead") if is_told else None)
+    status = status_of({name: f.replace(one, recent_failover=found) for name, one in f.healthy().items()})
+    assert (status.health, status.recent_failover, "failover" in summary_text(status)) == ("ok", found, is_told)
