@@ -1,7 +1,9 @@
 """The catalogue of events in `raftctl history`.
 
 An event's value is stored and appears in JSON as `kind`: never change one. Stored fields have the type `str`, because
-another release may write kinds that this one does not know."""
+another release may write kinds that this one does not know.
+
+An entry says only what has happened. Write it once its result is known, or word it as a decision or an attempt."""
 
 from __future__ import annotations
 
@@ -44,7 +46,7 @@ class Event(enum.StrEnum):
     LOCKOUT = "lockout", Severity.WARNING
     SHRINK_SYNC_SET = "shrink-sync-set", Severity.WARNING
     ADMIT = "admit", Severity.INFO, "may replicate"
-    GROW_SYNC_SET = "grow-sync-set", Severity.INFO, "acknowledges writes"
+    GROW_SYNC_SET = "grow-sync-set", Severity.INFO, "may acknowledge writes"
     CHANGE_ACKS = "change-acks", Severity.INFO
     FORCE_MEMBERS = "force-members", Severity.CRITICAL
     CHANGE_SETTINGS = "change-settings", Severity.INFO
@@ -70,7 +72,7 @@ class Event(enum.StrEnum):
     REMOVE_SOURCE = "remove-source", Severity.INFO
 
     # What members report with the command `Record`
-    OPENED = "opened", Severity.INFO, "accepts writes"
+    OPENED = "opened", Severity.INFO, "is writable"  # its commits may still wait for a replica
     FIRST_WRITE = "first-write", Severity.INFO, "has acknowledged its first write"
     REJOINED = "rejoined", Severity.INFO
     HOOK = "hook", Severity.INFO

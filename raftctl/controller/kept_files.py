@@ -140,8 +140,10 @@ def recorded(directory: Path) -> list[Copy]:
     return [copy for path in paths if (copy := _file(path.name, Copy).load(path.parent))]
 
 
-def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cancelled: Callable[[], bool]) -> None:
-    """Make the requested copy, and remove the request. mysqld must be down. A failure is noted in the request."""
+def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cancelled: Callable[[], bool]) -> bool:
+    """Make the requested copy, and remove the request. mysqld must be down.
+
+    Return whether the copy is complete. A failure is noted in the request."""
     target = Path(request.copy.path)
     try:
         remove(target)  # what an interrupted attempt has left
@@ -152,8 +154,9 @@ def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cance
         with contextlib.suppress(OSError):
             remove(target)
         REQUEST.save(directory, msgspec.structs.replace(request, error=str(error)))
-    else:
-        (directory / REQUEST.name).unlink()
+        return False
+    (directory / REQUEST.name).unlink()
+    return True
 
 
 def _copy_data(directory: Path, files: ServerFiles, request: Request, is_cancelled: Callable[[], bool]) -> None:

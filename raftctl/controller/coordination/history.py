@@ -153,15 +153,16 @@ def saved_as_unacknowledged(state: ClusterState, member: str) -> str:
 
 
 def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:  # noqa: C901 (a flat table)
-    """Return the kind and text of an action's history entry. None if it needs none."""
+    """Return the kind and text of an action's history entry. None if it needs none.
+
+    The action has succeeded, and the entry may claim no more than that. What should follow from it, such as a replica
+    that receives again, is written by whoever observes it."""
     names = ", ".join(answer) if isinstance(answer, tuple) else ""
     match action:
-        case do.PointTo(source):
-            return Event.REJOINED, f"follows {source}"
         case do.ClearDelay(seconds):
             return Event.DELAY_REMOVED, f"SOURCE_DELAY was {seconds} s: only a member with the role async keeps a delay"
         case do.DiscardRelayLog():
-            return Event.RELAY_LOG_DISCARDED, "it receives what it lacks from the primary"
+            return Event.RELAY_LOG_DISCARDED, "it must fetch what it lacks from the primary again"
         case do.CaughtUp():
             return Event.CAUGHT_UP, "it had lost power or data, and has all acknowledged writes again"
         case do.SkipFsyncs():
@@ -174,11 +175,13 @@ def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:  #
             return Event.OUTSIDER_COUNTED, f"an outsider uses semi-sync, so commits wait for {acks} acknowledgements"
         case do.DisconnectReaders():
             return Event.OUTSIDER_DISCONNECTED, "commits waited for an outsider that did not acknowledge them"
-        case do.CheckAccounts() | do.RepairAccounts() if names:
+        case do.CheckAccounts() if names:
+            return Event.ACCOUNTS_MISSING, f"{names}: not found; raftctl will create them again"
+        case do.RepairAccounts() if names:
             return Event.ACCOUNTS_MISSING, f"{names}: created again"
         case do.RepairAccounts(members, own):
             whose = ", ".join([*(["the controller"] if own else []), *members])
-            return Event.ACCOUNTS_REPAIRED, f"mysqld had refused the account of {whose} in a rehearsal"
+            return Event.ACCOUNTS_REPAIRED, f"set up the account of {whose} again, which had failed in a rehearsal"
         case do.HoldWrites():
             return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
         case do.UnlockAccounts() if names:

@@ -7,8 +7,10 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from raftctl.cluster.events import Event
 from raftctl.controller.coordination.history import History
 from raftctl.controller.fencing import FencingEscalation, belongs_in_history
+from raftctl.errors import HostError
 
 logger = logging.getLogger(__name__)
 
@@ -39,6 +41,16 @@ class Fencer:
             logger.warning("fencing mysqld: %s", why)
             self._running = asyncio.get_running_loop().create_task(self._run(why))
         return self._running
+
+    async def kill(self, why: str) -> None:
+        """Kill mysqld without trying anything gentler. This also works while an action hangs."""
+        try:
+            await asyncio.get_running_loop().run_in_executor(self._escalation.executor, self._escalation.killer.kill)
+        except HostError as error:
+            logger.warning("cannot kill mysqld: %s", error)
+            self._history.add(Event.FENCING_FAILED, f"{why}; mysqld has not ended: {error}")
+        else:
+            self._history.add(Event.MYSQLD_KILLED, why)
 
     async def prepare(self) -> None:
         """Connect to mysqld in advance, so that fencing does not have to connect first."""

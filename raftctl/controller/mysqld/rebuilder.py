@@ -402,8 +402,7 @@ class Rebuilder:
             what = f"transactions that {donor} lacks ({why_not})" if unsaved else "rows whose GTIDs were reset"
             fix = f"Free some space. To erase them instead, run `raftctl member rebuild {me}`"
             raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
-        self.context.history.add(Event.DATA_KEPT, f"{me} {self.keeper.note}", epoch=epoch)
-        return None
+        return None  # the pre-start check tells the history when the copy is complete
 
     async def _save(self, alone: GTIDSet, donor: str, epoch: int) -> tuple[GTIDSet, str]:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""

@@ -71,6 +71,7 @@ from raftctl.planner.local.lag import LagMeter
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.planner.local.proofs import Answer
+from raftctl.planner.local.rejoining import Pointed
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
@@ -127,6 +128,7 @@ class MysqldReconciler:
         self.returns = returns
         self.pre_start_note = ""  # why the pre-start check makes mysqld wait
         self._wake = log.watch()
+        self._pointed: Pointed | None = None  # until the history says that this member follows that source
 
         self._clone_watch = CloneWatch(context.directory)
         self._probing = ThreadPoolExecutor(1, thread_name_prefix="observer")
@@ -406,6 +408,9 @@ class MysqldReconciler:
         if self.memory.went_backwards:
             logger.warning("%s", self.memory.went_backwards)
             self._context.history.add(Event.WENT_BACKWARDS, self.memory.went_backwards)
+        if self._pointed and self._pointed.has_rejoined(state, probe.observation, self._context.clock()):
+            self._context.history.add(Event.REJOINED, f"follows {self._pointed.source}")
+            self._pointed = None
         for watcher in self.watchers.values():
             watcher.decided()
         deaf_seconds = state.settings.deaf_seconds
@@ -474,6 +479,8 @@ class MysqldReconciler:
                 logger.warning("%s", memory.failure)
             return False
         self.step.done(action, state.epoch, clock(), answer)
+        if isinstance(action, do.PointTo):
+            self._pointed = Pointed(action.primary, clock())
         if isinstance(action, do.EnableWrites):
             self.watcher(VipWatch).poke()  # take the address now
             self._context.report_now()
@@ -547,5 +554,4 @@ class MysqldReconciler:
                 self._fencer.fence(action.why)
             else:
                 logger.warning("killing mysqld: %s", plan.note)
-                self._context.history.add(Event.MYSQLD_KILLED, plan.note)
-                in_background(self._rebuilder.end_mysqld())
+                in_background(self._fencer.kill(plan.note))

@@ -120,7 +120,10 @@ class PreStartCheck:
             return False
         self._print(f"waits: its data directory is copied to {request.copy.path}")
         skip = self._directory / protocol.OPEN
-        kept_files.carry_out(self._directory, files, request, is_cancelled=skip.exists)
+        if kept_files.carry_out(self._directory, files, request, is_cancelled=skip.exists):
+            why = f"has copied its data directory ({request.copy.bytes >> 20} MiB) to {request.copy.path}"
+            with contextlib.suppress(*_UNANSWERED), _controller(self._directory, NOTICE_SECONDS) as ask:
+                ask(AddHistory(Event.DATA_KEPT, f"{why} before the rebuild"))
         skip.unlink(missing_ok=True)
         return True
 

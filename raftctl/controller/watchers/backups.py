@@ -247,9 +247,7 @@ class BackupWatch(Watcher):
             self._ended(job, status.error)
         if summary is not None and summary != self._told:
             if summary.has_gap and not (self.summary and self.summary.has_gap):
-                self._context.history.add(
-                    Event.ARCHIVE_GAP, "the archive lacks transactions; a new base backup follows"
-                )
+                self._context.history.add(Event.ARCHIVE_GAP, "the archive lacks transactions; a base backup is due")
             verified = summary.verified
             if self.summary and verified.outcome.is_failure and verified.why != self.summary.verified.why:
                 self._context.history.add(Event.VERIFICATION_FAILED, verified.why)

@@ -159,7 +159,7 @@ class FitnessWatch(Watcher):
         me = self._context.me
         if was.applier_running and not now.applier_running and not now.applier_error_code and me not in state.drains:
             is_held = state.paused is not None
-            then = "it stays stopped until `raftctl resume`" if is_held else "raftctl starts it again"
+            then = "it stays stopped until `raftctl resume`" if is_held else "raftctl will start it again"
             how = "" if is_held else f". To keep it stopped, first run `raftctl member drain {me}`"
             self._context.history.add(Event.APPLIER_STOPPED, f"somebody has stopped the applier: {then}{how}")
 

@@ -442,7 +442,7 @@ def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout 
 def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:
     for member in state.passive:
         if member not in state.locked and _works(state, view, member) and (why := _why_active(state, view, member)):
-            return GrowSyncSet(based_on=state.version, member=member, why=f"acknowledges writes: {why}")
+            return GrowSyncSet(based_on=state.version, member=member, why=f"may acknowledge writes: {why}")
     return None
 
 

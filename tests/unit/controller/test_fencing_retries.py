@@ -84,6 +84,19 @@ def test_a_failed_fencing_is_repeated(tmp_path: Path) -> None:
     assert [record.kind for record in history.waiting] == ["fencing-failed", "fenced"]
 
 
+def test_a_kill_is_in_the_history_only_if_it_has_worked(tmp_path: Path) -> None:
+    log = ClusterLog()
+    history = History("db1", log)
+
+    async def kill_twice() -> None:
+        reconciler = reconciler_of(tmp_path, history, log, Lease(time.monotonic()))
+        for _ in range(2):
+            await reconciler._fencer.kill("it hangs")
+
+    asyncio.run(kill_twice())
+    assert [record.kind for record in history.waiting] == ["fencing-failed", "mysqld-killed"]
+
+
 def test_a_mysqld_that_refuses_the_login_is_killed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The next one starts read-only and stays up, so that `raftctl bootstrap` can repair the account."""
     log = ClusterLog()

@@ -16,6 +16,7 @@ from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import Record
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.state import ClusterState
+from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
@@ -174,6 +175,20 @@ async def test_nothing_is_removed_unless_it_can_be_saved(host: Host) -> None:
     await host.run_pre_start_check()
     assert host.held == GTIDSet.parse(f"{A}:1-9")
     assert [(r.kind, r.detail["reason"]) for r in host.records] == [("unacknowledged-kept", "not-saved")]
+
+
+@pytest.mark.parametrize(("is_full", "kinds"), [(False, ["data-kept"]), (True, [])])
+async def test_data_count_as_kept_only_when_the_copy_is_complete(
+    host: Host, monkeypatch: pytest.MonkeyPatch, is_full: bool, kinds: list[str]
+) -> None:
+    host.crash(in_use=False)
+    copy = kept_files.Copy(str(host.directory / kept_files.DIRECTORY / "copy"), 1, "before a rebuild")
+    kept_files.REQUEST.save(host.directory, kept_files.Request(copy, tuple(kept_files.names_in(host.files)), (), ""))
+    if is_full:
+        monkeypatch.setattr(kept_files, "_copy_data", lambda *_: Path("/dev/full").write_bytes(b"0"))
+    await host.run_pre_start_check()
+    assert [record.kind for record in host.records] == kinds
+    assert list(kept_files.recorded(host.directory)) == ([] if is_full else [copy])
 
 
 async def test_an_unexpected_file_is_recorded_once(host: Host) -> None:
