@@ -18,6 +18,7 @@ _ROUNDS_MAX: Final = 10  # for a handshake in memory
 _NOT_YET_VALID: Final = 9  # OpenSSL's X509_V_ERR_* codes; these two can also refer to the CA's certificate
 _HAS_EXPIRED: Final = 10
 UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)  # the codes which say that no trusted CA has signed a certificate
+_NO_CHECK_TIME: Final = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name
 _COMMON_NAME_MAX: Final = 64
 _CUT: Final = "..."  # no member's name ends like this
 BACKDATED_SECONDS: Final = 86400  # a certificate is valid from this long before it was issued, because clocks differ
@@ -44,10 +45,11 @@ class Subject(NamedTuple):
 
 
 class Certificate(NamedTuple):
-    """Data of a certificate: `serial` is hexadecimal, `expires` is Unix time."""
+    """Data of a certificate: `serial` is hexadecimal, `expires` and `begins` are Unix time."""
 
     serial: str
     expires: float
+    begins: float
 
 
 def server_context(cert: FilePath, key: FilePath, ca: FilePath, *, mutual: bool = False) -> ssl.SSLContext:
@@ -71,6 +73,15 @@ def client_context(ca: FilePath, cert: FilePath | None = None, key: FilePath | N
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # verifies the chain and the name
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _load(context, cert=cert, key=key, ca=ca)
+    return context
+
+
+def context_without_dates(ca: FilePath) -> ssl.SSLContext:
+    """Create a context that works whatever the two clocks say. Use it only to read a clock, and send nothing secret.
+
+    It shows no certificate, and verifies all of the controller's except its dates. Raises UsageError."""
+    context = client_context(ca)
+    context.verify_flags |= _NO_CHECK_TIME
     return context
 
 
@@ -124,7 +135,8 @@ def try_out(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> Certif
         raise UsageError(f"the certificate of {name} is invalid: {_reason(error)}") from None
     if not found:
         raise UsageError(f"the certificate of {name} is invalid")
-    return Certificate(str(found["serialNumber"]), ssl.cert_time_to_seconds(str(found["notAfter"])))
+    expires, begins = (ssl.cert_time_to_seconds(str(found[key])) for key in ("notAfter", "notBefore"))
+    return Certificate(str(found["serialNumber"]), expires, begins)
 
 
 def _shook_hands(end: ssl.SSLObject) -> bool:

@@ -7,6 +7,7 @@ and never contain a secret."""
 from __future__ import annotations
 
 import contextlib
+import email.utils
 import http.client
 import queue
 import shlex
@@ -49,6 +50,7 @@ _UNKNOWN_CA_ALERT = "ALERT_UNKNOWN_CA"
 class Answer(NamedTuple):
     status: int
     body: bytes
+    date: str = ""  # the header, by the clock of the controller's host
 
 
 class CallError(Exception):
@@ -88,10 +90,12 @@ class ApiClient:
 
     If `keeps` is True, connections stay open for the next GET: a TLS handshake costs more than the request."""
 
-    def __init__(self, context: ssl.SSLContext, *, dial: Dial | None = None) -> None:
+    def __init__(self, context: ssl.SSLContext, *, dial: Dial | None = None, ca: tls.FilePath | None = None) -> None:
         """Create a client with a `context` from `raftctl.tls.client_context`.
 
-        `dial` is a function that opens a socket to a member. The default is a direct TCP connection."""
+        `dial` is a function that opens a socket to a member. The default is a direct TCP connection.
+        `ca` is the file with the authorities that `context` trusts. Only `read_clock` needs it."""
+        self._ca = ca
         self._context = context
         self._dial = dial or dial_directly
         self.keeps = True
@@ -125,7 +129,11 @@ class ApiClient:
                 str(error),
                 hint=f"copy the directory again from the machine where you ran `raftctl bootstrap`. {OR_RECOVER}",
             ) from None
-        return cls(context, dial=dial)
+        return cls(context, dial=dial, ca=directory / "ca.crt")
+
+    def read_clock(self, member: Member, timeout: float) -> float | None:
+        """Call the function `read_clock` on this client's way to the member."""
+        return None if self._ca is None else read_clock(member, self._ca, timeout, dial=self._dial)
 
     def fetch_all(self, members: Mapping[str, Member], path: str, timeout: float, kind: type[T]) -> dict[str, T | str]:
         """GET `path` from all members at once and decode each answer as `kind`.
@@ -264,7 +272,7 @@ class ApiClient:
                 sock.settimeout(_left(deadline))
                 response = connection.getresponse()
                 with response:  # it must be closed before the next request
-                    answer = Answer(response.status, _read(sock, response, deadline))
+                    answer = Answer(response.status, _read(sock, response, deadline), response.getheader("Date", ""))
             except ssl.SSLError as error:
                 # With TLS 1.3 a server rejects our certificate after our side of the handshake, and reads no request.
                 refused = (error.reason or "").endswith((_EXPIRED_ALERT, _BAD_CERTIFICATE_ALERT, _UNKNOWN_CA_ALERT))
@@ -290,6 +298,19 @@ class ApiClient:
             undo.pop_all()
         connection.sock = secure
         return connection
+
+
+def read_clock(member: Member, ca: tls.FilePath, timeout: float, *, dial: Dial | None = None) -> float | None:
+    """Return about how many seconds the member's clock is ahead of this machine's, None if it does not tell.
+
+    This also works if a wrong clock makes one side reject the other's certificate: each answer has the date."""
+    try:
+        client = ApiClient(tls.context_without_dates(ca), dial=dial)
+        client.keeps = False
+        date = client.call(member, "GET", "/health", timeout=timeout).date
+        return email.utils.parsedate_to_datetime(date).timestamp() - time.time()
+    except (CallError, UsageError, ValueError):
+        return None
 
 
 def dial_directly(member: Member, timeout: float) -> socket.socket:

@@ -15,7 +15,7 @@ import msgspec
 
 from raftctl import tls
 from raftctl.client import refusals
-from raftctl.client.api import ApiClient, CallError, NoCertificatesError, in_parallel
+from raftctl.client.api import HUNG_UP, ApiClient, CallError, NoCertificatesError, in_parallel
 from raftctl.client.credential import ASK_AGAIN, CredentialError
 from raftctl.client.dial import dial_from_host
 from raftctl.client.known_servers import known_members, known_servers, with_known_ports
@@ -28,6 +28,7 @@ from raftctl.client.lookup import (
     require_administrator,
 )
 from raftctl.client.selection import Selection, Via
+from raftctl.cluster.clocks import CLOCK_FIX, FAR_OFF_SECONDS
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import AccessRole, HistoryEntry, Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, UsageError, of_member
@@ -46,6 +47,7 @@ SLOW_MEMBER_SECONDS = 5.0  # for each round of the second attempt, if only a con
 ELECTION_SECONDS = 2.0  # for a leader to appear while a majority answers; a transfer of leadership takes far less
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
+_REJECTS_BY_ITS_CLOCK = "it rejects this machine's certificate, because the two clocks are far apart"
 
 T = TypeVar("T")
 
@@ -348,18 +350,26 @@ class _ByCredential(Cluster):
 def _ask_each(
     api: ApiClient, members: Mapping[str, Member], timeout: float
 ) -> tuple[dict[str, Answer], dict[str, CallError]]:
-    """Return each controller's answer, and the errors behind those that are none."""
+    """Return each controller's answer, and the errors behind those that are none.
 
-    def ask(member: Member) -> MemberFacts | CallError:
+    A controller that rejects this machine's certificate just hangs up. If its clock explains that, the answer says so,
+    and there is no error that would blame the certificate."""
+    deadline = Deadline(timeout)
+
+    def ask(member: Member) -> MemberFacts | DirectAnswer | CallError:
         try:
             return api.get(member, "/v1/member", timeout, MemberFacts)
         except CallError as error:
+            has_time = error.reason == HUNG_UP and not deadline.has_passed
+            ahead = api.read_clock(member, deadline.left / 2) if has_time else None
+            if ahead is not None and abs(ahead) >= FAR_OFF_SECONDS:
+                return DirectAnswer(None, _REJECTS_BY_ITS_CLOCK, clock_ahead_seconds=ahead)
             return error
 
     def answer(error: CallError) -> Answer:
         return DirectAnswer(None, str(error), awaits_restore=True) if error.reason == RESTORING else str(error)
 
-    found: dict[str, MemberFacts | CallError | str] = in_parallel(members, ask, timeout)
+    found: dict[str, MemberFacts | DirectAnswer | CallError | str] = in_parallel(members, ask, timeout)
     errors = {name: one for name, one in found.items() if isinstance(one, CallError)}
     return {name: answer(one) if isinstance(one, CallError) else one for name, one in found.items()}, errors
 
@@ -376,7 +386,9 @@ def _no_quorum(now: ClusterStatus) -> NoQuorumError:
     answering = [row for row in now.members if row.raft.state is not None]
     has_data = any(row.role == MemberRole.DATA for row in answering)
     survivors = [row.name for row in answering if row.should_vote or not has_data]  # each one named gets a vote
-    if not survivors:  # the fault may be on this machine: its network, its certificate or its clock
+    if far_off := [name for name, row in missing.items() if row.controller_error == _REJECTS_BY_ITS_CLOCK]:
+        hint = f"on {', '.join(far_off)}, {CLOCK_FIX}. `raftctl status` says how far off each clock is"
+    elif not survivors:  # the fault may be on this machine: its network, its certificate or its clock
         hint = "run `raftctl doctor`: it checks the hosts, their controllers and the certificates"
     elif now.quorum.lacks_only_a_leader:
         hint = "wait some seconds for a leader. If `raftctl status` shows none, check the network between the members"
@@ -404,7 +416,7 @@ def _open(inventory: ClusterInventory, via: Via) -> Cluster:
         if via is Via.SSH:
             raise UsageError("--via ssh needs the inventory, and this host has none", hint="omit --via ssh")
         own, has_passwords = inventory.api, (inventory.credentials / "secrets.json").exists()
-        client = ApiClient(tls.client_context(own.ca, own.cert, own.key))
+        client = ApiClient(tls.client_context(own.ca, own.cert, own.key), ca=own.ca)
         return Cluster(inventory, via if has_passwords else Via.API, direct=client, tunnelled=None)
     return Cluster(
         inventory,

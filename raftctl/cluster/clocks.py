@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 CLOCKS_APART_SECONDS: Final = 1.0  # a clock that is proven to be this far off is wrong, for `status` and `doctor`
+FAR_OFF_SECONDS: Final = 86400.0  # a clock that is this far behind rejects a new certificate (`tls.BACKDATED_SECONDS`)
 CLOCK_FIX: Final = "synchronise the clock with chrony or systemd-timesyncd"
 
 

@@ -185,6 +185,7 @@ class CertificateFacts(msgspec.Struct, frozen=True):
     days_left: float
     authorities: tuple[str, ...]
     authority_days_left: float | None = None
+    days_old: float | None = None  # since it became valid; None if its release does not tell
 
 
 class VipReport(msgspec.Struct, frozen=True):
@@ -382,6 +383,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     kept: tuple[Kept, ...] = ()
     still_seconds: float | None = None
     clocks: ClockFacts | None = None  # None just after its start, and if its release compares none
+    far_clocks: dict[str, float] = {}  # by unconnected member: the seconds that its clock is ahead, if it is far off
     source_errors: dict[str, str] = {}  # by channel: why this member could not follow that source, "" if it could
     copies: dict[str, tuple[str, ...]] = {}  # by member: the addresses of other machines that call in its name
     own_disk: str = ""  # the controller's directory, and why it cannot write there

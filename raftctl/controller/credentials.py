@@ -38,14 +38,16 @@ class Contexts(NamedTuple):
 class Certificates(Periodic):
     """Loads this member's certificate files. Raises UsageError if that fails.
 
-    An expired or untrusted certificate raises nothing: it is only logged."""
+    An expired or untrusted certificate raises nothing: it is logged, and verified again until it is valid, because this
+    host's clock may be wrong. `now` tells the cluster's time."""
 
     what = "loading new certificates"
     pause_seconds = WATCH_SECONDS
     expected = (UsageError,)
 
-    def __init__(self, member: str, files: ApiConfig) -> None:
+    def __init__(self, member: str, files: ApiConfig, now: Callable[[], float] = time.time) -> None:
         super().__init__()
+        self._now = now
         self._member = member
         self._files = files
         self._stamp = self._stamps()
@@ -61,13 +63,14 @@ class Certificates(Periodic):
         """Facts about the certificate, None if the trusted authorities do not accept it."""
         if self._own is None:
             return None
-        now, trusts = time.time(), self.contexts.peers.client
+        now, trusts = self._now(), self.contexts.peers.client
         end = tls.authorities_expire(trusts)
         return CertificateFacts(
             serial=self._own.serial,
             days_left=(self._own.expires - now) / DAY_SECONDS,
             authorities=tls.authorities(trusts),
             authority_days_left=(end - now) / DAY_SECONDS if end is not None else None,
+            days_old=(now - self._own.begins) / DAY_SECONDS,
         )
 
     async def watch(self, changed: Callable[[Contexts], Awaitable[None]]) -> None:
@@ -82,6 +85,9 @@ class Certificates(Periodic):
             await self._changed(contexts)
             self._stamp, self.contexts, self._own = stamp, contexts, own
             logger.info("now uses the certificate %s", own.serial)
+        elif self._own is None:
+            self._own = _verified(self._member, self.contexts)
+            logger.info("the certificate %s is valid now", self._own.serial)
 
     def _stamps(self) -> list[tuple[int, int]]:
         """Return a value that differs after a file was changed or deleted."""

@@ -31,6 +31,7 @@ from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.coordination.distant_clocks import DistantClocks
 from raftctl.controller.coordination.grace import Grace
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks, RoleHooks, SwitchoverHook
@@ -94,14 +95,15 @@ class Node:
         self._leaving = False
         self.mysqld_listeners: list[Callable[[], None]] = []  # called when the report about mysqld has news
         self.lease = Lease(clock.now())
-        self.certificates = Certificates(self.name, config.api)
         self._secrets_file = SecretsFile(config.secrets_file, secrets) if secrets is not None else None
 
         self.log = ClusterLog(config.engine, clock=clock.now, wall=ClusterClock(self.name, lambda: self.members))
+        self.certificates = Certificates(self.name, config.api, self.log.wall.now)
         self.known = KnownMembers(self._directory, config.peers, self._current.incarnation, self.log)
         self._addresses = load_addresses(self._directory)
         self._names = NameWatch(self._directory, self._addresses, lambda: self.members)
         self._own_disk = OwnDiskWatch(self._directory)
+        self._distant_clocks = DistantClocks(config.api.ca, self._unconnected, self.log.wall.now)
         self.raft = self._make_raft()
         self.log.attach(self.raft)
         self.known.attach(self.raft)
@@ -322,7 +324,7 @@ class Node:
             "confirming the state": self._confirm,
             "checking introduced hosts": partial(check_guests, self.known, self.raft),
         }
-        tasks |= {part.what: part.run for part in (self._names, self._own_disk)}
+        tasks |= {part.what: part.run for part in (self._names, self._own_disk, self._distant_clocks)}
         if self.config.joins:
             tasks["introducing this host"] = partial(
                 introduce, self.name, self.known, self.raft, lambda: self.certificates.contexts.peers.client
@@ -368,6 +370,8 @@ class Node:
 
     def _raft_event(self, event: RaftEvent | NodeEvent) -> None:
         logger.info("raft: %s %s", event.kind, ", ".join(f"{name}={value}" for name, value in event.detail.items()))
+        if event.kind == NodeEventKind.PEER_CONNECTED:
+            self._distant_clocks.connected(event.detail["peer"])
         if event.kind == NodeEventKind.PEER_DISCONNECTED:
             peer = event.detail["peer"]
             self.questions.lost(peer)
@@ -520,6 +524,7 @@ class Node:
             primary_long_ago=self.leader.book.executed_long_ago(state.primary),
             source_errors=self.reconciler.watcher(SourceHistoryWatch).errors if self.reconciler else {},
             clocks=self.log.wall.facts(),
+            far_clocks=self._distant_clocks.far_off,
             kept=self.reconciler.keeper.kept if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
             copies=self.raft.copies,
@@ -527,6 +532,10 @@ class Node:
             name_troubles=self._names.troubles,
             mysqld_days_left=self.reconciler.watcher(CertificateWatch).days_left if self.reconciler else None,
         )
+
+    def _unconnected(self) -> list[Member]:
+        present = {self.name, *self.raft.status().connected}
+        return [member for name, member in self.members.items() if name not in present]
 
     def _password(self, user: str, uid: str = "") -> Secret:
         assert self._secrets_file is not None, "a witness does not log in to MySQL"

@@ -257,6 +257,7 @@ class QuorumScheduler:
         self._flaps = Flaps()
         self._lost_at: float | None = None
         self._back_at: float | None = None
+        self._since = 0.0  # of `problem`, by the monotonic clock: setting the wall clock may be what ends it
         self._basis: tuple[object, ...] = ()
         self._writes: list[bool | None] = []  # what each message has said about writes
 
@@ -284,7 +285,7 @@ class QuorumScheduler:
                 patience = look.patience
             if look.now - since < patience:
                 return None
-            self.problem = ToldIssue(*_NO_QUORUM, look.wall_ms(since))
+            self.problem, self._since = ToldIssue(*_NO_QUORUM, look.wall_ms(since)), since
             self._basis = status.cluster, status.term, look.history[-1].index if look.history else 0
             self._writes = []
         elif situation.accepts_writes in (self._writes[-1], None) or len(self._writes) > UPDATES_MAX:
@@ -312,6 +313,6 @@ class QuorumScheduler:
         resuming = 0.0 if situation.accepts_writes else occurrences.TRANSIENT_SECONDS
         if look.now - self._back_at < max(resuming, self._flaps.quiet_seconds(_NO_QUORUM, look.now)):
             return None
-        problem, self.problem = self.problem, None
+        problem, self.problem = ToldIssue(*_NO_QUORUM, look.wall_ms(self._since)), None
         self._flaps.ended(_NO_QUORUM, look.now)
         return occurrences.ended(problem, look.status, look.wall_ms(self._back_at), basis=self._basis)

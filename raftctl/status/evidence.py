@@ -16,11 +16,13 @@ from raftctl.status.model import Quorum
 class DirectAnswer(msgspec.Struct, frozen=True):
     """What a mysqld says whose controller did not answer, or one line that says why it gave no answer either.
 
-    `error` is the controller's error, None if that was not asked. `mysql` is None if mysqld was not asked."""
+    `error` is the controller's error, None if that was not asked. `mysql` is None if mysqld was not asked.
+    `clock_ahead_seconds` is 0 unless the controller has hung up, and its clock is far off this machine's."""
 
     mysql: MySQLFacts | str | None
     error: str | None
     awaits_restore: bool = False
+    clock_ahead_seconds: float = 0.0
 
 
 RESTORING = "restoring"  # the reason with which a controller refuses all requests during a restore

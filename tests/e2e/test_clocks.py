@@ -7,14 +7,21 @@ import time
 
 import pytest
 
-from raftctl.status.model import IssueCode
+from raftctl import tls
+from raftctl.client.api import ApiClient
+from raftctl.sandbox.cluster import Target
+from raftctl.status.advice import problems
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.backups import answer, as_root, write
 from tests.support.faults.wrong_clock import Clocks
-from tests.support.stage import CALM, start_stage
+from tests.support.programs.receivers import a_webhook
+from tests.support.stage import CALM, reopened, start_stage
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.mysql
 
 DAY = 86400
+YEAR = 365 * DAY
 STANDS_SECONDS = 6.0
 
 
@@ -23,9 +30,16 @@ def clocks(tmp_path_factory):
     return Clocks(tmp_path_factory.mktemp("clocks"))
 
 
+@pytest.fixture(scope="module")
+def chat():
+    with a_webhook() as hook:
+        yield hook
+
+
 @pytest.fixture(scope="module", params=["semi-sync", "group"])
-def stage(request, distribution, clocks):
-    with clocks.installed(), start_stage(namespaces=False, settings=(f"engine={request.param}", *CALM)) as made:
+def stage(request, distribution, clocks, chat):
+    settings = (f"engine={request.param}", f"notify.urls={chat.url}", *CALM)
+    with clocks.installed(), start_stage(namespaces=False, settings=settings) as made:
         write(made, "CREATE TABLE app.t (id SERIAL PRIMARY KEY)")
         yield made
 
@@ -97,3 +111,50 @@ def test_a_pause_lasts_as_long_as_it_was_meant_to(stage, clocks):
         assert stage.status().paused
         answer(stage, "pause", "--for", "5s", "--yes")
     stage.wait(lambda now: now.paused is False, "the pause ends")
+
+
+def seen_by(stage, controller):
+    """Return the status from which this controller makes its metrics and messages."""
+    return stage.cluster.api.get(stage.cluster.inventory.members()[controller], "/v1/status", 10, ClusterStatus)
+
+
+def names_its_own_clock(stage, member):
+    client = ApiClient(tls.context_without_dates(stage.cluster.inventory.credentials / "ca.crt"))
+    metrics = client.call(stage.cluster.inventory.members()[member], "GET", "/metrics", timeout=10).body.decode()
+    return any('"clock-wrong"' in line and f'"{member}"' in line for line in metrics.splitlines())
+
+
+def assert_the_clock_comes_first(status, member):
+    assert named(status) == [member]
+    assert not {IssueCode.CERTIFICATE_EXPIRES, IssueCode.MYSQLD_CERTIFICATE} & {issue.code for issue in status.issues}
+    assert problems(status)[0].causes[0].code == "clock-wrong"
+
+
+def wait_until_healed(stage):
+    stage.wait(lambda now: now.health == "ok" and all(row.certificate_days_left for row in now.members), "all is well")
+
+
+@pytest.mark.parametrize("seconds", [-5 * YEAR, 30 * YEAR], ids=["behind", "ahead"])
+def test_a_host_returns_with_a_clock_for_which_no_certificate_is_valid(stage, clocks, chat, seconds):
+    primary, replica = primary_and_replica(stage)
+    stage.sandbox.kill(replica, Target.HOST)
+    chat.accepted.clear()
+    with clocks.ahead(replica, seconds):
+        stage.sandbox.start(replica, Target.HOST)
+        status = stage.wait(lambda now: named(now) and now.quorum.ok, "the command names the clock")
+        assert_the_clock_comes_first(status, replica)
+        wait_until(lambda: named(seen_by(stage, primary)), what="a controller names the clock", timeout=60)
+        assert_the_clock_comes_first(seen_by(stage, primary), replica)
+        told = wait_until(lambda: chat.events("clock-wrong"), what="a message", timeout=90)
+        assert [event["member"] for event in told] == [replica]
+        wait_until(lambda: names_its_own_clock(stage, replica), what="the member's own metrics name it", timeout=60)
+    wait_until_healed(stage)
+    wait_until(lambda: chat.events("clock-wrong", resolved=True), what="a message about the end", timeout=90)
+
+
+def test_the_clock_of_a_running_host_jumps_past_the_end_of_the_certificates(stage, clocks):
+    primary, replica = primary_and_replica(stage)
+    with wrong(stage, clocks, replica, 30 * YEAR):
+        assert_the_clock_comes_first(reopened(stage).status(), replica)
+        assert_the_clock_comes_first(seen_by(stage, primary), replica)
+    wait_until_healed(stage)

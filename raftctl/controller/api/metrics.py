@@ -165,16 +165,16 @@ def read(node: Node, of_cluster: ClusterStatus | None, failovers: Failovers) -> 
         vip=node.report().vip,
         mysqld_state=mysql.state.value if mysql else None,
         source=seen.semi_sync if seen else None,
-        expiries=_expiries(node.certificates.facts, seen),
+        expiries=_expiries(node.certificates.facts, seen, node.log.wall.now()),
         failovers=failovers,
         status=of_cluster,
         gauges=node.reconciler.watcher(GaugeWatch).gauges if node.reconciler else (),
     )
 
 
-def _expiries(own: CertificateFacts | None, seen: MySQLObservation | None) -> dict[str, float]:
+def _expiries(own: CertificateFacts | None, seen: MySQLObservation | None, now: float) -> dict[str, float]:
     days = {"controller": own.days_left, "authority": own.authority_days_left} if own else {}
-    found = {name: round(time.time() + left * DAY_SECONDS) for name, left in days.items() if left is not None}
+    found = {name: round(now + left * DAY_SECONDS) for name, left in days.items() if left is not None}
     if seen is not None and seen.certificate_expires is not None:
         found["mysqld"] = seen.certificate_expires
     return dict(found)

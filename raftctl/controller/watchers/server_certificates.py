@@ -17,6 +17,7 @@ from typing import Final
 from raftctl import untrusted_files
 from raftctl.client.api import split_address
 from raftctl.cluster.authorities import usable_authorities
+from raftctl.cluster.clocks import FAR_OFF_SECONDS
 from raftctl.cluster.names import ADMIN_USER, shortened
 from raftctl.cluster.state import ClusterState, OutsideSource, ServerCertificate
 from raftctl.controller.coordination.messages import ShowCertificate
@@ -148,7 +149,7 @@ class CertificateWatch(Watcher):
 
     @property
     def days_left(self) -> float | None:
-        return round((self._expiry[1] - time.time()) / 86_400, 2) if self._expiry else None
+        return round((self._expiry[1] - self._context.log.wall.now()) / 86_400, 2) if self._expiry else None
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         if after.primary == self._context.me != before.primary:
@@ -165,7 +166,7 @@ class CertificateWatch(Watcher):
             shown = await self._in_thread(
                 lambda: read_certificate(self._context.endpoint, known, timeout=_CALL_SECONDS)
             )
-            if shown != known:
+            if shown != known and not self._is_misjudged(shown, known):
                 await self._context.ask_leader(ShowCertificate(shown))
             if self._expiry is None or self._expiry[0] != shown:
                 at = await self._in_thread(lambda: read_expiry(self._context.endpoint, timeout=_CALL_SECONDS))
@@ -173,6 +174,11 @@ class CertificateWatch(Watcher):
         except MySQLError as error:  # continue: the other members' CA files are needed even if mysqld does not answer
             logger.info("cannot read mysqld's certificate: %s", error)
         await self._in_thread(self.authorities.keep_all)
+
+    def _is_misjudged(self, shown: ServerCertificate, known: ServerCertificate | None) -> bool:
+        """Whether only this host's clock may make the known certificate invalid. Replicas must go on verifying it."""
+        is_far_off = abs(time.time() - self._context.log.wall.now()) >= FAR_OFF_SECONDS
+        return is_far_off and known is not None and shown.certificate == known.certificate
 
 
 def authority_name(member: str) -> str:

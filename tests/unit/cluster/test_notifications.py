@@ -275,6 +275,13 @@ def test_whoever_is_left_tells_of_the_quorum_and_of_writes_that_stop() -> None:
     assert len({message.id for message in story.messages}) == 3
 
 
+def test_setting_the_clock_does_not_lengthen_a_loss_of_the_quorum() -> None:
+    scheduler, alone = QuorumScheduler(), status(f.leaderless(f.healthy()), "db2", "db3")
+    assert scheduler.step(Look(me="db1", now=10, at_ms=10_000, status=alone, silent={"db2": 10, "db3": 10}))
+    *_, back = (scheduler.step(Look(me="db1", now=now, at_ms=T0_MS + 1000 * now, status=HEALTHY)) for now in (30, 40))
+    assert back.events[0].text == "the problem lasted 30 s"
+
+
 @pytest.mark.parametrize(("me", "expected"), [("db2", [["no-quorum"]]), ("db3", [])])
 def test_an_election_gets_time_and_then_one_member_tells(me, expected) -> None:
     seen, story = status(f.leaderless(f.healthy()), "db1"), Story(QuorumScheduler(), me=me)

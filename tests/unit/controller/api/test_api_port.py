@@ -200,7 +200,9 @@ async def ask_during_renewals(port: Port, method: str, path: str, renewals: int)
 
 
 async def test_new_certificates_do_not_make_a_controller_look_silent(port: Port) -> None:
-    assert await ask_during_renewals(port, "GET", "/primary", renewals=1) == ((200, b"yes"), 2)
+    answer, requests = await ask_during_renewals(port, "GET", "/primary", renewals=1)
+    assert isinstance(answer, Answer)
+    assert (answer.status, answer.body, requests) == (200, b"yes", 2)
 
 
 @pytest.mark.parametrize(("method", "path", "expected"), [("GET", "/primary", 2), ("POST", "/pause", 1)])
