@@ -84,6 +84,7 @@ def test_transactions_that_no_binary_log_has_are_kept_until_a_person_removes_the
     kept = kept_directory(either, old)
 
     assert (kept.until, codes(either.status())) == (None, {"data-kept"})
+    assert kept.path in either.wait_for_entries("data-kept", old)[-1].why
     assert rows_in(either, kept) == ((7,),)
     remove(either, kept)
 
