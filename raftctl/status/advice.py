@@ -124,12 +124,16 @@ def _with_symptoms(depth: Depth, issues: list[Issue], status: ClusterStatus) -> 
     if first.code is IssueCode.NO_LEADER_CONTACT:
         causes, step = tuple(alike), _repair_network([str(issue.member) for issue in alike], status)
     losses, costs = _losses_by(first, status), first.form.costs if first.form else ()
+    # In the view of the host with the wrong clock, it is all the others that seem lost.
+    sees_nobody = depth is Depth.CLOCK and [row.name for row in status.members if row.raft.state] == [first.member]
 
     def follows(issue: Issue) -> bool:
         entry = issue.code.entry
         if issue.code is first.code:
             return False
         if issue.code is IssueCode.FAILOVER_TOO_SLOW or not set(costs).isdisjoint(entry.follows):
+            return True
+        if sees_nobody and not entry.can_wait:
             return True
         if issue.member in (cause.member for cause in causes):
             return _is_symptom(issue, of=depth) or entry.attention is Attention.NEXT_FAULT

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.clocks import FAR_OFF_SECONDS, ClockFacts
 from raftctl.cluster.facts import CertificateFacts, MemberFacts
+from raftctl.status.catalogue import Case
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode
 
@@ -38,7 +39,8 @@ def clock_issues(evidence: Evidence) -> Iterator[Issue]:
         is_cut_off = _has_refused_this_machine(evidence, name, clock) or _rejects_certificates(evidence, name, clock)
         how = f"{_amount(abs(clock.ahead_seconds))} {'ahead of' if clock.ahead_seconds > 0 else 'behind'}"
         effect = ", so it takes valid certificates for invalid and refuses new connections" if is_cut_off else ""
-        yield Issue(IssueCode.CLOCK_WRONG, name, f"its clock is {how} {clock.reference}{effect}{clock.doubt}")
+        text = f"its clock is {how} {clock.reference}{effect}{clock.doubt}"
+        yield Issue(IssueCode.CLOCK_WRONG, name, text, Case.CUT_OFF if is_cut_off else None)
 
 
 def _compared(evidence: Evidence) -> dict[str, _WrongClock]:

@@ -80,14 +80,13 @@ def lag_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[
     lag, told = mysql.lag_seconds or 0.0, evidence.mysql(row.name)
     if row.drained_until or lag <= LAG_WARNING_SECONDS + (mysql.delay_seconds or 0) or told is None:
         return
-    applying = (told.observation.apply_lag_seconds if told.observation else None) or 0.0
     if told.blockers:
         text = f"{lag:.0f} s behind: {_lock_text(told)}"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.BLOCKED, _kill(row.name, told))
     elif gap := _gap(evidence, row.name):
         text = f"{lag:.0f} s behind: it lacks {gap}, although it has later transactions"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.GAP)
-    elif applying < lag / 2 and mysql.receive_gap != 0:
+    elif (mysql.receive_gap or 0) > (mysql.backlog or 0):
         text = f"{lag:.0f} s behind: it applies what it gets, but the primary's writes arrive late or not at all"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.NOT_RECEIVED)
     else:

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.planner.estimates import backlog_text
-from raftctl.status.catalogue import WaitsFor, without_commands
+from raftctl.status.catalogue import Case, WaitsFor, without_commands
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Issue, IssueCode, MemberRow
 
 RECONNECT_SECONDS: Final = 4.0
@@ -61,6 +61,9 @@ def _step(issue: Issue, status: ClusterStatus) -> str:
     quorum, entry = status.quorum, issue.code.entry
     if issue.form:
         return issue.form.advice
+    clocks = [one for one in status.issues if one.case is Case.CUT_OFF]
+    if issue.code is IssueCode.NO_QUORUM and clocks:
+        return advice(clocks[0], status)
     if issue.code is IssueCode.NO_QUORUM and quorum.reachable >= quorum.required:
         return "wait some seconds: the controllers elect a leader. If they do not, check the network between them"
     if issue.code is IssueCode.TWO_WRITABLE and (step := _fence_by_hand(status)):

@@ -13,7 +13,7 @@ from tests.simulation.cluster.lasting import FAULTS
 from tests.simulation.cluster.status_claims import Incident
 
 FIRST, LAST = map(int, os.environ.get("RAFTCTL_STATUS_SEEDS", "0-60").split("-"))
-QUICK = 4
+QUICK = 3
 
 
 def content(incident: Incident) -> Incident:

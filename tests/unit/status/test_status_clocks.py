@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster.clocks import ClockFacts
 from raftctl.cluster.facts import CertificateFacts
+from raftctl.status.advice import problems
+from raftctl.status.catalogue import Case
 from raftctl.status.clocks import clock_issues
 from raftctl.status.evidence import DirectAnswer, gather_evidence
 from tests.support.builders import member_facts as f
@@ -20,7 +22,7 @@ WITHOUT_DB3 = f.cut_off(WELL, "db3") | {"db3": "no answer"}
 def named(answers):
     """Return for each wrong clock whether it cuts its member off."""
     issues = clock_issues(gather_evidence(f.cluster_state().members, answers))
-    return {issue.member: "refuses new connections" in issue.text for issue in issues}
+    return {issue.member: issue.case is Case.CUT_OFF for issue in issues}
 
 
 def hung_up(days):
@@ -52,3 +54,18 @@ def test_the_command_has_read_the_clock_itself():
 
 def test_the_controllers_know_better_than_the_command():
     assert named(WELL | {"db3": hung_up(3)}) == {}
+
+
+ALONE = replace(f.cut_off(WELL, "db3")["db3"], certificate=None, far_clocks={"db1": 9e7, "db2": 9e7})
+VIEWS = {
+    "of the command": WITHOUT_DB3 | {"db3": hung_up(-2000)},
+    "of the others": WITHOUT_DB3 | {"db1": replace(WITHOUT_DB3["db1"], far_clocks={"db3": -2000 * DAY})},
+    "its own": {"db1": "no answer", "db2": "no answer", "db3": ALONE},
+}
+
+
+@pytest.mark.parametrize("answers", VIEWS.values(), ids=VIEWS)
+def test_the_clock_is_the_one_cause_in_each_view(answers):
+    (problem,) = problems(f.status_of(members={}, answers=answers))
+    assert [(issue.code, issue.member) for issue in problem.causes] == [("clock-wrong", "db3")]
+    assert "member-unreachable" in {issue.code for issue in problem.consequences}
