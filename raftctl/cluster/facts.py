@@ -9,6 +9,7 @@ import msgspec
 from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.clocks import ClockFacts, ClockStamp
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.hook_facts import HookFacts
 from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
 from raftctl.cluster.source_findings import SourceHistory
 from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
@@ -387,3 +388,4 @@ class MemberFacts(msgspec.Struct, frozen=True):
     own_disk: str = ""  # the controller's directory, and why it cannot write there
     name_troubles: dict[str, str] = {}  # by host name: what is wrong with its lookup
     mysqld_days_left: float | None = None  # until mysqld's certificate or an issuer expires
+    hooks: HookFacts | None = None  # None if its release does not tell

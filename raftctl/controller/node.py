@@ -193,6 +193,7 @@ class Node:
             state=lambda: self.log.state,
             is_current=lambda: self._confirmed,
             standing=self._standing,
+            now_ms=self.log.now_ms,
         )
         self.log.listen(role_hooks.state_changed)
         switchover_hook = SwitchoverHook(
@@ -525,6 +526,7 @@ class Node:
             copies=self.raft.copies,
             own_disk=self._own_disk.trouble,
             name_troubles=self._names.troubles,
+            hooks=self.role_hooks.facts(),
             mysqld_days_left=self.reconciler.watcher(CertificateWatch).days_left if self.reconciler else None,
         )
 

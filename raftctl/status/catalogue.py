@@ -684,6 +684,15 @@ class IssueCode(enum.StrEnum):
         begun="the name service fails",
         ended="the name service works again",
     )
+    HOOK_FAILED = Entry(
+        "hook-failed",
+        meaning="`after_promote` or `after_demote` has failed at this member's last change of role, within the last "
+        "hour. What it should have changed, such as a DNS name, may still lead to the wrong server",
+        is_advisory=True,
+        advice="do the hook's work by hand, and repair the program on {member}: raftctl does not repeat a hook that "
+        "has run. This warning ends an hour after the failure, or with the member's next change of role",
+        urgency=Urgency.NEVER,
+    )
     CERTIFICATE_EXPIRES = Entry(
         "certificate-expires",
         meaning="a certificate has less than 90 days left, or has expired",

@@ -24,6 +24,7 @@ from raftctl.planner.estimates import about
 from raftctl.planner.rehearsal import describe_path
 from raftctl.status.dependencies import dependency_issues
 from raftctl.status.evidence import DirectAnswer, Evidence
+from raftctl.status.hooks import hook_issues
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
 from raftctl.status.verdicts import Verdicts, verdict_issues
 
@@ -57,6 +58,7 @@ def find_issues(
         *verdict_issues(evidence, verdicts),
         *(issue for row in rows for issue in _member_issues(evidence, row)),
         *dependency_issues(facts),
+        *hook_issues(facts),
         *_vip_issues(state, facts),
         *_data_issues(state, facts),
         *_path_issues(state, facts),

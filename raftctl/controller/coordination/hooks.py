@@ -19,6 +19,7 @@ import msgspec
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
+from raftctl.cluster.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 from raftctl.cluster.request_bodies import PlannedRequest, RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.history import History
@@ -122,6 +123,7 @@ class RoleHooks:
     state: Callable[[], ClusterState]
     is_current: Callable[[], bool]
     standing: Callable[[], Standing]
+    now_ms: Callable[[], int]
 
     def __post_init__(self) -> None:
         self._is_used = any(event in self.hooks.programs for event in (AFTER_PROMOTE, AFTER_DEMOTE))
@@ -141,6 +143,15 @@ class RoleHooks:
         if self._record is not None:
             self._keep(rules.observed(self._record, self.standing()))
             self._wake.set()
+
+    def facts(self) -> HookFacts:
+        if (record := self._record) is None:
+            return HookFacts()
+        pending = rules.pending(record, self.state(), self.hooks.me, self.standing())
+        failed = record.failed
+        if failed and (failed.hook not in self.hooks.programs or self.now_ms() - failed.at_ms > 1000 * FAILURE_SECONDS):
+            failed = None
+        return HookFacts(tuple(hook for hook in pending if hook in self.hooks.programs), failed)
 
     async def run(self) -> None:
         if self._record is not None and self._record.running:
@@ -174,7 +185,7 @@ class RoleHooks:
         assert self._record is not None
         record = rules.begun(self._record, event, _run_name(event), state.epoch)
         if not is_set:
-            self._keep(rules.ended(record, has_run=True))
+            self._keep(rules.ended(msgspec.structs.replace(record, failed=None), has_run=True))
             return
         self._keep(record)
         assert self._saved is not None
@@ -202,10 +213,13 @@ class RoleHooks:
 
     def _ended(self, outcome: Outcome | None, epoch: int | None = None) -> None:
         assert self._record is not None
+        record = self._record
         if outcome is not None:
-            why = f"{self._record.running}: {outcome.text}"
+            why = f"{record.running}: {outcome.text}"
             self.history.add(Event.HOOK, why, epoch=epoch, detail={"failed": outcome.status != 0})
-        self._keep(rules.ended(self._record, has_run=outcome is not None and outcome.began))
+            failed = HookFailure(record.running, outcome.text, self.now_ms()) if outcome.status != 0 else None
+            record = msgspec.structs.replace(record, failed=failed)
+        self._keep(rules.ended(record, has_run=outcome is not None and outcome.began))
 
     # --- the file --------------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.hook_facts import HookFailure
 from raftctl.cluster.state import ClusterState, Phase
 
 AFTER_PROMOTE: Final = "after_promote"
@@ -30,7 +31,8 @@ class RoleRecord(msgspec.Struct, frozen=True):
 
     `is_open`: it has accepted writes as the primary, and was not seen closed since.
     `promoted_epoch`: the epoch for which `after_promote` has begun since it opened, else 0.
-    `running`, `run_name`: the hook that has begun, until its result is known."""
+    `running`, `run_name`: the hook that has begun, until its result is known.
+    `failed`: the last hook that has ended, if it has failed."""
 
     cluster_id: str
     is_open: bool = False
@@ -38,6 +40,7 @@ class RoleRecord(msgspec.Struct, frozen=True):
     owes_demote: bool = False
     running: str = ""
     run_name: str = ""
+    failed: HookFailure | None = None
 
 
 def standing(
@@ -88,6 +91,14 @@ def due(record: RoleRecord, state: ClusterState, now: Standing) -> str | None:
     if now is Standing.OPEN and state.phase in _COMPLETE and record.promoted_epoch != state.epoch:
         return AFTER_PROMOTE
     return None
+
+
+def pending(record: RoleRecord, state: ClusterState, me: str, now: Standing) -> list[str]:
+    """Return the hooks that run or are due, and those that will be due once mysqld has followed the log."""
+    is_replaced = record.is_open and state.primary not in ("", me)
+    is_promoted = state.primary == me and now is not Standing.CLOSED and record.promoted_epoch != state.epoch
+    expected = {AFTER_DEMOTE: record.owes_demote or is_replaced, AFTER_PROMOTE: is_promoted}
+    return [hook for hook, is_expected in expected.items() if is_expected or hook == record.running]
 
 
 def begun(record: RoleRecord, event: str, run_name: str, epoch: int) -> RoleRecord:

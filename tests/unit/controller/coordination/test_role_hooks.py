@@ -14,6 +14,7 @@ import pytest
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
+from raftctl.cluster.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination import hooks
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -37,6 +38,7 @@ class Host:
         self.directory, self.go = directory, directory / "go"
         self.go.touch()
         self.state, self.standing, self.current = DB1, CLOSED, True
+        self.now_ms = 1_000_000
         self.history = History("db2", ClusterLog())
         told = "$RAFTCTL_EVENT ${RAFTCTL_PRIMARY:-none} $RAFTCTL_PREVIOUS_PRIMARY"
         self.program = a_program(directory, f"echo {told} >> {directory}/ran; {until_exists(self.go)}")
@@ -51,6 +53,7 @@ class Host:
             state=lambda: self.state,
             is_current=lambda: self.current,
             standing=lambda: self.standing,
+            now_ms=lambda: self.now_ms,
         )
         running = asyncio.create_task(self.roles.run())
         try:
@@ -176,6 +179,40 @@ async def test_a_hook_that_the_host_could_not_start_is_tried_again(host: Host) -
         assert not await host.roles.finished(0.3)
         (host.directory / "runs").unlink()
         assert await host.ran() == [DEMOTED]
+
+
+async def test_the_facts_name_the_hooks_to_wait_for(host: Host) -> None:
+    async with host.controller():
+        assert host.roles.facts().pending == ()
+        await host.hangs_in_promotion()
+        assert host.roles.facts().pending == ("after_promote",)
+        host.go.touch()
+        await host.ran()
+        assert host.roles.facts() == HookFacts()
+        host.becomes(DB3, UNCERTAIN)  # the hook is not due until mysqld is known to be closed
+        assert host.roles.facts().pending == ("after_demote",)
+        host.becomes(DB3, CLOSED)
+        await host.ran()
+        assert host.roles.facts() == HookFacts()
+
+
+@pytest.mark.parametrize("end", ["time", "next hook", "next role", "removal"])
+async def test_a_failure_outlasts_the_controller_and_ends(host: Host, end: str) -> None:
+    host.program = a_program(host.directory, "test $RAFTCTL_EVENT = after_demote || exit 2")
+    failed = HookFailure("after_promote", "exit status 2", host.now_ms)
+    events = {"next role": ("after_promote",)}.get(end, ("after_promote", "after_demote"))
+    async with host.controller(events):
+        host.becomes(DB2, OPEN)
+        await host.ran()
+    async with host.controller(events):
+        assert host.roles.facts() == HookFacts(failed=failed)
+    async with host.controller(("after_demote",) if end == "removal" else events):
+        if end == "time":
+            host.now_ms += int(1000 * FAILURE_SECONDS) + 1
+        elif end != "removal":
+            host.becomes(DB3, CLOSED)
+        await host.ran()
+        assert host.roles.facts() == HookFacts()
 
 
 def in_group(*states: GroupState) -> Any:

@@ -1,0 +1,16 @@
+"""The issue of an `after_promote` or `after_demote` that has failed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.maintenance import utc
+from raftctl.status.model import Issue, IssueCode
+
+
+def hook_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
+    for name, told in sorted(facts.items()):
+        if told.hooks and (failed := told.hooks.failed):
+            text = f"the hook {failed.hook} failed at {utc(failed.at_ms)}: {failed.text}"
+            yield Issue(IssueCode.HOOK_FAILED, name, text)
