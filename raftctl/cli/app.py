@@ -1,18 +1,57 @@
-"""The layout of all `--help` pages. The common options get their own heading."""
+"""The layout of all `--help` pages. The common options get their own heading.
+
+The pages wrap their text themselves, because click would break the commands in it."""
 
 from __future__ import annotations
 
 import enum
+import inspect
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 import typer
 import typer.core
 
+from raftctl.cli.views.advised import wrapped
+
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 COMMON = "Common options"
+_NAMES_COLUMNS_MAX = 30  # longer names of an option get a line of their own
+_GAP = 2
+
+
+def help_page(ctx: Any, words: Sequence[str]) -> str:
+    """Return the help of the command that `words` name below `ctx`. An unknown name is a usage error."""
+    for word in words:
+        if word not in getattr(ctx.command, "commands", ()):
+            ctx.fail(f"No such command {word!r}.")
+        command = ctx.command.commands[word]
+        ctx = command.context_class(command, info_name=word, parent=ctx, **command.context_settings)
+    return str(ctx.get_help())
+
+
+def _write_text(formatter: Any, text: str, lead: str) -> None:
+    """Write a paragraph. Its first line begins with `lead`, and the others with as many blanks."""
+    for line in wrapped(" ".join(text.split()), formatter.width - len(lead)) or [""]:
+        formatter.write(f"{lead}{line}".rstrip() + "\n")
+        lead = " " * len(lead)
+
+
+def _write_description(command: Any, formatter: Any) -> None:
+    for paragraph in filter(None, inspect.cleandoc(command.help or "").split("\n\n")):
+        formatter.write_paragraph()
+        _write_text(formatter, paragraph, " " * _GAP)
+
+
+def _write_rows(formatter: Any, rows: Sequence[tuple[str, str]]) -> None:
+    column = min(max(len(names) for names, _ in rows), _NAMES_COLUMNS_MAX)
+    for names, text in rows:
+        is_long = len(names) > column
+        if is_long:
+            formatter.write(f"{' ' * _GAP}{names}\n")
+        _write_text(formatter, text, f"{' ' * _GAP}{'' if is_long else names:{column + _GAP}}")
 
 
 def _write_parameters(command: Any, ctx: Any, formatter: Any) -> None:
@@ -31,7 +70,7 @@ def _write_parameters(command: Any, ctx: Any, formatter: Any) -> None:
     for title, rows in sections.items():
         if rows:
             with formatter.section(title):
-                formatter.write_dl(rows)
+                _write_rows(formatter, rows)
 
 
 class Command(typer.core.TyperCommand):
@@ -39,6 +78,9 @@ class Command(typer.core.TyperCommand):
         """Return `[OPTIONS] NAME...`, with optional arguments in brackets."""
         arguments = [p for p in self.params if p.param_type_name == "argument"]
         return ["[OPTIONS]", *(str(p.metavar) if p.required else f"[{p.metavar}]" for p in arguments)]
+
+    def format_help_text(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
+        _write_description(self, formatter)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         _write_parameters(self, ctx, formatter)
@@ -51,6 +93,16 @@ class Group(typer.core.TyperGroup):
             typer.echo(ctx.get_help(), err=True)
             ctx.exit(2)
         return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Let `raftctl member help add` mean `raftctl help member add`."""
+        if args[0] == "help" and ctx.parent is not None and not ctx.resilient_parsing:
+            typer.echo(help_page(ctx, [word for word in args[1:2] if not word.startswith("-")]))
+            ctx.exit()
+        return super().resolve_command(ctx, args)
+
+    def format_help_text(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
+        _write_description(self, formatter)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         self.format_commands(ctx, formatter)

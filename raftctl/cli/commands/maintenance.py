@@ -142,7 +142,7 @@ def pause(
 
 @with_options
 def resume(options: Options, dry_run: DryRun = False, yes: NeverAsks = False) -> None:
-    """Allow automatic failover again after `raftctl pause`.
+    """Allow automatic failover again after a pause.
 
     Example: raftctl resume
     """

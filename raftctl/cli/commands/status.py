@@ -54,15 +54,17 @@ def status(
         from raftctl.cli.views import status as status_view
 
         brief = not (everything or options.wide)
-        return status_view.draw(found, width, tree=tree, wide=options.wide, live=watch, brief=brief)
+        return status_view.draw(found, width, tree=tree, wide=options.wide, brief=brief)
 
     if watch and options.output is Output.TABLE:
-        render.watch(lambda width: draw(ask(), width), lambda: time.sleep(interval), wide=options.wide)
+        from raftctl.cli.views.watch import watch as redraw
+
+        redraw(lambda width: draw(ask(), width), lambda: time.sleep(interval), wide=options.wide)
     while True:
         found = ask()
         if options.output is Output.TABLE:
             screen = render.console(wide=options.wide)
-            screen.print(draw(found, screen.width), crop=False)
+            screen.print(draw(found, screen.width))
         else:
             render.emit(found[0] if len(found) == 1 else found, options.output, compact=watch)
         if not watch:

@@ -13,7 +13,19 @@ from typing import Final
 # "where you ran `raftctl bootstrap`" names a command, but does not advise it.
 _COMMAND: Final = re.compile(r"(?<=`)(?<!\bran `)raftctl [^`]+(?=`)|(?<=Run: )raftctl [^`]+$")
 _NEEDS_NO_OPTIONS: Final = re.compile(r"^raftctl (sandbox|controller)\b| (--help|-i|-c)( |$)")
-_WORD: Final = re.compile(r"(?:`[^`]*`|(?<=Run: ).+|\S)+")
+
+# Without backticks, a command reaches to the end of the text after "Run:", and else to where the sentence goes on.
+_SQL_VERB: Final = (
+    "ALTER|ANALYZE|CALL|CHANGE|CREATE|DELETE|DROP|FLUSH|GRANT|INSERT|INSTALL|KILL|OPTIMIZE|PURGE|RENAME|RESET|REVOKE|"
+    "SELECT|SET|SHOW|START|STOP|TRUNCATE|UNINSTALL|UNLOCK|UPDATE|XA"
+)
+_SQL_WORD: Final = r"(?:'[^']*'|`[^`]*`|\.\.\.(?= [A-Z]{2})|(?!\.(?: |$))\S)+"
+_SQL_NAME: Final = rf"(?:GLOBAL|PERSIST|PLUGIN|USER|TABLE|DATABASE|EVENT|FROM|ON|TO|=) (?!there\b|on\b){_SQL_WORD}"
+_SQL: Final = rf"\b(?:{_SQL_VERB})(?: (?:{_SQL_NAME}|(?![A-Z]?[a-z]+[,.;:)]*(?: |$)){_SQL_WORD}))+"
+_PROGRAM: Final = "apt-get|chmod|chown|dnf|journalctl|restorecon|rm|semanage|setsebool|systemctl"
+_SHELL: Final = rf"(?<![\w/-])(?:{_PROGRAM}|ssh(?= -)) (?:'[^']*'|(?![.,;] ).)+"
+_TO_PASTE: Final = re.compile(rf"`[^`]*`|(?:(?<=[Rr]un: )|Example: ).+|{_SQL}|{_SHELL}")
+_WORD: Final = re.compile(rf"(?:{_TO_PASTE.pattern}|\S)+")
 
 _selection: list[str] = []
 
@@ -33,7 +45,12 @@ def with_selection(text: str) -> str:
 
 
 def has_command(text: str) -> bool:
-    return "`" in text or ": raftctl " in text
+    return ": raftctl " in text or _TO_PASTE.search(text) is not None
+
+
+def before_command(text: str, at: int) -> int:
+    """Return `at`, or the start of the command that a cut there would split."""
+    return next((one.start() for one in _TO_PASTE.finditer(text) if 0 < one.start() < at < one.end()), at)
 
 
 def wrapped(text: str, width: int) -> list[str]:

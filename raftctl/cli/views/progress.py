@@ -13,11 +13,13 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from raftctl.cli.views.advised import before_command
 from raftctl.cli.views.render import console
 
 _DETAIL = "waiting: "
 _MEASURE_SECONDS = 2.0  # before the first estimate
 _LOG_SECONDS = 30.0
+_SPINNER_COLUMNS = 2
 
 
 class Report(Protocol):
@@ -64,6 +66,8 @@ def shown(*, lines: bool = True) -> Iterator[Report]:
             host, _, phase = what.partition(": ")
             keep(phase if phase and " " not in host and not what.startswith(_DETAIL) else what, done)
             text = what.removeprefix(_DETAIL) + ("" if done is None else f" {done:4.0%}{pace.left(what, done)}")
+            if len(text) > (room := screen.width - _SPINNER_COLUMNS):
+                text = f"{text[: before_command(text, room - 1)]}…"
             status.update(Text(text, no_wrap=True, overflow="ellipsis"))
 
         yield report

@@ -6,16 +6,17 @@ their least important columns on a narrow terminal. Colours appear only on a ter
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, TextIO
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any, TextIO
 
 from raftctl.cli.app import Output
 from raftctl.cli.shipped import locations, with_paths
-from raftctl.cli.views.advised import has_command, with_selection
+from raftctl.cli.views.advised import has_command, with_selection, wrapped
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.migrations.old_names import with_old_fields
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 _GAP = 2  # blanks between columns
 _UNLIMITED = 10_000
 _WRAPPED_MIN = 22  # minimum width of a column whose text wraps, in characters
+
+_held: list[list[tuple[object, Output, bool]]] = []  # the documents of each open `held_documents`
 
 
 @dataclasses.dataclass(frozen=True)
@@ -51,18 +54,37 @@ def console(file: TextIO | None = None, *, wide: bool = False) -> Console:
     """Return a Rich console that writes to `file` (default: stdout).
 
     Markup and highlighting are off. Control characters are escaped, so text from a host cannot control the
-    terminal. The width is unlimited with `wide`. For a pipe or file it is unlimited unless $COLUMNS is set."""
+    terminal. The width is unlimited with `wide`. For a pipe or file it is unlimited unless $COLUMNS is set.
+    A line with a command is neither broken nor cut: the terminal wraps it, so it can be pasted."""
     from rich.console import Console, ConsoleOptions
     from rich.segment import Segment
+    from rich.text import Text
 
     class SafeConsole(Console):
+        def print(self, *objects: Any, **settings: Any) -> None:
+            super().print(*objects, **{"crop": False, **settings})
+
         def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterator[Segment]:
+            if isinstance(renderable, Text) and has_command(renderable.plain):
+                options = (options or self.options).update(no_wrap=True, overflow="ignore")
             for text, style, control in super().render(renderable, options):
                 yield Segment(text if control else "\n".join(map(printable, text.split("\n"))), style, control)
 
     file = file or sys.stdout
     width = None if not wide and (file.isatty() or "COLUMNS" in os.environ) else _UNLIMITED
     return SafeConsole(file=file, width=width, highlight=False, markup=False, emoji=False)
+
+
+@contextlib.contextmanager
+def held_documents() -> Iterator[dict[str, object]]:
+    """Write what is emitted in the block only at its end, with the fields that the block adds to the yielded dict."""
+    fields: dict[str, object] = {}
+    _held.append([])
+    try:
+        yield fields
+    finally:
+        for plain, output, compact in _held.pop():
+            emit(plain | fields if isinstance(plain, dict) else plain, output, compact=compact)
 
 
 def emit(value: object, output: Output, *, compact: bool = False) -> None:
@@ -72,6 +94,9 @@ def emit(value: object, output: Output, *, compact: bool = False) -> None:
     from raftctl.cluster.codec import to_json
 
     plain = with_old_fields(value)
+    if _held:
+        _held[-1].append((plain, output, compact))
+        return
     if output is Output.JSON:
         data = to_json(plain)
         sys.stdout.write((data if compact else msgspec.json.format(data, indent=2)).decode() + "\n")
@@ -90,6 +115,11 @@ def table(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int)
 
     widths = [_width(column, [row[at].text for row in rows]) for at, column in enumerate(columns)]
     kept = _fitting(columns, widths, width)
+    if any(has_command(row[at].text) for row in rows for at in kept):
+        titles = [Cell(column.title, "bold") for column in columns]
+        return _with_commands(
+            [columns[at] for at in kept], [[row[at] for at in kept] for row in (titles, *rows)], width
+        )
     drawn = Table(box=None, pad_edge=False, padding=(0, _GAP, 0, 0), header_style="bold")
     fits = sum(widths[at] for at in kept) - _GAP <= width
     for at in kept:
@@ -99,6 +129,28 @@ def table(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int)
     for row in rows:
         drawn.add_row(*(Text(printable(row[at].text), style=row[at].style) for at in kept))
     return drawn
+
+
+def _with_commands(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int) -> RenderableType:
+    """Draw a table in which only the last column wraps, between commands. Without room, that one goes below its row."""
+    from rich.console import Group
+    from rich.text import Text
+
+    widths = [max(len(printable(row[at].text)) for row in rows) for at in range(len(columns) - 1)]
+    left = sum(widths) + _GAP * len(widths)
+    indent = left if width - left >= _WRAPPED_MIN else _GAP
+    lines = []
+    for *cells, last in rows:
+        first = Text(overflow="ignore")
+        for column, cell, size in zip(columns, cells, widths, strict=False):
+            text = printable(cell.text)
+            first.append((text.rjust(size) if column.right else text.ljust(size)) + " " * _GAP, cell.style)
+        parts = wrapped(printable(last.text), width - indent)
+        if parts and indent == left:
+            first.append(parts.pop(0), last.style)
+        first.rstrip()
+        lines += [first, *(Text(" " * indent + part, last.style, overflow="ignore") for part in parts)]
+    return Group(*lines)
 
 
 def _width(column: Column, texts: Sequence[str]) -> int:
@@ -125,7 +177,7 @@ def line(text: str, style: str = "", *, label: str = "", file: TextIO | None = N
 
     file, text = file or sys.stdout, with_selection(text)
     shown = Text.assemble((label, style), text) if label else Text(text, style)
-    console(file).print(shown, soft_wrap=not (wraps and file.isatty()) or has_command(text))
+    console(file).print(shown, soft_wrap=not (wraps and file.isatty()))
 
 
 def result(lines: Sequence[str], value: object, output: Output) -> None:
@@ -135,17 +187,6 @@ def result(lines: Sequence[str], value: object, output: Output) -> None:
         return
     for text in lines:
         line(text)
-
-
-def watch(draw: Callable[[int], RenderableType], pause: Callable[[], None], *, wide: bool) -> None:
-    """Redraw in place until Ctrl-C. `pause` waits between two drawings."""
-    from rich.live import Live
-
-    screen = console(wide=wide)
-    with Live(draw(screen.width), console=screen, auto_refresh=False) as live:
-        while True:
-            pause()
-            live.update(draw(screen.width), refresh=True)
 
 
 def fail(error: RaftctlError) -> None:

@@ -66,18 +66,17 @@ def draw(
     *,
     tree: bool = False,
     wide: bool = False,
-    live: bool = False,
     brief: bool = False,
 ) -> RenderableType:
     """Draw one cluster in full, or one line per cluster, within `width` characters.
 
     `tree` replaces the member table with a replication tree. `wide` adds columns to the member table.
-    A command may be longer than `width`, except with `live`: such a display would cut off its end.
+    A command may be longer than `width`.
     `brief`: a cluster with problems gets one screen, about the most urgent one."""
     if len(found) == 1 and brief and found[0].issues:
-        return _in_brief(found[0], width, tree=tree, live=live)
+        return _in_brief(found[0], width, tree=tree)
     if len(found) == 1:
-        return _in_full(found[0], width, tree=tree, wide=wide, live=live)
+        return _in_full(found[0], width, tree=tree, wide=wide)
     time = Text(f"{_now()}; `raftctl status -c NAME` shows one cluster in full", "dim")
     return Group(table(_CLUSTERS, [_line(status) for status in found], width), Text(""), time)
 
@@ -102,7 +101,7 @@ def _summary(status: ClusterStatus) -> Text:
     return Text.assemble(f"{status.cluster}: ", health, f"; {summary_text(status)}")
 
 
-def _in_brief(status: ClusterStatus, width: int, *, tree: bool, live: bool) -> RenderableType:
+def _in_brief(status: ClusterStatus, width: int, *, tree: bool) -> RenderableType:
     summary, end = _summary(status), Text(f"{_now()}; --all shows every problem and detail", "dim")
     members = [Text(""), _tree(status) if tree else _table(status, width, wide=False, brief=True)]
     room = incident.SCREEN_LINES - len(wrapped(summary.plain, incident.SCREEN_COLUMNS)) - _FRAME_LINES
@@ -114,16 +113,16 @@ def _in_brief(status: ClusterStatus, width: int, *, tree: bool, live: bool) -> R
     for paragraph in incident.paragraphs(status, room):
         lines = wrapped(" ".join(paragraph.lines()), width - incident.LABEL_COLUMNS)
         text = paragraph.label.ljust(incident.LABEL_COLUMNS) + f"\n{' ' * incident.LABEL_COLUMNS}".join(lines)
-        told.append(Text(text, paragraph.style, overflow="fold" if live else "ignore"))
+        told.append(Text(text, paragraph.style, overflow="ignore"))
     return Group(summary, Text(""), *told, *members, end)
 
 
-def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool, live: bool) -> RenderableType:
+def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> RenderableType:
     def prose(text: str, style: str = "", lead: str = "") -> Text:
         if not lead and not has_command(text):
             return Text(text, style)
         lines = wrapped(with_selection(text), width - len(lead))
-        return Text(lead + f"\n{' ' * len(lead)}".join(lines), style, overflow="fold" if live else "ignore")
+        return Text(lead + f"\n{' ' * len(lead)}".join(lines), style, overflow="ignore")
 
     issues: list[RenderableType] = []
     for problem in problems(status):
