@@ -20,6 +20,7 @@ from raftctl.hosts.services import CONTROLLER_UNIT, WATCHDOG_UNIT
 from raftctl.inventory.model import InventoryHost
 from raftctl.waiting import ANSWER_SECONDS
 
+SHOWN_LENGTH_MAX: Final = 500  # of a line that a person reads: mysqld dumps whole pages into single lines
 SANDBOX_FILES: Final = {
     "controller.log": "controller",
     "watchdog.log": "watchdog",
@@ -36,6 +37,12 @@ class LogLine(msgspec.Struct, frozen=True):
     host: str
     unit: str
     text: str
+
+
+def shortened(text: str, length: int = SHOWN_LENGTH_MAX, *, note: str = "") -> str:
+    """Cut a long line after `length` characters, and say how many are left out."""
+    cut = f"{text[:length]} [{len(text) - length} more characters{note}]"
+    return cut if len(text) > max(SHOWN_LENGTH_MAX, len(cut)) else text
 
 
 def read_logs(host: InventoryHost, *, since: float | None, last: int) -> list[LogLine]:

@@ -25,7 +25,7 @@ from raftctl.client.waiting import on_all
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import SwitchoverRequest
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
-from raftctl.hosts.logs import LogLine, parse_file, read_logs
+from raftctl.hosts.logs import LogLine, parse_file, read_logs, shortened
 from raftctl.hosts.reach import located, reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
@@ -383,7 +383,7 @@ class Mysqld:
     def new_errors(self) -> list[str]:
         """Return the first errors that mysqld has logged since `restart` began."""
         new = dict.fromkeys(line.text for line in self._logged_errors() if line not in self._old_errors)
-        return [f"its log: {text}" for text in list(new)[:_ERRORS_SHOWN]]
+        return [f"its log: {shortened(text)}" for text in list(new)[:_ERRORS_SHOWN]]
 
     def _restart(self, answers: Callable[[float], bool], timeout: float, progress: Progress) -> None:
         began, deadline = time.monotonic(), Deadline(timeout)

@@ -21,6 +21,7 @@ import msgspec
 
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.local import cache_directory
+from raftctl.hosts.logs import shortened
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.apt import AptSource, Package, PrivateApt, Progress, ignore_progress, sources
 
@@ -260,7 +261,8 @@ def complaints(log: str) -> str:
     """Return the errors in mysqld's log, or else its end: indented lines, each after a line break."""
     lines = [re.sub(r"^\S+ \d+ (?=\[)", "", line) for line in log.splitlines() if line.strip()]  # no time and thread
     errors = list(dict.fromkeys(line for line in lines if "[error]" in line.lower()))
-    text = "".join(f"\n  {line}" for line in errors[:_LOG_LINES_MAX] or lines[-_LOG_LINES_MAX:] or ["no output"])
+    shown = errors[:_LOG_LINES_MAX] or lines[-_LOG_LINES_MAX:] or ["no output"]
+    text = "".join(f"\n  {shortened(line)}" for line in shown)
     return re.sub(r"(?i)((?:password|pwd|secret|token)(?:.id)?=).*", r"\1...", text)  # it quotes unknown options
 
 

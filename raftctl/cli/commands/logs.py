@@ -13,7 +13,9 @@ import typer
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, members, with_options
 from raftctl.cli.views import render
+from raftctl.cli.views.advised import before_command
 from raftctl.cli.views.render import console, emit
+from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError, NoQuorumError
 
 if TYPE_CHECKING:
@@ -35,6 +37,7 @@ Last = Annotated[
     ),
 ]
 Follow = Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines until Ctrl-C.")]
+Full = Annotated[bool, typer.Option("--full", help="Do not cut long lines.")]
 READ_SECONDS = 60.0  # unless --timeout says otherwise
 FOLLOW_SECONDS = 1.0
 FOLLOW_LINES = 1000  # per host and read
@@ -42,10 +45,18 @@ STYLES = ("cyan", "green", "yellow", "magenta", "blue", "red")
 
 
 @with_options
-def logs(options: Options, names: Names = None, since: Since = None, last: Last = None, follow: Follow = False) -> None:
+def logs(
+    options: Options,
+    names: Names = None,
+    since: Since = None,
+    last: Last = None,
+    follow: Follow = False,
+    full: Full = False,
+) -> None:
     """Show the logs of all hosts, merged by time.
 
-    Includes the controllers, the watchdogs and MySQL. Times are local.
+    Includes the controllers, the watchdogs and MySQL. Times are local. Long lines are cut, except with --full and in
+    JSON or YAML.
 
     Example: raftctl logs db1 db2 --since 10m
     """
@@ -72,9 +83,12 @@ def logs(options: Options, names: Names = None, since: Since = None, last: Last 
     screen = console()
     if follow:
         for more in itertools.chain([lines], _following(hosts, found, timeout)):
-            _show(more, list(found), screen) if options.output is Output.TABLE else _emit_each(more, options.output)
+            if options.output is Output.TABLE:
+                _show(more, list(found), screen, full=full)
+            else:
+                _emit_each(more, options.output)
     elif options.output is Output.TABLE:
-        _show(lines, list(found), screen)
+        _show(lines, list(found), screen, full=full)
     else:
         emit(lines, options.output)
 
@@ -128,7 +142,7 @@ def _read_all(hosts: list[InventoryHost], *, since: float | None, last: int, tim
     return in_parallel({host.name: host for host in hosts}, read, timeout)
 
 
-def _show(lines: list[LogLine], hosts: list[str], screen: Console) -> None:
+def _show(lines: list[LogLine], hosts: list[str], screen: Console, *, full: bool = False) -> None:
     from rich.text import Text
 
     width = max(map(len, hosts))
@@ -136,4 +150,14 @@ def _show(lines: list[LogLine], hosts: list[str], screen: Console) -> None:
         at = line.at.astimezone().strftime("%H:%M:%S.%f")[:-3]
         style = STYLES[hosts.index(line.host) % len(STYLES)]
         name = (f"{line.host:<{width}}", style)
-        screen.print(Text.assemble(at, " ", name, f" {line.unit:<10} ", line.text), soft_wrap=True)
+        text = line.text if full else _cut(line.text)
+        screen.print(Text.assemble(at, " ", name, f" {line.unit:<10} ", text), soft_wrap=True)
+
+
+def _cut(text: str) -> str:
+    """Measure the text as it is shown: an escaped byte takes four columns."""
+    from raftctl.hosts.logs import SHOWN_LENGTH_MAX, shortened
+
+    text = "\n".join(map(printable, text.split("\n")))
+    length = before_command(text[: 2 * SHOWN_LENGTH_MAX], SHOWN_LENGTH_MAX)
+    return shortened(text, length, note="; --full shows them")
