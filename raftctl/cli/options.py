@@ -37,7 +37,9 @@ FOR_VIEWERS = (
     *("member list", "source list", "config show", "config diff"),
 )
 FOR_OPERATORS = ("switchover", "failover", "pause", "resume", "member drain", "member undrain")
-WITHOUT_CREDENTIAL = ("inventory", "playbooks", "sandbox")
+WITHOUT_CREDENTIAL = ("inventory", "playbooks", "sandbox", "help", "version")
+# Like `restore --into`, these must work without waiting for a cluster that may be lost.
+_BESIDE_THE_CLUSTER = ("backup expire", "backup verify")
 _ADMINISTRATORS_OPTIONS = {"accept_data_loss": "--accept-data-loss", "region": "--region"}
 
 
@@ -140,18 +142,21 @@ _COMMON: dict[str, Any] = {
 
 
 def with_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the common flags to `command`, whose first parameter is an Options.
+    """Add the common flags to `command`, whose first parameter is an Options. A parameter `ctx` gets the context.
 
     Typer reads all options from the signature of the function that this returns."""
 
     def run(ctx: typer.Context, **given: Any) -> None:
         ctx.obj = merge(ctx.obj, **{name: given.pop(name) for name in _COMMON})
         advised.remember(ctx.obj.inventory, ctx.obj.cluster)
+        name = ctx.command_path.removeprefix(f"{ctx.find_root().command_path} ")
         if CREDENTIALS_VARIABLE in os.environ and ctx.invoked_subcommand is None:
-            _require_role(ctx.command_path.removeprefix(f"{ctx.find_root().command_path} "), given)
-        command(ctx.obj, **given)
+            _require_role(name, given)
+        with _telling_mishaps(ctx.obj) if _changes_cluster(name, given) else contextlib.nullcontext():
+            command(ctx.obj, **given, **({"ctx": ctx} if "ctx" in declared else {}))
 
-    own = list(inspect.signature(command, eval_str=True).parameters.values())[1:]
+    declared = inspect.signature(command, eval_str=True).parameters
+    own = [parameter for parameter in list(declared.values())[1:] if parameter.name != "ctx"]
     taken = {
         flag for p in own for info in get_args(p.annotation)[1:] for flag in getattr(info, "param_decls", None) or ()
     }
@@ -170,6 +175,18 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
     run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     run.__annotations__ = {p.name: p.annotation for p in parameters}
     return run
+
+
+def _changes_cluster(command: str, given: dict[str, Any]) -> bool:
+    """Every command that changes something has --dry-run."""
+    return given.get("dry_run") is False and command not in _BESIDE_THE_CLUSTER and not given.get("into")
+
+
+def _telling_mishaps(options: Options) -> contextlib.AbstractContextManager[None]:
+    from raftctl.cli.mishaps import telling_mishaps
+
+    selection = Selection(inventory=options.inventory, cluster=options.cluster, via=options.via)  # it prints no notes
+    return telling_mishaps(selection, timeout=options.timeout)
 
 
 def _require_role(command: str, given: dict[str, Any]) -> None:

@@ -13,7 +13,6 @@ import typer
 
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
-from raftctl.cli.failovers import telling_failovers
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.shipped import SHARE
 from raftctl.cli.views.advised import with_selection, wrapped
@@ -67,7 +66,7 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
                 if plan.changed:
                     show_findings(plan.warnings)
                     approved(f"Bootstrap {cluster.name}?", plan.changed, options.output, yes=yes)
-            with telling_failovers(options), ended_like_ctrl_c(), shown() as progress:
+            with ended_like_ctrl_c(), shown() as progress:
                 report = run(
                     cluster, progress=progress, by=requester(), timeout=timeout, runner=runner, migrate=migrate
                 )

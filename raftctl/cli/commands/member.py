@@ -15,7 +15,6 @@ from raftctl.cli.commands import maintenance
 from raftctl.cli.commands.bootstrap import show_findings
 from raftctl.cli.commands.maintenance import Name
 from raftctl.cli.confirmation import DryRun, Yes, approved, run_approved
-from raftctl.cli.failovers import telling_failovers
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
@@ -106,10 +105,7 @@ def add(
     host = inventory.host(inventory.full_name(name))
     name, erases = host.name, force_rebuild in (name, host.name)
     request = _request(options, "add", AddRequest(member=host.member, vote=host.member.vote))
-    with (
-        operation(inventory, f"member add {name}", dry_run=dry_run) as runner,
-        telling_failovers(options, dry_run=dry_run),
-    ):
+    with operation(inventory, f"member add {name}", dry_run=dry_run) as runner:
         try:
             steps, findings, resumes = addition(request, runner.progress, erases=erases)
         except PreflightError as error:

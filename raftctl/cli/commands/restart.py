@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan, warn
-from raftctl.cli.failovers import telling_failovers
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
@@ -49,10 +48,7 @@ def restart(
         raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
     cluster = open_cluster(options)
     require_administrator(cluster.inventory)
-    with (
-        operation(cluster.inventory, "restart", dry_run=dry_run) as runner,
-        telling_failovers(options, dry_run=dry_run),
-    ):
+    with operation(cluster.inventory, "restart", dry_run=dry_run) as runner:
         rolling = RollingRestart(cluster, runner.progress, timeout=options.timeout)
         with shown(lines=False) as progress:
             steps = rolling.prepare(names or (), progress, only_pending=pending)

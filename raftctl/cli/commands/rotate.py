@@ -8,7 +8,6 @@ import typer
 
 from raftctl.cli.app import App
 from raftctl.cli.confirmation import DryRun, Yes, run_approved, warn
-from raftctl.cli.failovers import telling_failovers
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import result
 
@@ -43,10 +42,7 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
 
     cluster = managed_cluster(options)
     question = f"Replace the certificates of {cluster.name}?"
-    with (
-        operation(cluster, "rotate certificates", dry_run=dry_run) as runner,
-        telling_failovers(options, dry_run=dry_run),
-    ):
+    with operation(cluster, "rotate certificates", dry_run=dry_run) as runner:
         new_authority = authority or rotation.is_unfinished(cluster.credentials)
         steps = rotation.rotate_certificates(cluster, options.timeout or rotation.TIMEOUT_SECONDS, authority=authority)
         voided = voiding_steps(cluster) if new_authority else []
@@ -73,7 +69,7 @@ def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
     cluster = managed_cluster(options)
     question = f"Replace the passwords of {cluster.name}?"
-    with operation(cluster, "rotate passwords", dry_run=dry_run) as runner, telling_failovers(options, dry_run=dry_run):
+    with operation(cluster, "rotate passwords", dry_run=dry_run) as runner:
         steps = rotate_passwords(cluster, runner.progress, options.timeout or TIMEOUT_SECONDS)
         if run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes):
             _report(options, cluster, "passwords")

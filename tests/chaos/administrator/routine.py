@@ -12,10 +12,10 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from raftctl.cli.failovers import failovers_after
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 from raftctl.sandbox.base import Target
+from raftctl.status.mishaps import failovers_after
 from tests.chaos.administrator.run import Plan
 from tests.support.sandboxes import query
 from tests.support.stage import Stage, start_stage

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ import pytest
 
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.model import IssueCode
 from tests.support.programs.hook_programs import a_program, lines_of, until_exists
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
@@ -24,9 +26,14 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("hooks")
 
 
+def _fails_on_demand(files: Path) -> str:
+    """It takes a while, so a command that does not wait for the hook misses the failure."""
+    return f"test ! -e {files}/fail-$RAFTCTL_EVENT || {{ sleep 2; exit 2; }}"
+
+
 @pytest.fixture(scope="module")
 def stage(distribution: MySQLDistribution, files: Path) -> Iterator[Stage]:
-    after = a_program(files, f"echo $RAFTCTL_EVENT >> {files}/$RAFTCTL_MEMBER")
+    after = a_program(files, f"echo $RAFTCTL_EVENT >> {files}/$RAFTCTL_MEMBER; {_fails_on_demand(files)}")
     before = a_program(files, "exit 0", "before")
     hooks = (f"hooks.after_promote={after}", f"hooks.after_demote={after}", f"hooks.before_switchover={before}")
     with start_stage(settings=(*CALM, *hooks)) as made:
@@ -63,6 +70,27 @@ def test_a_switchover_is_refused_and_then_allowed(stage: Stage, files: Path, old
     a_program(files, "exit 0", "before")
     stage.switch_over()
     assert_moved(stage, files, old)
+
+
+def test_the_command_and_check_tell_of_a_failed_hook(stage: Stage, files: Path, old: str) -> None:
+    def failed_on() -> list[str | None]:
+        return [issue.member for issue in stage.status().issues if issue.code is IssueCode.HOOK_FAILED]
+
+    (files / "fail-after_promote").touch()
+    try:
+        done = stage.raftctl("switchover", "--yes", "-o", "json")
+    finally:
+        (files / "fail-after_promote").unlink()
+    answer = json.loads(done.stdout)
+    new = answer["primary"]
+    assert (done.returncode, "after_promote: exit status 2" in done.stderr) == (0, True), done
+    assert [(one["kind"], one["member"]) for one in answer["went_wrong"]] == [("hook-failed", new)]
+    assert failed_on() == [new]
+    stage.wait(lambda status: [one.code for one in status.issues] == [IssueCode.HOOK_FAILED], "only the hook is left")
+    assert [stage.raftctl("check", topic).returncode for topic in ("all", "availability")] == [1, 0]
+
+    back = stage.raftctl("switchover", "--to", old, "--yes")
+    assert (back.returncode, back.stderr, failed_on()) == (0, "", [])
 
 
 def test_a_cancelled_request_and_a_failover_do_not_wait_for_the_hook(stage: Stage, files: Path, old: str) -> None:

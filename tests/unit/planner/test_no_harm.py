@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cli.failovers import failovers_after
 from raftctl.cluster import commands as c
 from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.facts import MySQLState
@@ -25,6 +24,7 @@ from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.leader import membership_rules
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ANNOUNCED_SECONDS, Seen
+from raftctl.status.mishaps import failovers_after
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_channel,
