@@ -12,9 +12,8 @@ from typing import Annotated, Any
 
 import typer
 
-from raftctl import __version__
 from raftctl.cli.app import App, Group
-from raftctl.cli.commands import access, backup, config, controller, generate, member, notify, rotate, source
+from raftctl.cli.commands import about, access, backup, config, controller, generate, member, notify, rotate, source
 from raftctl.cli.commands.bootstrap import bootstrap, doctor, playbooks
 from raftctl.cli.commands.change_primary import failover, switchover
 from raftctl.cli.commands.check import CheckCommand, check, unknown
@@ -71,6 +70,7 @@ _HEADINGS = {
     ),
     "Commands to recover": ("failover", "restore", "force-members"),
     "Commands to set up": ("sandbox", "doctor", "bootstrap", "source", "generate", "notify", "inventory", "playbooks"),
+    "Commands about raftctl": ("help", "version"),
 }
 
 
@@ -123,7 +123,7 @@ app = App(
 
 def _print_version(wanted: bool) -> None:
     if wanted:
-        typer.echo(f"raftctl {__version__}")
+        typer.echo(about.VERSION_LINE)
         raise typer.Exit
 
 
@@ -159,6 +159,8 @@ app.command("explain")(explain)
 app.command("doctor")(doctor)
 app.command("playbooks")(playbooks)
 app.command("inventory")(inventory)
+app.command("help")(about.help_)
+app.command("version")(about.version)
 _GROUPS = {
     "access": access,
     "backup": backup,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pty
 import re
@@ -19,6 +20,7 @@ from typer.testing import CliRunner
 
 import raftctl as package
 from raftctl.cli.main import _app_for, app
+from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.inventory.load import parse_inventory
 
 READING = {
@@ -44,6 +46,8 @@ READING = {
     "generate alerts",
     "generate grafana",
     "inventory",
+    "help",
+    "version",
 }
 HARMLESS = {"pause", "resume"}  # they do not ask
 HEAVY = ["aiohttp", "asyncio", "cryptography", "docker", "paramiko", "prometheus_client"]
@@ -124,15 +128,38 @@ def test_the_shell_completes_names(orders, words, expected):
     assert set(done.stdout.split()) == expected
 
 
-def test_version(raftctl):
-    done = raftctl("--version")
+@pytest.mark.parametrize("word", ["--version", "version"])
+def test_version(raftctl, word):
+    done = raftctl(word, inventory=False)
     assert (done.returncode, done.stdout) == (0, f"raftctl {package.__version__}\n")
+
+
+def test_help_and_version_need_no_valid_credential(raftctl, monkeypatch):
+    monkeypatch.setenv(CREDENTIALS_VARIABLE, "/nowhere")
+    assert json.loads(raftctl("version", "-o", "json", inventory=False).stdout) == {"version": package.__version__}
+    for words in (["help"], ["help", "check"], ["member", "help"]):
+        done = raftctl(*words, inventory=False)
+        assert (done.returncode, done.stdout.startswith("Usage: raftctl"), done.stderr) == (0, True, "")
+
+
+@pytest.mark.parametrize("path", [(), ("check",), ("help",), ("member",), ("member", "add")], ids=" ".join)
+def test_the_command_help_shows_the_same_page_as_the_option(path):
+    def page(*words: str) -> tuple[int, str]:
+        done = CliRunner().invoke(app, words, prog_name="raftctl")
+        return done.exit_code, done.stdout
+
+    assert page("help", *path) == page(*path, "--help")
+    if len(path) == 2:
+        assert page(path[0], "help", path[1]) == page(*path, "--help")
 
 
 @pytest.mark.parametrize(
     "arguments",
     [
         ["stauts"],
+        ["help", "stauts"],
+        ["help", "status", "more"],
+        ["member", "help", "ad"],
         ["status", "--no-such-option"],
         ["status", "-o", "xml"],
         ["status", "--timeout", "soon"],
