@@ -344,7 +344,11 @@ def _of_mysqld(sample: Sample) -> Iterator[Metric]:
     lag = math.nan if sample.lag_seconds is None else sample.lag_seconds
     yield _gauge("raftctl_writable", "1 if this mysqld is the writable primary", sample.writable)
     yield _gauge("raftctl_semi_sync_enabled", "1 if semi-sync is on in this mysqld", sample.semi_sync)
-    yield _gauge("raftctl_replication_lag_seconds", "Lag of the applier; 0 on the primary, NaN if unknown", lag)
+    yield _gauge(
+        "raftctl_replication_lag_seconds",
+        "Age of the oldest acknowledged write that is not applied here; 0 on the primary, NaN if unknown",
+        lag,
+    )
     if state := sample.mysqld_state:
         yield _gauge(
             "raftctl_mysqld_state", "Always 1; the label shows this mysqld's state in `status`", 1, state=state
