@@ -104,7 +104,7 @@ def alert_of(code: IssueCode) -> Rule:
         expression += f" unless on (cluster) {_issue(entry.alert_unless)}"
     if entry.alert_also:
         expression += f' or on (cluster) label_replace({entry.alert_also}, "code", "{code}", "", "")'
-    advice = entry.advice.format(member=_MEMBER, detail=_MEMBER)
+    advice = entry.advice.format(member=_MEMBER, detail='{{ or $labels.member "NAME" }}')
     return _alert(
         code.title().replace("-", ""),
         expression,

@@ -11,7 +11,7 @@ from raftctl.cluster.facts import STALLED_SECONDS, MySQLFacts, MySQLState
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import version_of
 from raftctl.status.catalogue import Case, sql_on, without_commands
 from raftctl.status.evidence import Evidence
@@ -61,7 +61,7 @@ def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error
     code, text = IssueCode.REPLICA_NOT_REPLICATING, f"replication does not work: {error}"
     donor = evidence.observation(evidence.state.primary) if evidence.state else None
     if donor is None:
-        return Issue(code, name, text, Case.NO_DONOR)
+        return Issue(code, name, text, Case.NO_DONOR if _has_lost_its_primary(evidence) else None)
     if version_of(donor)[:2] == version_of(seen)[:2]:
         errors = {*(seen.group.applier_errors if seen.group else ()), seen.channel and seen.channel.applier_error_code}
         return Issue(code, name, text, Case.APPLIER_FAILS if errors.isdisjoint(DIVERGED) else Case.ROWS_DIFFER)
@@ -74,6 +74,13 @@ def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error
     start = "" if seen.channel is None else "; START REPLICA SQL_THREAD"
     text = f"MySQL {seen.version} fails on the statement {statement[1]} ({gtid}); {error}"
     return Issue(code, name, text, Case.STATEMENT_FAILS, sql_on(alike, skip + start))
+
+
+def _has_lost_its_primary(evidence: Evidence) -> bool:
+    """For a primary that is not observed. It is not lost if only this machine cannot reach it, or in a switchover."""
+    if (state := evidence.state) is None or not state.primary:
+        return state is not None and state.phase is Phase.FAILOVER
+    return state.primary in evidence.facts or state.primary not in evidence.heard
 
 
 def lag_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:

@@ -21,6 +21,7 @@ AWAY: Final = "start its host and its controller. If it is lost for good, run `r
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
 FAILING: Final = f"raftctl keeps trying. If the error stays, remove the cause; {LOGS}"
 IN_THE_CAUSE: Final = "do what the cause says"
+RESTS: Final = "raftctl admits it after a pause. To admit it now, run `raftctl member rejoin {member}`"
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
 
 # What to expect of work that grows with the data.
@@ -110,6 +111,9 @@ def _other_cause(issue: Issue, status: ClusterStatus) -> str | None:
         return HELD if any(other.code is IssueCode.HELD_BACK for other in status.issues) else None
     if row is None or row.mysql is None or waits_for is WaitsFor.RAFT_LOG:
         return None
+    held = (commands_in(one.text) for one in status.issues if one.code is IssueCode.HELD_BACK)
+    if any(f"member rejoin {row.name}" in commands for commands in held):
+        return RESTS
     if hindrances := [one.code for one in status.issues if one.member == row.name and one.code.entry.blocks_return]:
         return f"it cannot return before you have solved: {', '.join(hindrances)}"
     if row.mysql.state == MySQLState.DOWN:

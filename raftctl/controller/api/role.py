@@ -54,8 +54,8 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
 def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
     if mysql is None or mysql.state is not MySQLState.REPLICA or mysql.observation is None or mysql.incomplete:
         return False
-    lag = mysql.lag_seconds
-    return lag is not None and lag <= lag_max
+    lag, applies = mysql.lag_seconds, mysql.observation.apply_lag_seconds is not None
+    return applies and lag is not None and lag <= lag_max
 
 
 def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open: bool, confirmed: bool) -> RoleAnswer:

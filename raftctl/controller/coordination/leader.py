@@ -98,7 +98,7 @@ class Leader:
         self._wake = log.watch()
         self.refusals: tuple[Refusal, ...] = ()
         self._tolerance: tuple[ClusterState, float, FaultTolerance | None] | None = None
-        self._refused: dict[str, str] = {}
+        self._refused: tuple[ClusterState, float, dict[str, str]] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
         self._why_away = ""
         self._readmissions = ReadmissionBackoff()
@@ -217,17 +217,25 @@ class Leader:
         state = self._log.state
         if self._tolerance is None or self._tolerance[0] is not state or self._clock() >= self._tolerance[1]:
             try:
-                found = predict_tolerance(state, view := self.view())
-                self._refused = refused_commands(state, view)
+                found = predict_tolerance(state, self.view())
             except Exception:  # the rest of /v1/member and /metrics must still be served
                 logger.exception("cannot work out how many failures the cluster can take")
-                found, self._refused = None, {}
+                found = None
             self._tolerance = state, self._clock() + (TOLERANCE_SECONDS if found else TOLERANCE_RETRY_SECONDS), found
         return self._tolerance[2]
 
     def refused_commands(self) -> dict[str, str]:
-        """Return the commands that `status` must not advise now. They are worked out with the fault tolerance."""
-        return self._refused if self.fault_tolerance() else {}
+        """Return the commands that `status` must not advise now. Only the leader can tell."""
+        if not self.is_current:
+            return {}
+        state = self._log.state
+        if self._refused is None or self._refused[0] is not state or self._clock() >= self._refused[1]:
+            try:
+                self._refused = state, self._clock() + TOLERANCE_SECONDS, refused_commands(state, self.view())
+            except Exception:  # the rest of /v1/member must still be served
+                logger.exception("cannot work out which commands would be refused")
+                self._refused = state, self._clock() + TOLERANCE_RETRY_SECONDS, {}
+        return self._refused[2]
 
     async def run(self) -> None:
         while True:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable
 from typing import Final
@@ -11,6 +12,7 @@ from raftctl.cluster.events import Event
 from raftctl.controller.coordination.history import History
 from raftctl.controller.fencing import FencingEscalation, belongs_in_history
 from raftctl.errors import HostError
+from raftctl.hosts.held_process import StillExiting
 
 logger = logging.getLogger(__name__)
 
@@ -44,8 +46,10 @@ class Fencer:
 
     async def kill(self, why: str) -> None:
         """Kill mysqld without trying anything gentler. This also works while an action hangs."""
+        escalation = self._escalation
         try:
-            await asyncio.get_running_loop().run_in_executor(self._escalation.executor, self._escalation.killer.kill)
+            with contextlib.suppress(StillExiting):  # it is dead, and Linux frees its memory
+                await asyncio.get_running_loop().run_in_executor(escalation.executor, escalation.killer.kill)
         except HostError as error:
             logger.warning("cannot kill mysqld: %s", error)
             self._history.add(Event.FENCING_FAILED, f"{why}; mysqld has not ended: {error}")

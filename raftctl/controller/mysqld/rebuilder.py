@@ -69,10 +69,10 @@ STALL_SECONDS: Final = 60.0  # limit for no progress in a stage that needs the d
 STALL_SECONDS_LOCAL: Final = 3600.0  # limit in other stages: deleting old data and syncing new data can take long
 BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this server
 REFUSALS_MAX: Final = 4  # so many attempts that erase nothing end a requested rebuild
+BRIEF_SECONDS: Final = 15.0  # a refused attempt ends within this time, and a queued one is repeated
 NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
 RESET_SECONDS: Final = 30.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
-_SYNC: Final = "FILE SYNC"
 _WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
 
 
@@ -100,6 +100,7 @@ class CloneWatch:
         self.pauses = RebuildPauses()
         self.replica_epoch = 0  # see `CloneMark`
         self.failures, self.error = 0, ""  # of the copies that had begun. The error is kept until one is complete
+        self._queued_until = float("-inf")
         self._adopted = False  # an earlier process of the controller began the running CLONE
         self._sent = False  # before that, the transactions that only this member has are being saved
         self._progress: CloneProgress | None = None
@@ -169,16 +170,22 @@ class CloneWatch:
         else:
             self.pauses.refused(now, is_queued=is_queued, writes_wait=writes_wait)
 
-    def lost(self, error: str) -> None:
-        """Record that the copy must start over, if it had begun."""
-        if self._sent:
+    def lost(self, error: str, now: float, *, is_queued: bool = False) -> None:
+        """Record that the copy must start over, if it had begun. One that `is_queued` only waits for its turn."""
+        if is_queued:
+            self._queued_until = now + BRIEF_SECONDS
+        elif self._sent:
             self.failures, self.error = self.failures + 1, error
 
-    def job(self) -> Job:
-        """Syncing the copied files shows no progress, and `is_futile` limits it."""
+    def job(self, now: float) -> Job:
+        """Some work shows no progress: saving transactions, dropping and syncing files, and another member's copy.
+
+        Each has a limit of its own, such as that of `is_futile`."""
         progress = self._progress if self.running else None
         done = progress.bytes_done + progress.dropped_tables if progress else 0
-        return Job(done, self.running and self._stage == _SYNC, self.failures, self.error)
+        is_saving = self.running and not self._sent and now - self.began > BRIEF_SECONDS
+        is_local = self.running and self._stage not in _WITH_DONOR
+        return Job(done, is_saving or is_local or now < self._queued_until, self.failures, self.error)
 
     def sending(self, before: str) -> None:
         """Mark the data as incomplete. Call this just before sending CLONE. Raises OSError.
@@ -317,7 +324,7 @@ class Rebuilder:
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
             writes_wait = self.context.log.state.is_short_of_replicas()
-            self.clone_watch.lost(failure)
+            self.clone_watch.lost(failure, self.context.clock(), is_queued=is_donor_busy(error))
             self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error), writes_wait=writes_wait)
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
@@ -484,7 +491,7 @@ class Rebuilder:
             self._aborted = f"aborted: {why}"
             await self.end_mysqld()
             if self._task is None or self._task.done():  # an earlier process of the controller began it
-                clone_watch.lost(failure := f"CLONE from {clone_watch.donor}: {self._aborted}")
+                clone_watch.lost(failure := f"CLONE from {clone_watch.donor}: {self._aborted}", now)
                 self.ended(failure)
         elif not clone_watch.may_be_blocked(now):
             self._blocked = None
@@ -526,6 +533,10 @@ class Rebuilder:
             await asyncio.get_running_loop().run_in_executor(self.killing, self.kill)
         except HostError as error:
             logger.warning("cannot kill mysqld: %s", error)
+
+    def job(self) -> Job:
+        job = self.clone_watch.job(self.context.clock())
+        return job._replace(is_opaque=False) if self._blocked else job
 
     def note(self, progress: CloneProgress | None) -> str:
         """Describe the progress of the CLONE in one line. Return "" if nothing is being copied."""

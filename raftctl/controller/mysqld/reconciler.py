@@ -403,7 +403,7 @@ class MysqldReconciler:
             unanswered_seconds=waited.stalled_seconds if waited else self.observer.unanswered_seconds,
             saved=newest(self._context.directory / pre_start_protocol.SAVED),
             note=self.pre_start_note or self._rebuilder.note(clone),
-            job=self.start_job.plus(self._clone_watch.job()).plus(Job(self.keeper.copied_bytes)),
+            job=self.start_job.plus(self._rebuilder.job()).plus(Job(self.keeper.copied_bytes)),
         )
 
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:

@@ -39,11 +39,13 @@ from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, clo
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.sources import Following
 from raftctl.planner.local.stalls import (
+    APPLIER_SECONDS,
     HANGING_SECONDS,
     ApplierRetryBackoff,
     AwaitedMembers,
     JoinBackoff,
     StalledCommits,
+    Stopwatch,
     closed_primary,
     stalled_applier,
 )
@@ -175,6 +177,7 @@ class Memory:
         self.write_ages = WriteAges()
         self.waiting = WaitMeter(me)
         self._awaited = AwaitedMembers()
+        self._same_transaction = Stopwatch()
         self._executed = GTIDSet()
         self._visited: set[object] = set()  # where it has been since its last transaction
         self._twin = ""
@@ -310,9 +313,11 @@ class Memory:
     ) -> None:
         is_hindered = known.stall or known.blockers or self._me in known.failed_paths
         is_applying = seen is not None and seen.is_read_only and bool(seen.gtid_owned) and not is_hindered
+        has_committed = seen is not None and seen.gtid_executed != self._executed
+        is_long = self._same_transaction.note(is_applying, now, anew=has_committed) >= APPLIER_SECONDS
         self._note_movement(seen, known, now, is_applying=is_applying)
         missing = seen.backlog | self.write_ages.missing(seen.gtid_executed) if seen else GTIDSet()
-        self.waiting.note(state, self.report, known.job, now, missing=missing.count(), is_applying=is_applying)
+        self.waiting.note(state, self.report, known.job, now, missing=missing.count(), is_in_long_transaction=is_long)
 
     def _note_movement(
         self, seen: MySQLObservation | None, known: Circumstances, now: float, *, is_applying: bool

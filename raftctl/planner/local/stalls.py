@@ -99,10 +99,11 @@ class AwaitedMembers:
     def note(self, seen: MySQLObservation | None, others: Iterable[MySQLObservation | None], now: float) -> float:
         """Return how long the oldest of them has waited."""
         pending = GTIDSet()
-        if seen is not None and seen.group is not None and seen.group.has_majority and seen.writable:
-            views = (other.group for other in others if other and other.group)
-            delivered = GTIDSet.union_of(view.gtid_received for view in views if view.view_id == seen.group.view_id)
-            pending = delivered - seen.holds
+        group = seen.group if seen is not None and seen.writable else None
+        # Among several primaries, it also lacks the others' transactions that it has yet to certify.
+        if seen and group and group.has_majority and not (group.has_several_primaries and group.certifier_queue):
+            held, views = seen.holds, (other.group for other in others if other and other.group)
+            pending = GTIDSet.union_of(view.gtid_received - held for view in views if view.view_id == group.view_id)
         still_pending = self._pending & pending
         self._pending = still_pending or pending
         return round(self._waiting.note(bool(pending), now, anew=not still_pending))

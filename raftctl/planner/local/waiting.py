@@ -37,7 +37,18 @@ def fills_its_role(state: ClusterState, me: str, mysql: MySQLFacts) -> bool:
     works = mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA) and not (mysql.error or mysql.damage)
     is_changing = me in (state.leaving, *state.rebuilds, *state.joining, *state.retiring)
     is_left_out = me in state.data_members and me not in state.sync_set
-    return works and state.phase is Phase.STEADY and not (is_changing or is_left_out)
+    return works and state.phase is Phase.STEADY and _is_set_up(state, me, mysql) and not (is_changing or is_left_out)
+
+
+def _is_set_up(state: ClusterState, me: str, mysql: MySQLFacts) -> bool:
+    """Whether semi-sync and read_only are as its role needs them. A group sees to that itself."""
+    seen = mysql.observation
+    if seen is None or (seen.group is not None and seen.group.members):
+        return True
+    if me == state.primary:
+        return bool(seen.semi_sync.waits_for) or not state.source_acks
+    must_acknowledge = me in state.acknowledgers and state.required_acks > 0
+    return not seen.writable and (seen.semi_sync.replica_status or not must_acknowledge)
 
 
 @dataclasses.dataclass
@@ -62,7 +73,14 @@ class WaitMeter:
         self._group_failed_at = ""
 
     def note(
-        self, state: ClusterState, report: MemberReport, job: Job, now: float, *, missing: int, is_applying: bool
+        self,
+        state: ClusterState,
+        report: MemberReport,
+        job: Job,
+        now: float,
+        *,
+        missing: int,
+        is_in_long_transaction: bool,
     ) -> None:
         """`missing`: how many transactions it has yet to apply, received or not."""
         mysql, before, self._job = report.mysql, self._job, job
@@ -73,7 +91,7 @@ class WaitMeter:
         stage = self._stage(state, mysql)
         is_new_stage = now - wait.stages.get(stage, -math.inf) > CIRCLE_SECONDS
         wait.stages[stage] = now
-        is_at_work = is_applying or job.is_opaque or job.done not in (0, before.done)
+        is_at_work = is_in_long_transaction or job.is_opaque or job.done not in (0, before.done)
         if _has_gained(wait, mysql, missing, now) or is_new_stage or is_at_work:
             wait.advanced, wait.error = now, ""
         wait.error = mysql.error or wait.error

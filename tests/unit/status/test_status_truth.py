@@ -85,6 +85,16 @@ def test_without_the_primary_nobody_is_told_to_fail_over_or_to_erase_a_broken_re
     assert not any(re.match("failover|member rebuild", command) for command in advised)
 
 
+def test_a_primary_that_only_this_machine_cannot_reach_is_not_lost():
+    status = status_of(stopped(f.healthy(), "db3", applier_error="x") | {"db1": "no route"})
+    assert [issue.case for issue in status.issues if issue.code == "replica-not-replicating"] == [None]
+
+
+def test_a_dead_applier_gets_no_readers_although_its_lag_is_known():
+    mysql = f.replace(f.replica_mysqld(name="db3", applier_error="x", lag=None), behind_seconds=1.0)
+    assert (mysql.lag_seconds, is_healthy_replica(mysql, 60)) == (1.0, False)
+
+
 def half_upgraded_group():
     answers = f.healthy_group()
     alone = answers["db1"].report.observation.group.members[:1]

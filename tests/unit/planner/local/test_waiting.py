@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.facts import STARTED_OVER_SECONDS, Blocker, MemberReport, MySQLState
+from raftctl.controller.mysqld.rebuilder import CloneWatch
 from raftctl.planner.local.lag import FRESH_SECONDS
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import AwaitedMembers
@@ -45,6 +46,7 @@ LOCKED = {"blockers": (Blocker(1, "dump"),)}
     [
         pytest.param(lambda now: (replica(100 + 20 * now), {}), False, id="catches up"),
         pytest.param(lambda now: (replica(100 + 5 * now), {}), True, id="falls further behind"),
+        pytest.param(lambda now: (replica(100 + now, **OWNED), {}), True, id="although its applier never rests"),
         pytest.param(lambda now: (replica(1000 + 10 * now), {}), True, id="has caught up, and is not admitted"),
         pytest.param(lambda _: (replica(50, received=99, **OWNED), {}), False, id="one long transaction"),
         pytest.param(lambda _: (replica(50, received=99, **OWNED), LOCKED), True, id="which waits for a lock"),
@@ -72,7 +74,20 @@ def test_a_copy_that_starts_over_is_stuck_until_it_has_advanced_for_a_while(seco
 def test_a_member_that_fills_its_role_waits_for_nothing():
     memory = lived(lambda _: (replica(100), {}))
     memory.observed(f.cluster_state(), replica(100), Circumstances(confirmed=True), 41)
-    assert memory.waiting.wait(41) is None
+    assert memory.waiting.wait(41) is not None  # it does not acknowledge yet
+    acknowledging = ProbeResult(1, f.replica_mysqld(name="db3").observation)
+    memory.observed(f.cluster_state(), acknowledging, Circumstances(confirmed=True), 42)
+    assert memory.waiting.wait(42) is None
+
+
+@pytest.mark.parametrize(("is_queued", "job"), [(True, Job(0, True)), (False, Job(0, False, 1, "refused"))])
+def test_a_copy_that_waits_for_the_donors_other_copy_has_not_failed(tmp_path, is_queued, job):
+    watch = CloneWatch(tmp_path)
+    watch.begin(donor="db1", why="requested", now=0)
+    watch.sending("")
+    watch.lost("refused", 1, is_queued=is_queued)
+    watch.running = False
+    assert (watch.job(6), watch.job(60).is_opaque) == (job, False)
 
 
 @pytest.mark.parametrize(
