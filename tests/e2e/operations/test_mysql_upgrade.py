@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import json
-import os
-from pathlib import Path
 
 import pytest
 
 from raftctl.inventory.load import load_inventory
 from raftctl.sandbox.base import Target
-from raftctl.sandbox.cluster import Sandbox
 from raftctl.sandbox.dba_files import OptionFile
 from tests.support import hand_made
+from tests.support.mysql_series import NEW, OLD, install, old_series
 from tests.support.sandboxes import CALM_SETTINGS
 from tests.support.stage import WAIT_SECONDS, run_raftctl, stage_of, start_servers
 from tests.support.waiting import wait_until
 
-OLD, NEW = (Path(__file__).resolve().parents[3] / "build" / f"mysql-{series}" for series in ("8.0", "8.4"))
 NAMES = ("db1", "db2", "db3")
 OPTIONS = {
     "semi-sync": hand_made.OLD_SEMI_SYNC,
@@ -30,23 +27,6 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(not (OLD.exists() and NEW.exists()), reason="run `make server` with MYSQL=8.0 and MYSQL=8.4"),
 ]
-
-
-@pytest.fixture
-def install(tmp_path, monkeypatch):
-    """Each member starts mysqld through a link of its own, as with a tarball."""
-
-    def link(name, prefix=NEW):
-        (tmp_path / name).unlink(missing_ok=True)
-        (tmp_path / name).symlink_to(prefix)
-
-    def prepare(sandbox, member, distribution, usual=Sandbox._prepare):
-        link(member.name, OLD)
-        return (str(tmp_path / member.name / "bin/mysqld"), *usual(sandbox, member, distribution)[1:])
-
-    monkeypatch.setenv("PATH", f"{OLD}/bin:{os.environ['PATH']}")
-    monkeypatch.setattr(Sandbox, "_prepare", prepare)
-    return link
 
 
 def succeed(sandbox, *arguments):
@@ -81,9 +61,10 @@ def clear_the_way(stage, sql):
 
 
 @pytest.mark.parametrize("engine", OPTIONS)
-def test_a_rolling_upgrade_loses_nothing(engine, install):
+def test_a_rolling_upgrade_loses_nothing(engine):
     options = OptionFile(f"{OPTIONS[engine]}{REMOVED}\n")
-    with start_servers(options, settings=CALM_SETTINGS | {"engine": engine, "failover.cooldown": "0s"}) as sandbox:
+    settings = CALM_SETTINGS | {"engine": engine, "failover.cooldown": "0s"}
+    with old_series(), start_servers(options, settings=settings) as sandbox:
         sql = hand_made.sandbox_sql(sandbox)
         if engine == "semi-sync":
             port = load_inventory(sandbox.inventory).cluster().host("db1").mysql_port
@@ -93,7 +74,7 @@ def test_a_rolling_upgrade_loses_nothing(engine, install):
         stage.make_primary("db1")
         clear_the_way(stage, sql)
         with stage.writing() as writer:
-            install("db2")
+            install(sandbox, "db2")
             succeed(sandbox, "restart", "db2", "--yes")
             refused = stage.raftctl("member", "rebuild", "db2", "--yes")
             assert (refused.returncode, "cannot-clone" in refused.stderr) == (1, True), refused
@@ -103,13 +84,13 @@ def test_a_rolling_upgrade_loses_nothing(engine, install):
             sandbox.start("db1", Target.MYSQLD)
             assert last == "db3" or engine == "semi-sync"  # there, db2 wins if it has received more
             stage.make_primary("db3")
-            install("db1")
+            install(sandbox, "db1")
             succeed(sandbox, "restart", "db1", "--yes")
 
             wait_for_refusal(stage, "restart", "db3")  # it would start with 8.0 again
             if engine == "group":
                 wait_for_refusal(stage, "switchover")
-            install("db3")
+            install(sandbox, "db3")
             before, writer.longest_pause = stage.history()[-1].index, 0.0
             succeed(sandbox, "restart", "db3", "--yes")
             assert writer.wait_for(20, WAIT_SECONDS)
