@@ -16,6 +16,8 @@ import tempfile
 from pathlib import Path
 
 import raftctl
+from tests.chaos.administrator.faults import READER, faults_of
+from tests.chaos.administrator.observer import NO_FAILURE, ObservedRun, missing_servers
 from tests.chaos.administrator.routine import run_routine
 from tests.chaos.administrator.run import PROGRAM, Plan, Run, kind_named, listed_kinds, summary
 from tests.chaos.administrator.trial import FAILURES, WHOM
@@ -31,22 +33,38 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--notice", type=float, default=Plan.notice_seconds, help="seconds from action to failure")
     parser.add_argument("--only", action="append", default=[], metavar="KIND", help="one trial; also variable:A,B")
     parser.add_argument("--matching", default="", metavar="REGEX", help="draw only kinds with such a name")
-    parser.add_argument("--whom", choices=WHOM, default="", help="whom the action hits [drawn]")
-    parser.add_argument("--failure", choices=FAILURES, default="", help="how the primary fails [drawn]")
+    parser.add_argument("--whom", choices=(*WHOM, READER), default="", help="whom the action hits [drawn]")
+    parser.add_argument("--failure", choices=(*FAILURES, NO_FAILURE), default="", help="how the primary fails [drawn]")
     parser.add_argument("--no-failures", action="store_true", help="only ordinary tasks, which must do no harm")
+    parser.add_argument(
+        "--observe", action="store_true", help="cause faults, and hold `status` against a client's view"
+    )
     parser.add_argument("--list", action="store_true", help="print the kinds, except the variables")
     parser.add_argument("--directory", type=Path, help="an empty or new one for result.json and logs [a temporary one]")
     return parser
+
+
+def _listed(options: argparse.Namespace) -> list[str]:
+    return [kind.name for kind in (faults_of if options.observe else listed_kinds)(options.engine)]
+
+
+def _check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
+    for name in options.only:
+        if not (name in _listed(options) if options.observe else kind_named(name, options.engine)):
+            parser.error(f"{name} is no kind of action with the engine {options.engine}; see --list")
+    if options.observe and options.no_failures:
+        parser.error("--observe causes faults, so it does not go with --no-failures")
+    if not options.observe and (options.whom == READER or options.failure == NO_FAILURE):
+        parser.error(f"--whom {READER} and --failure {NO_FAILURE} need --observe")
 
 
 def main() -> int:
     parser = _parser()
     options = parser.parse_args()
     if options.list:
-        print("\n".join(kind.name for kind in listed_kinds(options.engine)))
+        print("\n".join(_listed(options)))
         return 0
-    if unknown := [name for name in options.only if kind_named(name, options.engine) is None]:
-        parser.error(f"{unknown[0]} is no kind of action with the engine {options.engine}; see --list")
+    _check_options(parser, options)
     if os.geteuid() != 0:
         parser.error("network namespaces need root")
     plan = Plan(
@@ -59,7 +77,10 @@ def main() -> int:
         matching=options.matching,
         whom=options.whom,
         failure=options.failure,
+        observe=options.observe,
     )
+    if plan.observe and (missing := missing_servers(plan)):
+        parser.error(missing)
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-admin-"))
     directory.mkdir(parents=True, exist_ok=True)
     if (directory / "result.json").exists():
@@ -75,7 +96,7 @@ def main() -> int:
         print(*harm, f"{len(harm)} kills, fences, failovers, copies or lasting warnings", sep="\n")
         (directory / "result.json").write_text(json.dumps({"plan": dataclasses.asdict(plan), "harm": harm}, indent=1))
         return 1 if harm else 0
-    run = Run(plan, directory, tell)
+    run = (ObservedRun if plan.observe else Run)(plan, directory, tell)
     try:
         run.run()
     finally:

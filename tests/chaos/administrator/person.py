@@ -19,6 +19,9 @@ TOTAL_SECONDS: Final = 240.0
 
 _PROBLEM: Final = re.compile(r"(?:  - )?(\S+): (.*) \(([a-z0-9-]+)\)")
 _COMMAND: Final = re.compile(r"`(raftctl [^`]+)`")
+_SQL: Final = re.compile(r"\b[Oo]n ((?:[\w-]+(?:, | and ))*[\w-]+), run this SQL as root: `(.+?)`(?=[.,;]?(?:\s|$))")
+_STATEMENT: Final = re.compile(r"(?:'[^']*'|[^;'])+")
+_LABEL: Final = re.compile(r"([a-z]+): {1,8}(?<=^.{9})(\S.*)")  # the text begins in the tenth column
 _STARTS: Final = re.compile(r"\bstart\b|host is up", re.IGNORECASE)
 _RESTARTS: Final = re.compile(r"\brestart (its )?mysqld\b", re.IGNORECASE)
 # Generous on purpose: whoever is told to look for a cause remembers what they have just done.
@@ -34,7 +37,9 @@ _DESTRUCTIVE: Final = ("rebuild", "remove", "force-members")
 
 @dataclasses.dataclass(frozen=True)
 class Step:
-    """`verb`: start, undo, restart or raftctl. `words`: the member to restart, or the arguments of raftctl."""
+    """`verb`: start, undo, restart, sql or raftctl.
+
+    `words`: the member to restart, the statements and then their members, or the arguments of raftctl."""
 
     verb: str
     words: tuple[str, ...] = ()
@@ -79,7 +84,7 @@ def heal(terminal: Terminal) -> Healing:
                     continue
                 taken.append(str(step))
                 hints += output.splitlines()[-8:]  # a command that fails says what else to do
-                if not _only_shows(step):
+                if not only_shows(step):
                     acted = terminal.now()
                     seen = {state}  # the repair may lead through earlier problems
                     break
@@ -97,6 +102,31 @@ def parse_status(text: str) -> list[Problem]:
     return problems
 
 
+def parse_screen(text: str) -> dict[str, str]:
+    """Return the paragraphs of the short `status` by their labels, such as "writes", "cause" and "next"."""
+    paragraphs: dict[str, str] = {}
+    label = ""
+    for line in map(str.rstrip, text.splitlines()):
+        if found := _LABEL.fullmatch(line):
+            label, line = found[1], found[2]
+        elif not line.startswith(" "):
+            label = ""
+        if label:
+            paragraphs[label] = f"{paragraphs.get(label, '')} {line.strip()}".strip()
+    return paragraphs
+
+
+def first_command(text: str) -> str:
+    """Return the first command in `text` that changes something and depends on no condition, or ""."""
+    certain = (sentence for sentence in _sentences(text) if not sentence.lower().startswith(("if ", "to ")))
+    steps = (step for sentence in certain for step in (*_sql(sentence), *_commands(sentence, is_lost=False)))
+    return next((str(step) for step in steps if not only_shows(step)), "")
+
+
+def statements_of(sql: str) -> list[str]:
+    return [statement.strip() for statement in _STATEMENT.findall(sql) if statement.strip()]
+
+
 def advised_steps(problems: Sequence[Problem], hints: Sequence[str] = (), *, is_lost: bool = False) -> list[Step]:
     """Return what the advice says, the mildest step first.
 
@@ -104,21 +134,31 @@ def advised_steps(problems: Sequence[Problem], hints: Sequence[str] = (), *, is_
     steps: list[Step] = []
     for problem in problems:
         text = problem.advice or problem.text
-        prose = _COMMAND.sub("", text)
+        prose = _COMMAND.sub("", _SQL.sub("", text))
         if _STARTS.search(prose):
             steps.append(Step("start"))
         if not problem.says_wait and _NAMES_A_CAUSE.search(prose):
             steps.append(Step("undo"))
         if _RESTARTS.search(prose):
             steps.append(Step("restart", (problem.member,)))
+        steps += _sql(f"{problem.text}. {problem.advice}")
         steps += _commands(f"{problem.text}. {problem.advice}", is_lost=is_lost)
     for hint in hints:
-        steps += _commands(hint, is_lost=is_lost)
+        steps += [*_sql(hint), *_commands(hint, is_lost=is_lost)]
     return sorted(dict.fromkeys(steps), key=_severity)
 
 
+def _sentences(text: str) -> list[str]:
+    return re.split(r"(?<=[^.]\.) ", text)
+
+
+def _sql(text: str) -> Iterator[Step]:
+    for members, statements in _SQL.findall(text):
+        yield Step("sql", (statements, *re.split(r", | and ", members)))
+
+
 def _commands(text: str, *, is_lost: bool) -> Iterator[Step]:
-    for sentence in re.split(r"(?<=[^.]\.) ", text):
+    for sentence in _sentences(text):
         if _IF_LOST.search(sentence) and not is_lost:
             continue
         for command in _COMMAND.findall(sentence):
@@ -135,18 +175,19 @@ def _without_inventory(words: list[str]) -> list[str]:
     return words
 
 
-def _only_shows(step: Step) -> bool:
+def only_shows(step: Step) -> bool:
     return step.verb == "raftctl" and step.words[0] in _ONLY_SHOWS
 
 
 def _severity(step: Step) -> int:
     if any(word in _DESTRUCTIVE for word in step.words):
         return 4 + next(rank for rank, word in enumerate(_DESTRUCTIVE) if word in step.words)
-    return {"start": 0, "undo": 1, "restart": 2, "raftctl": 3}[step.verb]
+    # SQL comes first: it is the way in which the advice wants the cause removed.
+    return {"sql": -1, "start": 0, "undo": 1, "restart": 2, "raftctl": 3}[step.verb]
 
 
 def arguments_for(step: Step, cluster: str) -> tuple[str, ...]:
     """Return the command line that needs no terminal to confirm."""
-    if _only_shows(step) or {"--yes", "--confirm"} & set(step.words):
+    if only_shows(step) or {"--yes", "--confirm"} & set(step.words):
         return step.words
     return (*step.words, "--confirm", cluster) if step.words[0] == "force-members" else (*step.words, "--yes")

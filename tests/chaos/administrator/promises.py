@@ -13,6 +13,18 @@ class Promise(enum.StrEnum):
     CHECK_WARNS = "check-warns"  # `check` was not OK before an outage that needs a person
     WAITING_HELPS = "waiting-helps"  # if the advice is to wait, something changes
     ADVICE_WORKS = "advice-works"  # the advice, when followed, heals the cluster
+    OK_IS_TRUE = "ok-is-true"  # while all is OK, a write works, and no member serves stale reads
+    WRITES_ARE_TRUE = "writes-are-true"  # while `status` says that a member accepts writes, a write works
+    LAG_IS_TRUE = "lag-is-true"  # every figure of lag agrees with what a reader finds
+    HARM_WARNS = "harm-warns"  # harm that does not get better becomes a warning
+    WARNING_IS_SENT = "warning-is-sent"  # a warning that lasts reaches the receivers of notifications
+    PROGRESS_IS_SEEN = "progress-is-seen"  # a copy that advances is not said to stand still
+    ONE_NEXT_STEP = "one-next-step"  # a cause and its next step name the same command
+    COMMAND_IS_ACCEPTED = "command-is-accepted"  # an advised command succeeds as it was printed
+
+
+def means_waiting(advice: str) -> bool:
+    return advice.lower().startswith(("wait", "it returns", "let ", "look again"))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -44,7 +56,7 @@ class Problem:
 
     @property
     def says_wait(self) -> bool:
-        return self.advice.lower().startswith(("wait", "it returns"))
+        return means_waiting(self.advice)
 
     @property
     def refers_to_others(self) -> bool:
@@ -63,6 +75,18 @@ class Healing:
     steps: tuple[str, ...] = ()
     problems: tuple[Problem, ...] = ()
     unchanged_seconds: float = 0.0
+
+
+@dataclasses.dataclass(frozen=True)
+class Attempt:
+    """An advised command or SQL that the person has run.
+
+    `cause_stayed`: the advice was to remove the cause first, and the person could not."""
+
+    command: str
+    succeeded: bool
+    output: str
+    cause_stayed: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -94,7 +118,7 @@ class Evidence:
 
 
 def violations(evidence: Evidence) -> list[Violation]:
-    return [*check_rows(evidence.rows), *_check_warning(evidence), *_check_advice(evidence.healing)]
+    return [*check_rows(evidence.rows), *_check_warning(evidence), *check_advice(evidence.healing)]
 
 
 def check_rows(rows: Rows) -> list[Violation]:
@@ -116,13 +140,22 @@ def _check_warning(evidence: Evidence) -> list[Violation]:
     return []
 
 
-def _check_advice(healing: Healing) -> list[Violation]:
+def check_advice(healing: Healing) -> list[Violation]:
     if healing.healed:
         return []
-    shown = " | ".join(map(str, healing.problems)) or "`status` shows no problem, but `check` is not OK"
+    shown = " | ".join(map(str, healing.problems)) or "`status` shows no problem, but the cluster is not well"
     if only_waiting(healing.problems):
         return [Violation(Promise.WAITING_HELPS, f"nothing changed for {healing.unchanged_seconds:.0f} s: {shown}")]
     return [Violation(Promise.ADVICE_WORKS, f"not healed by [{'; '.join(healing.steps)}]: {shown}")]
+
+
+def check_attempts(attempts: Sequence[Attempt]) -> list[Violation]:
+    """While the cause stays, a command may fail, but it must then name the next one."""
+    return [
+        Violation(Promise.COMMAND_IS_ACCEPTED, f"`{attempt.command}` failed: {attempt.output}")
+        for attempt in attempts
+        if not attempt.succeeded and not (attempt.cause_stayed and "raftctl " in attempt.output)
+    ]
 
 
 def only_waiting(problems: Sequence[Problem]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import itertools
 import json
@@ -34,12 +35,22 @@ class Ledger:
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
         self.replicated: list[str] = []
+        self.acknowledged_at: dict[str, float] = {}  # for each row of `replicated`
         self.local: list[str] = []  # written past replication: with sql_log_bin = 0, or on a replica
         self.destroyed: set[str] = set()
         self.all_destroyed = False  # also the rows to come: the servers write them to files that are gone
 
     def new_marker(self) -> str:
         return f"mArK{next(self._numbers):08d}"
+
+    def acknowledge(self, marker: str, at: float) -> None:
+        self.acknowledged_at[marker] = at
+        self.replicated.append(marker)
+
+    def staleness(self, newest: str, now: float) -> float:
+        """Return the age of the oldest acknowledged row that a member lacks, if `newest` is the last that it has."""
+        lacking = self.replicated[bisect.bisect_right(self.replicated, newest) :]
+        return max(now - self.acknowledged_at[lacking[0]], 0.0) if lacking else 0.0
 
 
 class MarkingWriter:
@@ -49,6 +60,7 @@ class MarkingWriter:
         self._stage, self._ledger = stage, ledger
         self.last_began = 0.0  # when the newest acknowledged write began
         self.last_error = ""
+        self.is_idle = False  # while it is set, the application writes nothing
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="writer", daemon=True)
 
@@ -78,9 +90,11 @@ class MarkingWriter:
         endpoint = self._stage.endpoint(primary)
         with connect(endpoint, connect_timeout=PATIENCE_SECONDS, timeout=PATIENCE_SECONDS) as conn:
             while not self._stop.wait(PAUSE_SECONDS):
+                if self.is_idle:
+                    continue
                 marker, began = self._ledger.new_marker(), time.monotonic()
                 insert(conn, self._stage.database, marker)
-                self._ledger.replicated.append(marker)
+                self._ledger.acknowledge(marker, time.monotonic())
                 self.last_began = began
 
 
@@ -88,9 +102,9 @@ def insert(conn: Connection, database: str, marker: str) -> None:
     conn.execute(f"INSERT INTO `{database}`.{TABLE} VALUES ('{marker}')")
 
 
-def run_check(stage: Stage) -> Check:
+def run_check(stage: Stage, *topic: str) -> Check:
     try:
-        done = stage.raftctl("check", timeout=COMMAND_SECONDS)
+        done = stage.raftctl("check", *topic, timeout=COMMAND_SECONDS)
     except subprocess.TimeoutExpired:
         return Check(3, "`check` does not answer")
     return Check(done.returncode, done.stdout.partition("|")[0].strip())

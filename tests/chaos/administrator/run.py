@@ -47,9 +47,11 @@ class Plan:
     matching: str = ""
     whom: str = ""
     failure: str = ""
+    observe: bool = False
 
     def replay(self, outcome: Outcome) -> str:
-        words = ["--engine", self.engine, "--only", outcome.kind, "--seed", str(outcome.seed)]
+        words = ["--observe"] if self.observe else []
+        words += ["--engine", self.engine, "--only", outcome.kind, "--seed", str(outcome.seed)]
         words += ["--whom", outcome.whom, "--failure", outcome.failure]
         words += [word for setting in self.settings for word in ("--set", setting)]
         if self.notice_seconds != Plan.notice_seconds:
@@ -118,7 +120,7 @@ class Run:
 
     @contextlib.contextmanager
     def _bench(self) -> Iterator[Bench]:
-        with start_stage(settings=(f"engine={self._plan.engine}", *SETTINGS, *self._plan.settings)) as stage:
+        with self._cluster((f"engine={self._plan.engine}", *SETTINGS, *self._plan.settings)) as stage:
             with connect_soon(stage) as conn:
                 for statement in (CREATE_TABLE, *SPARE_TABLES):
                     conn.execute(statement)
@@ -126,6 +128,12 @@ class Run:
             with MarkingWriter(stage, ledger) as writer:
                 wait_until(lambda: len(ledger.replicated) >= 10, what="the first rows", timeout=WAIT_SECONDS)
                 yield Bench(stage, ledger, writer)
+
+    def _cluster(self, settings: tuple[str, ...]) -> contextlib.AbstractContextManager[Stage]:
+        return start_stage(settings=settings)
+
+    def _trial(self, bench: Bench, kind: Kind, seed: int) -> Trial:
+        return Trial(bench, kind, seed, whom=self._plan.whom, failure=self._plan.failure)
 
     def _draw(self, stage: Stage) -> Iterator[tuple[Kind, int]]:
         plan = self._plan
@@ -139,7 +147,7 @@ class Run:
     def _try(self, bench: Bench, kind: Kind, seed: int, earlier: tuple[str, ...]) -> bool:
         """Run one trial. Returns whether the cluster is fit for another."""
         began = time.monotonic()
-        trial = Trial(bench, kind, seed, whom=self._plan.whom, failure=self._plan.failure)
+        trial = self._trial(bench, kind, seed)
         outcome = trial.outcome
         outcome.after, outcome.replay = earlier, self._plan.replay(outcome)
         with contextlib.closing(trial):

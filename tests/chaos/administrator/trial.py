@@ -7,15 +7,24 @@ import dataclasses
 import random
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftctl.errors import HostError, RaftctlError
+from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.hosts.services import Unit
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.layout import CLUSTER
-from tests.chaos.administrator.person import Step, arguments_for, heal, parse_status
-from tests.chaos.administrator.promises import Check, Evidence, Healing, Rows, Violation, check_rows, violations
+from tests.chaos.administrator.person import Step, arguments_for, heal, only_shows, parse_status, statements_of
+from tests.chaos.administrator.promises import (
+    Attempt,
+    Check,
+    Evidence,
+    Healing,
+    Rows,
+    Violation,
+    check_rows,
+    violations,
+)
 from tests.chaos.administrator.rows import COMMAND_SECONDS, Ledger, MarkingWriter, census, note_destruction, run_check
 from tests.chaos.administrator.scene import Kind, Refused, Scene
 from tests.chaos.outcome import data_members, wait
@@ -75,7 +84,8 @@ class Trial:
     def say(self, text: str) -> None:
         self.outcome.story.append(f"{time.strftime('%H:%M:%S')} +{time.monotonic() - self._began:5.1f} {text}")
 
-    def run(self, notice_seconds: float) -> None:
+    def _act(self) -> Scene | None:
+        """Do the action on a healthy cluster. Returns None if it has changed nothing."""
         primary = self._stage.healthy_primary()
         self._bench.ledger.local.clear()  # raftctl keeps such rows for a while, not through any number of trials
         scene = Scene(self._stage, self._bench.ledger, self.outcome.seed, primary, self._targets(primary), self.say)
@@ -85,10 +95,15 @@ class Trial:
             self._kind.act(scene)
         except Refused as refusal:
             self.outcome.refused = str(refusal)
-            return
+            return None
         self.outcome.without_effect = scene.without_effect
+        return scene
+
+    def run(self, notice_seconds: float) -> None:
+        if (scene := self._act()) is None:
+            return
         before = self._notice(notice_seconds)
-        victim = self._stage.status().primary or primary
+        victim = self._stage.status().primary or scene.primary
         resumed = self._fail(victim, RESUME_SECONDS if before.is_ok else WARNED_RESUME_SECONDS)
         self._bring_back(scene, victim)
         healing, ok_without_writes = self._heal(scene)
@@ -100,11 +115,14 @@ class Trial:
         """Undo the action. Returns whether the cluster is fit for another trial."""
         outcome = self.outcome
         is_spoilt = (self._kind.lasting and not outcome.refused) or self._bench.ledger.all_destroyed
-        if self._scene is None or is_spoilt or outcome.violations or outcome.error:
+        if self._scene is None or is_spoilt or self._has_left_harm() or outcome.error:
             return False
         self._scene.undo()
         is_well = not self._scene.can_undo and _comes_true(lambda: run_check(self._stage).is_ok, WRITE_SECONDS)
         return is_well and self._writes_within(WRITE_SECONDS)
+
+    def _has_left_harm(self) -> bool:
+        return bool(self.outcome.violations)
 
     def close(self) -> None:
         """Close the sessions that the action has left open."""
@@ -129,7 +147,9 @@ class Trial:
 
     def _is_passing(self) -> bool:
         """Whether `status` says to wait, as it does while a mysqld that the action restarted joins again."""
-        return any(problem.says_wait for problem in parse_status(_Terminal.output_of(self._stage, "status", "--all")))
+        return any(
+            problem.says_wait for problem in parse_status(ClusterTerminal.output_of(self._stage, "status", "--all"))
+        )
 
     def _fail(self, victim: str, seconds: float) -> bool:
         """Let the primary fail. Returns whether writes resume by themselves."""
@@ -145,7 +165,7 @@ class Trial:
         resumed = self._writes_within(seconds)
         self.say("writes resume" if resumed else f"no write for {seconds:g} s: {self._bench.writer.last_error}")
         if not resumed:
-            self.say(f"status:\n{_Terminal.output_of(self._stage, 'status')}")
+            self.say(f"status:\n{ClusterTerminal.output_of(self._stage, 'status')}")
         return resumed
 
     def _bring_back(self, scene: Scene, victim: str) -> None:
@@ -159,7 +179,7 @@ class Trial:
         """Returns the healing, and the line of a `check` that is OK although writes do not work."""
         steps: tuple[str, ...] = ()
         for _ in range(2):  # `check` may be OK for a moment, before raftctl notices the next problem
-            healing = heal(_Terminal(scene))
+            healing = heal(ClusterTerminal(scene))
             healing = dataclasses.replace(healing, steps=(steps := steps + healing.steps))
             self.say("check is OK" if healing.healed else "the person gives up")
             if not healing.healed or self._bench.ledger.all_destroyed:  # with the application's account and table
@@ -187,22 +207,30 @@ def _comes_true(condition: Callable[[], bool], seconds: float) -> bool:
     return not wait(lambda: "" if condition() else "not yet", seconds)
 
 
-class _Terminal:
-    """The person's terminal, at a real cluster."""
+def _run(stage: Stage, arguments: Sequence[str], timeout: float) -> tuple[bool, str]:
+    """Return whether the command has succeeded, and what it has printed."""
+    try:
+        done = stage.raftctl(*arguments, timeout=timeout)
+    except subprocess.TimeoutExpired:
+        return False, f"no end after {timeout:g} s"
+    return done.returncode == 0, (done.stdout + done.stderr).rstrip()
+
+
+class ClusterTerminal:
+    """The person's terminal, at a real cluster. `attempts` has each command and each SQL that they have run."""
 
     now, sleep = staticmethod(time.monotonic), staticmethod(time.sleep)
+    command_seconds = ADVISED_COMMAND_SECONDS
 
     def __init__(self, scene: Scene) -> None:
         self._scene, self._stage = scene, scene.stage
         self._codes = ""
+        self._cause_stays = False
+        self.attempts: list[Attempt] = []
 
     @staticmethod
     def output_of(stage: Stage, *arguments: str, timeout: float = COMMAND_SECONDS) -> str:
-        try:
-            done = stage.raftctl(*arguments, timeout=timeout)
-        except subprocess.TimeoutExpired:
-            return f"no end after {timeout:g} s"
-        return (done.stdout + done.stderr).rstrip()
+        return _run(stage, arguments, timeout)[1]
 
     def is_ok(self) -> bool:
         return run_check(self._stage).is_ok
@@ -223,11 +251,15 @@ class _Terminal:
 
     def do(self, step: Step) -> str | None:
         scene = self._scene
+        if step.verb == "undo":
+            self._cause_stays = not scene.can_undo
         if (step.verb == "undo" and not scene.can_undo) or (step.verb == "restart" and step.words[0] == CLUSTER):
             return None
         scene.say(f"the person: {step}")
         if step.verb == "raftctl":
             return self._command(step)
+        if step.verb == "sql":
+            return "\n".join(self._run_sql(member, step.words[0]) for member in step.words[1:])
         if step.verb == "undo":
             scene.undo()
         elif step.verb == "restart":
@@ -245,8 +277,22 @@ class _Terminal:
             note_destruction(self._stage, self._scene.ledger, named)
         elif step.words[0] == "force-members":
             note_destruction(self._stage, self._scene.ledger, set(self._scene.members) - set(named))
-        output = self.output_of(self._stage, *arguments_for(step, CLUSTER), timeout=ADVISED_COMMAND_SECONDS)
-        if "No such option" in output:  # it asks for no confirmation
-            output = self.output_of(self._stage, *step.words, timeout=ADVISED_COMMAND_SECONDS)
-        self._scene.say("\n".join(output.splitlines()[-8:]))
+        succeeded, output = _run(self._stage, arguments_for(step, CLUSTER), self.command_seconds)
+        if "no such option" in output.lower():  # it asks for no confirmation
+            succeeded, output = _run(self._stage, step.words, self.command_seconds)
+        self._scene.say(end := "\n".join(output.splitlines()[-8:]))
+        if not only_shows(step):  # the exit code of such a command is about the cluster
+            self.attempts.append(Attempt(str(step), succeeded, end, self._cause_stays))
         return output
+
+    def _run_sql(self, member: str, sql: str) -> str:
+        """Run the statements in one session and stop at the first error, as the `mysql` program does."""
+        error = ""
+        try:
+            with self._scene.root(member) as conn:
+                for statement in statements_of(sql):
+                    conn.execute(statement, timeout=self.command_seconds)
+        except MySQLError as failure:
+            self._scene.say(error := f"{member}: {failure}")
+        self.attempts.append(Attempt(sql, not error, error))
+        return error

@@ -34,7 +34,7 @@ class Webhook:
 
 
 @contextlib.contextmanager
-def a_webhook(tls=None):
+def a_webhook(tls=None, port=0):
     hook = Webhook()
     hook.answers.set()
 
@@ -52,7 +52,7 @@ def a_webhook(tls=None):
         def log_message(self, *_):
             pass
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         hook.url = f"{'jsons' if tls else 'json'}://127.0.0.1:{server.server_port}/{TOKEN}"
