@@ -152,13 +152,14 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
     """One member as a reader finds it, and what raftctl says of it.
 
     `staleness_seconds`: the age of the oldest acknowledged row that it lacks; None if it cannot be read.
-    `copied_bytes`: how far its running CLONE is. `lag_seconds`: the figure of `status`.
+    `copied_bytes`: how far its running CLONE is; 0 if none runs, None if it does not tell.
+    `lag_seconds`: the figure of `status`.
     `serves`: whether `GET /replica` with the limit answers 200; None for the primary, or without an answer.
     `is_informed`: its controller can have the primary's reports. Without them, raftctl promises no true lag."""
 
     member: str
     staleness_seconds: float | None
-    copied_bytes: int = 0
+    copied_bytes: int | None = 0
     lag_seconds: float | None = None
     serves: bool | None = None
     is_informed: bool = True
@@ -324,8 +325,10 @@ def _member_advances(readings: Sequence[Reading]) -> bool:
 
 def _is_being_copied(readings: Sequence[Reading]) -> bool:
     """A copy that starts over does not advance, however many bytes each attempt moves."""
-    copied = [reading.copied_bytes for reading in readings if reading.copied_bytes]
-    return len(set(copied)) > 1 and copied == sorted(copied)
+    copied = [reading.copied_bytes for reading in readings if reading.copied_bytes is not None]
+    while copied and not copied[-1]:  # it may have ended
+        copied.pop()
+    return len(set(copied) - {0}) > 1 and copied == sorted(copied)
 
 
 def _waits_in_vain(span: Sequence[Look]) -> str:

@@ -32,6 +32,7 @@ FAILING_COPY_SECONDS: Final = 20.0  # what the copy would take if nobody ended i
 COMMAND_SECONDS: Final = 300.0
 _JOB_PAUSE_SECONDS: Final = 0.1
 _BULK_BYTES: Final = 16_000
+_QUEUE_SECONDS: Final = 0.2
 _MEASURE_SECONDS: Final = 3.0
 
 # What happens on one replica alone, what the primary does then, and what puts the replica right.
@@ -278,7 +279,10 @@ def _start_job(scene: Scene, member: str, step: Callable[[Connection], None]) ->
 
 
 def _limit_links(scene: Scene, bytes_per_second: float) -> None:
-    """Limit what each other member can send to a target. Packets queue at the sender, so none is lost."""
+    """Limit what each other member can send to a target.
+
+    The queue is short. A long one would delay every packet by seconds, and that is another fault."""
+    queue_bytes = max(bytes_per_second * _QUEUE_SECONDS, 20_000)
     network = scene.stage.sandbox.layout.network()
     assert network, "limits go only into the sandbox's own namespaces"
 
@@ -293,6 +297,7 @@ def _limit_links(scene: Scene, bytes_per_second: float) -> None:
                 sender,
                 f"class add dev eth0 parent 1: classid 1:{number} htb rate {bytes_per_second:.0f}bps quantum 1500",
             )
+            tc(sender, f"qdisc add dev eth0 parent 1:{number} bfifo limit {queue_bytes:.0f}")
             match = f"match ip dst {network.address(target)}"
             tc(sender, f"filter add dev eth0 parent 1: protocol ip u32 {match} flowid 1:{number}")
     scene.say(f"the links to {', '.join(scene.targets)} carry {bytes_per_second / 1000:.0f} kB a second")

@@ -27,6 +27,7 @@ from tests.support.stage import Stage
 RECEIVER_PORT: Final = 8099  # on the loopback of each member's own namespace, where it is always free
 RECEIVER_SETTING: Final = f"notify.urls=json://127.0.0.1:{RECEIVER_PORT}/{TOKEN}"
 ANSWER_SECONDS: Final = 2.0
+PATIENT: Final = ("--timeout", "3s")  # on a busy machine, the default makes controllers seem unreachable
 _LEVELS: Final = (Severity.WARNING, Severity.CRITICAL)
 _OUT_OF_CONTACT: Final = (IssueCode.MEMBER_UNREACHABLE, IssueCode.NO_LEADER_CONTACT)
 _COPIED: Final = (
@@ -61,9 +62,11 @@ def take_look(bench: Bench, hooks: Sequence[Webhook], began: float) -> tuple[Loo
     All questions are asked at once, so that their answers are about the same moment even if a member hangs."""
     stage, members, now = bench.stage, data_members(bench.stage), time.monotonic()
     with ThreadPoolExecutor(5 + 2 * len(members)) as pool:
-        as_json = pool.submit(stage.raftctl, "status", "-o", "json", timeout=COMMAND_SECONDS)
-        short, full = (pool.submit(ClusterTerminal.output_of, stage, "status", *flags) for flags in ((), ("--all",)))
-        check, lag_check = pool.submit(run_check, stage), pool.submit(run_check, stage, "lag")
+        as_json = pool.submit(stage.raftctl, "status", "-o", "json", *PATIENT, timeout=COMMAND_SECONDS)
+        short, full = (
+            pool.submit(ClusterTerminal.output_of, stage, "status", *PATIENT, *flags) for flags in ((), ("--all",))
+        )
+        check, lag_check = pool.submit(run_check, stage, *PATIENT), pool.submit(run_check, stage, "lag", *PATIENT)
         found = {name: pool.submit(_read, bench, name) for name in members}
         serves = {name: pool.submit(_serves_reads, stage, name) for name in members}
     status, screen = json.loads(as_json.result().stdout), parse_screen(short.result())
@@ -89,7 +92,7 @@ def take_look(bench: Bench, hooks: Sequence[Webhook], began: float) -> tuple[Loo
 
 
 def _reading(
-    status: Mapping[str, Any], member: str, staleness: float | None, copied: int, serves: bool | None
+    status: Mapping[str, Any], member: str, staleness: float | None, copied: int | None, serves: bool | None
 ) -> Reading:
     mysql = next((row["mysql"] for row in status["members"] if row["name"] == member), None) or {}
     silent = {issue["member"] for issue in status["issues"] if issue["code"] in _OUT_OF_CONTACT}
@@ -103,11 +106,11 @@ def _reading(
     )
 
 
-def _read(bench: Bench, member: str) -> tuple[float | None, int]:
+def _read(bench: Bench, member: str) -> tuple[float | None, int | None]:
     """Return the member's staleness and the progress of its copy.
 
     The writer has one session, and replicas keep the order of commits, so the newest row tells what a member lacks."""
-    staleness, copied = None, 0
+    staleness, copied = None, None
     endpoint = root_of(bench.stage, member)
     with (
         contextlib.suppress(MySQLError),

@@ -13,8 +13,8 @@ from typing import Final
 
 from tests.chaos.administrator.faults import READER, Fault, faults_of
 from tests.chaos.administrator.looking import RECEIVER_SETTING, receivers, take_look
-from tests.chaos.administrator.person import heal
-from tests.chaos.administrator.promises import Promise, Violation, check_advice, check_attempts, check_rows
+from tests.chaos.administrator.person import Step, demands_restart, heal
+from tests.chaos.administrator.promises import Problem, Promise, Violation, check_advice, check_attempts, check_rows
 from tests.chaos.administrator.run import Plan, Run
 from tests.chaos.administrator.scene import Kind, Scene
 from tests.chaos.administrator.trial import FAILURES, RESUME_SECONDS, Bench, ClusterTerminal, Trial
@@ -139,9 +139,21 @@ class _ObservedTerminal(ClusterTerminal):
     def __init__(self, scene: Scene, look: Callable[[], Look]) -> None:
         super().__init__(scene)
         self._look = look
+        self._problems: Sequence[Problem] = ()
 
     def is_ok(self) -> bool:
-        return self._look().is_well
+        look = self._look()
+        self._problems = look.problems
+        return look.is_well
+
+    def status(self) -> str:
+        """Show the problems of the last look in the form of `status --all`, so that both judge the same answer."""
+        lines = (f"{one.member}: {one.text} ({one.code})\n  -> {one.advice}" for one in self._problems)
+        return "\n".join(lines)
+
+    def do(self, step: Step) -> str | None:
+        """A restart on mere suspicion would hide whether the advised command works."""
+        return None if step.verb == "restart" and not demands_restart(self._problems) else super().do(step)
 
 
 def drawn_faults(plan: Plan) -> Iterator[tuple[Kind, int]]:

@@ -118,9 +118,13 @@ def parse_screen(text: str) -> dict[str, str]:
 
 def first_command(text: str) -> str:
     """Return the first command in `text` that changes something and depends on no condition, or ""."""
-    certain = (sentence for sentence in _sentences(text) if not sentence.lower().startswith(("if ", "to ")))
-    steps = (step for sentence in certain for step in (*_sql(sentence), *_commands(sentence, is_lost=False)))
+    steps = (step for sentence in _certain(text) for step in (*_sql(sentence), *_commands(sentence, is_lost=False)))
     return next((str(step) for step in steps if not only_shows(step)), "")
+
+
+def demands_restart(problems: Sequence[Problem]) -> bool:
+    """Whether the advice is to restart a mysqld, and not only in a case that may not apply."""
+    return any(_RESTARTS.search(sentence) for one in problems for sentence in _certain(one.advice or one.text))
 
 
 def statements_of(sql: str) -> list[str]:
@@ -150,6 +154,10 @@ def advised_steps(problems: Sequence[Problem], hints: Sequence[str] = (), *, is_
 
 def _sentences(text: str) -> list[str]:
     return re.split(r"(?<=[^.]\.) ", text)
+
+
+def _certain(text: str) -> list[str]:
+    return [sentence for sentence in _sentences(text) if not sentence.lower().startswith(("if ", "to "))]
 
 
 def _sql(text: str) -> Iterator[Step]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import re
 from collections.abc import Collection, Sequence
 
 
@@ -24,7 +25,7 @@ class Promise(enum.StrEnum):
 
 
 def means_waiting(advice: str) -> bool:
-    return advice.lower().startswith(("wait", "it returns", "let ", "look again"))
+    return bool(re.match(r"(on [^.;:`]+?, )?(wait|it returns|let |look again)", advice, re.IGNORECASE))
 
 
 @dataclasses.dataclass(frozen=True)

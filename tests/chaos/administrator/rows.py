@@ -102,9 +102,9 @@ def insert(conn: Connection, database: str, marker: str) -> None:
     conn.execute(f"INSERT INTO `{database}`.{TABLE} VALUES ('{marker}')")
 
 
-def run_check(stage: Stage, *topic: str) -> Check:
+def run_check(stage: Stage, *arguments: str) -> Check:
     try:
-        done = stage.raftctl("check", *topic, timeout=COMMAND_SECONDS)
+        done = stage.raftctl("check", *arguments, timeout=COMMAND_SECONDS)
     except subprocess.TimeoutExpired:
         return Check(3, "`check` does not answer")
     return Check(done.returncode, done.stdout.partition("|")[0].strip())

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tests.chaos.administrator.faults import faults_of
 from tests.chaos.administrator.looking import open_warnings
 from tests.chaos.administrator.observer import drawn_faults
-from tests.chaos.administrator.person import Step, advised_steps, parse_screen, statements_of
+from tests.chaos.administrator.person import Step, advised_steps, demands_restart, parse_screen, statements_of
 from tests.chaos.administrator.promises import Attempt, Check, Problem, Promise, check_attempts
 from tests.chaos.administrator.rows import Ledger
 from tests.chaos.administrator.run import Plan
@@ -101,7 +101,9 @@ def test_the_same_command_a_mere_look_or_a_condition_is_no_second_step(step):
     assert broken(lasting(replace(TOLD, cause="run `raftctl member rebuild r1`", next_step=step), 40)) == set()
 
 
-@pytest.mark.parametrize("step", ["wait: it is catching up", "let the failover finish", "look again in 5 s"])
+@pytest.mark.parametrize(
+    "step", ["wait: it is catching up", "let the failover finish", "look again in 5 s", "on r1, let mysqld go on"]
+)
 def test_waiting_must_help_within_a_minute(step):
     look = replace(TOLD, next_step=step)
     assert (broken(lasting(look, 55)), broken(lasting(look, 60))) == (set(), {Promise.WAITING_HELPS})
@@ -127,6 +129,8 @@ def test_a_copy_may_take_long_but_must_not_start_over_or_stand_still():
     looks = lasting(WAITING, 200)
     assert broken(copying(looks, lambda at: 1 + at)) == set()
     assert broken(copying(looks, lambda at: 1 + at % 20)) == {Promise.WAITING_HELPS, Promise.HARM_WARNS}
+    assert broken(copying(looks, lambda at: at if at % 20 else 0)) == {Promise.WAITING_HELPS, Promise.HARM_WARNS}
+    assert broken(copying(looks, lambda at: at if at % 20 else None)) == set()
     assert broken(copying(looks, lambda at: 1 + min(at, 50))) == {Promise.WAITING_HELPS, Promise.HARM_WARNS}
 
 
@@ -168,6 +172,11 @@ def test_the_person_runs_advised_sql_first_and_on_the_named_members():
         Step("raftctl", ("member", "rejoin", "db2")),
     ]
     assert statements_of(sql) == ["SET gtid_next = 'a;b:7'", "BEGIN", "COMMIT", "START GROUP_REPLICATION"]
+
+
+def test_a_restart_under_a_condition_is_not_demanded():
+    advice = ("restart its mysqld", "remove the cause. If a plugin is missing, restart its mysqld")
+    assert [demands_restart([Problem("r1", "joining", "", text)]) for text in advice] == [True, False]
 
 
 def test_the_short_status_is_read_by_its_labels():
