@@ -277,7 +277,8 @@ def _falsehoods(look: Look) -> Iterator[tuple[Promise, str, str]]:
     for reading in look.readings:
         if reading.is_informed:
             yield from _false_lags(look, reading)
-    if "s behind" in look.lag_check.line and all(reading.is_fresh for reading in look.readings):
+    is_current = look.writes_work and all(reading.is_fresh for reading in look.readings)
+    if is_current and "s behind" in look.lag_check.line:
         yield Promise.LAG_IS_TRUE, "check lag", f"no member is behind, but `check lag` says: {look.lag_check.line}"
     of_cause, of_next = first_command(look.cause), first_command(look.next_step)
     if of_cause and of_next and of_cause != of_next:
@@ -286,7 +287,7 @@ def _falsehoods(look: Look) -> Iterator[tuple[Promise, str, str]]:
 
 def _false_lags(look: Look, reading: Reading) -> Iterator[tuple[Promise, str, str]]:
     member, truth, said = reading.member, reading.staleness_seconds, reading.lag_seconds
-    if truth is not None and said is not None and abs(said - truth) > LAG_TOLERANCE_SECONDS:
+    if truth is not None and said is not None and not _agrees(said, truth, look.write_pause_seconds):
         yield Promise.LAG_IS_TRUE, f"status {member}", f"{reading}, but its lag_seconds is {said:.1f}"
     if reading.is_stale and look.lag_check.is_ok:
         yield Promise.LAG_IS_TRUE, f"check lag {member}", f"{reading}, but `check lag` says: {look.lag_check.line}"
@@ -296,6 +297,12 @@ def _false_lags(look: Look, reading: Reading) -> Iterator[tuple[Promise, str, st
         yield Promise.OK_IS_TRUE, f"reads {member}", f"{reading} and serves reads, but: {look.check.line}"
     if reading.is_fresh and reading.serves is False and look.says_ok:
         yield Promise.LAG_IS_TRUE, f"refuses {member}", f"all is OK and {member} is current, but it gets no readers"
+
+
+def _agrees(lag_seconds: float, staleness_seconds: float, write_pause_seconds: float) -> bool:
+    """While writes hang, a member may also be behind by a write that is not acknowledged yet."""
+    most = max(staleness_seconds, write_pause_seconds)
+    return staleness_seconds - LAG_TOLERANCE_SECONDS <= lag_seconds <= most + LAG_TOLERANCE_SECONDS
 
 
 def _spans(looks: Sequence[Look], applies: Callable[[Look], object], seconds: float) -> Iterator[Sequence[Look]]:

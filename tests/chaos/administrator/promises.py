@@ -82,7 +82,7 @@ class Healing:
 class Attempt:
     """An advised command or SQL that the person has run.
 
-    `cause_stayed`: the advice was to remove the cause first, and the person could not."""
+    `cause_stayed`: it only tries again, and the person could not remove the cause first as advised."""
 
     command: str
     succeeded: bool

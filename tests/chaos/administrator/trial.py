@@ -225,7 +225,7 @@ class ClusterTerminal:
     def __init__(self, scene: Scene) -> None:
         self._scene, self._stage = scene, scene.stage
         self._codes = ""
-        self._cause_stays = False
+        self._has_undone = self._cause_stays = False
         self.attempts: list[Attempt] = []
 
     @staticmethod
@@ -252,7 +252,8 @@ class ClusterTerminal:
     def do(self, step: Step) -> str | None:
         scene = self._scene
         if step.verb == "undo":
-            self._cause_stays = not scene.can_undo
+            self._has_undone |= scene.can_undo
+            self._cause_stays = not self._has_undone
         if (step.verb == "undo" and not scene.can_undo) or (step.verb == "restart" and step.words[0] == CLUSTER):
             return None
         scene.say(f"the person: {step}")
@@ -282,7 +283,7 @@ class ClusterTerminal:
             succeeded, output = _run(self._stage, step.words, self.command_seconds)
         self._scene.say(end := "\n".join(output.splitlines()[-8:]))
         if not only_shows(step):  # the exit code of such a command is about the cluster
-            self.attempts.append(Attempt(str(step), succeeded, end, self._cause_stays))
+            self.attempts.append(Attempt(str(step), succeeded, end, self._cause_stays and "rejoin" in step.words))
         return output
 
     def _run_sql(self, member: str, sql: str) -> str:

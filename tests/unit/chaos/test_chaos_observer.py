@@ -85,6 +85,12 @@ def test_a_falsehood_counts_only_if_it_lasts(look, promises):
     assert broken([look, replace(look, at=40.0)]) == set()
 
 
+def test_a_write_that_hangs_may_count_as_lag():
+    hanging = replace(with_reading(TOLD, staleness_seconds=0.0), headline="Writes wait", write_pause_seconds=30.0)
+    assert broken(lasting(hanging, 40)) == set()
+    assert broken(lasting(with_reading(hanging, lag_seconds=50.0), 40)) == {Promise.LAG_IS_TRUE}
+
+
 def test_a_controller_without_the_primarys_reports_owes_no_true_lag():
     assert broken(lasting(with_reading(TOLD, lag_seconds=0.0, serves=True, is_informed=False), 40)) == set()
 
