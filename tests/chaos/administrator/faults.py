@@ -171,8 +171,8 @@ def _lock_table(scene: Scene) -> None:
 def _lock_with_consistency_after(scene: Scene) -> None:
     """The writer's session is ended, because it keeps the level with which it began."""
     _succeed(scene, "config", "set", "group.consistency=AFTER", "--yes")
+    scene.sessions.callback(_end_writers_sessions, scene)  # this runs last, when the setting is undone
     scene.sessions.callback(scene.stage.raftctl, "config", "undo", "--yes")
-    scene.sessions.callback(_end_writers_sessions, scene)
     with scene.root(scene.primary) as conn:
         level = "SELECT @@GLOBAL.group_replication_consistency"
         wait_until(lambda: conn.scalar(level) == "AFTER", what="the new consistency", timeout=WAIT_SECONDS)
@@ -281,8 +281,10 @@ def _start_job(scene: Scene, member: str, step: Callable[[Connection], None]) ->
 def _limit_links(scene: Scene, bytes_per_second: float) -> None:
     """Limit what each other member can send to a target.
 
-    The queue is short. A long one would delay every packet by seconds, and that is another fault."""
-    queue_bytes = max(bytes_per_second * _QUEUE_SECONDS, 20_000)
+    htb only sorts the packets, and tbf limits them. Its queue is short: a long one would delay every packet by
+    seconds, and that is another fault."""
+    queue_bytes = max(bytes_per_second * _QUEUE_SECONDS, 70_000)  # the kernel sends up to 64 kB at once
+    limit = f"tbf rate {bytes_per_second:.0f}bps burst {max(bytes_per_second / 50, 3000):.0f} limit {queue_bytes:.0f}"
     network = scene.stage.sandbox.layout.network()
     assert network, "limits go only into the sandbox's own namespaces"
 
@@ -293,11 +295,8 @@ def _limit_links(scene: Scene, bytes_per_second: float) -> None:
         tc(sender, "qdisc add dev eth0 root handle 1: htb")
         scene.to_undo(functools.partial(tc, sender, "qdisc del dev eth0 root"))
         for number, target in enumerate(scene.targets, 1):
-            tc(
-                sender,
-                f"class add dev eth0 parent 1: classid 1:{number} htb rate {bytes_per_second:.0f}bps quantum 1500",
-            )
-            tc(sender, f"qdisc add dev eth0 parent 1:{number} bfifo limit {queue_bytes:.0f}")
+            tc(sender, f"class add dev eth0 parent 1: classid 1:{number} htb rate 10gbit quantum 1500")
+            tc(sender, f"qdisc add dev eth0 parent 1:{number} {limit}")
             match = f"match ip dst {network.address(target)}"
             tc(sender, f"filter add dev eth0 parent 1: protocol ip u32 {match} flowid 1:{number}")
     scene.say(f"the links to {', '.join(scene.targets)} carry {bytes_per_second / 1000:.0f} kB a second")

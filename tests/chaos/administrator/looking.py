@@ -71,7 +71,8 @@ def take_look(bench: Bench, hooks: Sequence[Webhook], began: float) -> tuple[Loo
         serves = {name: pool.submit(_serves_reads, stage, name) for name in members}
     status, screen = json.loads(as_json.result().stdout), parse_screen(short.result())
     codes = {issue["code"] for issue in status["issues"]}
-    problems = tuple(problem for problem in parse_status(full.result()) if problem.code in codes)  # without notices
+    notices = {notice["requirement"] for notice in status["notices"]}  # they look like problems, and are none
+    problems = tuple(problem for problem in parse_status(full.result()) if problem.code not in notices)
     cause = screen.get("cause", "")  # the screen may cut it short, so the look takes the whole lines that it stands for
     last_write = bench.ledger.acknowledged_at[bench.ledger.replicated[-1]]
     look = Look(
