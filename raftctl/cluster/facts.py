@@ -196,6 +196,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     backlog_seconds: float | None = None  # to apply what it has received; None if unknown, and before release 1.3.0
     starting: bool = False  # it is DOWN, but its service is at work: in the pre-start check, or in crash recovery
     prepares_rebuild: bool = False  # a rebuild is planned or under way, and has erased nothing yet
+    restarts_for_rebuild: bool = False  # it is DOWN since a rebuild, which restarts mysqld before and after the copy
     behind_seconds: float = 0.0
     awaits_members_seconds: float = 0.0
     blockers: tuple[Blocker, ...] = ()

@@ -241,6 +241,9 @@ class Membership:
             return [refusal]
         if name == state.leaving:
             return CancelRemoval(based_on=state.version, member=name, why=f"requested by {by}", by=by)
+        if name == state.primary and view.mysql_state(state, name) is not MySQLState.PRIMARY:
+            text = f"{name} is the primary, so it has nobody to follow, but it accepts no writes"
+            return [Refusal(Reason.PRIMARY_UNHEALTHY, text, name, "see `raftctl status`")]
         if name == state.primary or state.members[name].role is MemberRole.WITNESS:
             return []
         if refusal := _silent(state, view, name) or _errant(state, view, name):

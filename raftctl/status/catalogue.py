@@ -95,6 +95,7 @@ class Case(enum.StrEnum):
     CUT_OFF = "cut-off"
     EXCLUDED = "excluded"
     LOGIN_REFUSED = "login-refused"
+    RESTARTS = "restarts"
     ROWS_DIFFER = "rows-differ"
     APPLIER_FAILS = "applier-fails"
     CANNOT_BE_COPIED = "cannot-be-copied"
@@ -464,6 +465,7 @@ class IssueCode(enum.StrEnum):
         severity=Severity.INFO,
         topics=(Topic.REPLICATION,),
         advice="wait until all data is copied",
+        cases={Case.RESTARTS: Form("mysqld restarts before or after the copy", "wait: that is a part of the rebuild")},
         waits_for=WaitsFor.MYSQLD,
         depth=Depth.COPY,
         follows=(Loss.ITS_MYSQLD,),

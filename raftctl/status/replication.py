@@ -51,7 +51,7 @@ def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issu
     if mysql.error:
         runs = mysql.replicating_from is not None and mysql.applier_running is not False
         text = f"{'its controller fails' if runs else 'replication does not work'}: {mysql.error}"
-    if row.note and "`raftctl " in row.note and row.note not in text:  # the controller says what would start it
+    if mysql.applier_running is False and row.note and row.note not in text:  # why the controller leaves it stopped
         text += f"; {row.note}"
     return Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text)
 

@@ -587,8 +587,8 @@ MUTANTS += [
     Mutant(
         "status: advise a command that is refused",
         "status/catalogue.py",
-        "so run `raftctl member rebuild {member}`",
-        "so run `raftctl member rejoin {member}`",
+        "primary's, so run `raftctl member rebuild {member}`",
+        "primary's, so run `raftctl member rejoin {member}`",
         STATUS,
     ),
 ]

@@ -478,6 +478,12 @@ class Memory:
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
             if word is MySQLState.DOWN and known.note:
                 facts = msgspec.structs.replace(facts, starting=True)
+            if (
+                word is MySQLState.DOWN
+                and before
+                and (before.state is MySQLState.REBUILDING or before.restarts_for_rebuild)
+            ):
+                facts = msgspec.structs.replace(facts, restarts_for_rebuild=True)
             # These belong to `last`.
             return msgspec.structs.replace(
                 facts, harmless=self.report.harmless, unreplicated=self._unreplicated(state, last, known)

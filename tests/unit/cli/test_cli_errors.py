@@ -205,7 +205,7 @@ def test_every_command_in_a_message_parses_and_keeps_the_selection() -> None:
 
 def test_every_command_in_the_text_about_recovery_parses() -> None:
     found = [one for one in commands(recovery_page.PAGE.read_text()) if shlex.join(["raftctl", *one]) not in NAMES]
-    assert ["member", "rejoin", "NAME"] in found
+    assert ["member", "rebuild", "NAME"] in found
     for arguments in found:
         parse(arguments)
 

@@ -182,6 +182,12 @@ def test_a_lack_of_progress_changes_no_topic_and_holds_up_no_operation(waiting):
     assert still.availability_issues == moving.availability_issues
 
 
+@pytest.mark.parametrize(("wait", "code"), [(MOVING, "rebuilding"), (STILL, "mysqld-down")])
+def test_the_restart_in_a_rebuild_is_no_warning_while_it_advances(wait, code):
+    status = status_of(changed(SHRUNK, "db3", state=MySQLState.DOWN, restarts_for_rebuild=True, wait=wait))
+    assert causes(status) == [(code, "db3")]
+
+
 def test_a_wait_that_another_problem_explains_is_not_told_twice():
     status = status_of(changed(SHRUNK, "db3", state=MySQLState.JOINING, wait=STILL, disk_full="/var"))
     assert (causes(status), IssueCode.NO_PROGRESS in {one.code for one in status.issues}) == (
