@@ -26,6 +26,8 @@ def has_stopped(evidence: Evidence, name: str) -> bool:
     state, seen = evidence.state, evidence.observation(name)
     if state is None or seen is None or name == state.primary:
         return False
+    if (told := evidence.mysql(name)) and told.incomplete:
+        return False  # between two attempts of a copy, which has stopped replication and dropped the tables
     if _applier_error(seen):
         return True
     channel, primary = seen.channel, evidence.mysql(state.primary)

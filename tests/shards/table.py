@@ -68,7 +68,7 @@ SHARDS = (
     Shard(
         8,
         "faults from f to k, layouts of hosts",
-        ("e2e/test_[f-k]*", "chaos/*", "containers/test_*layouts.py"),
+        ("e2e/test_[f-k]*", "chaos/test_chaos_run.py", "containers/test_*layouts.py"),
     ),
     Shard(
         9,
@@ -91,6 +91,8 @@ SHARDS = (
     Shard(16, "HAProxy, the VIP, drivers and the other integrations", ("e2e/integrations/*",), workers=2),
     Shard(17, "zones and sources", ("e2e/zones/*", "e2e/sources/*")),
     Shard(18, "the other faults", ("e2e/*",)),
+    # The observer runs five commands at once, every few seconds.
+    Shard(19, "the observer at faults that last", ("chaos/*",), workers=2),
 )
 
 

@@ -631,4 +631,6 @@ class Memory:
 
         `failure`: why the CLONE failed, "" if it succeeded."""
         self.failure = self._not_rebuilt = failure
+        if not failure:
+            self.waiting.copied()
         self.proofs = Proofs(session=self.proofs.session)

@@ -98,6 +98,11 @@ class WaitMeter:
         if error := (job.error if job.failures > before.failures else self._new_failure_in_group(mysql)):
             wait.restarts, wait.restarted, wait.restart_error = wait.restarts + 1, now, error
 
+    def copied(self) -> None:
+        """A copy has succeeded, so the attempts before it say nothing about what is left to do."""
+        if wait := self._open:
+            wait.restarts, wait.restart_error = 0, ""
+
     def _stage(self, state: ClusterState, mysql: MySQLFacts) -> object:
         """The epoch is no part of it: a failover that begins again and again gets nowhere."""
         group = mysql.observation.group if mysql.observation else None

@@ -93,7 +93,7 @@ def main() -> int:
     tell(f"seed {plan.seed}, engine {plan.engine}, raftctl of {checkout}, results in {directory}")
     if options.no_failures:
         harm = run_routine(plan, tell)
-        print(*harm, f"{len(harm)} kills, fences, failovers, copies or lasting warnings", sep="\n")
+        print(*harm, f"{len(harm)} kills, fences, failovers, copies, lasting warnings or needless messages", sep="\n")
         (directory / "result.json").write_text(json.dumps({"plan": dataclasses.asdict(plan), "harm": harm}, indent=1))
         return 1 if harm else 0
     run = (ObservedRun if plan.observe else Run)(plan, directory, tell)

@@ -59,6 +59,7 @@ class ObservedTrial(Trial):
         found = self._repair(scene)
         if self._is_healed and self.outcome.failure != NO_FAILURE:
             found += self._prove_tolerance(scene)
+        self.outcome.notified = sorted({code for look in self._looks for code in look.notified})
         self.outcome.violations = [*check_looks(self._looks), *found, *check_rows(self._rows())]
 
     def look(self) -> Look:

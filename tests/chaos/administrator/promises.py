@@ -80,14 +80,11 @@ class Healing:
 
 @dataclasses.dataclass(frozen=True)
 class Attempt:
-    """An advised command or SQL that the person has run.
-
-    `cause_stayed`: it only tries again, and the person could not remove the cause first as advised."""
+    """An advised command or SQL that the person has run."""
 
     command: str
     succeeded: bool
     output: str
-    cause_stayed: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -151,11 +148,10 @@ def check_advice(healing: Healing) -> list[Violation]:
 
 
 def check_attempts(attempts: Sequence[Attempt]) -> list[Violation]:
-    """While the cause stays, a command may fail, but it must then name the next one."""
     return [
         Violation(Promise.COMMAND_IS_ACCEPTED, f"`{attempt.command}` failed: {attempt.output}")
         for attempt in attempts
-        if not attempt.succeeded and not (attempt.cause_stayed and "raftctl " in attempt.output)
+        if not attempt.succeeded
     ]
 
 

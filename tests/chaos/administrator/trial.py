@@ -50,7 +50,9 @@ class Bench:
 
 @dataclasses.dataclass
 class Outcome:
-    """`refused`: why the action changed nothing. `error`: the test itself failed. `after`: this cluster's past."""
+    """`refused`: why the action changed nothing. `error`: the test itself failed. `after`: this cluster's past.
+
+    `notified`: the warnings that a receiver got, if the observer watched."""
 
     kind: str
     seed: int
@@ -61,6 +63,7 @@ class Outcome:
     steps: tuple[str, ...] = ()
     violations: list[Violation] = dataclasses.field(default_factory=list)
     without_effect: list[str] = dataclasses.field(default_factory=list)
+    notified: list[str] = dataclasses.field(default_factory=list)
     refused: str = ""
     error: str = ""
     seconds: float = 0.0
@@ -225,7 +228,6 @@ class ClusterTerminal:
     def __init__(self, scene: Scene) -> None:
         self._scene, self._stage = scene, scene.stage
         self._codes = ""
-        self._has_undone = self._cause_stays = False
         self.attempts: list[Attempt] = []
 
     @staticmethod
@@ -251,9 +253,6 @@ class ClusterTerminal:
 
     def do(self, step: Step) -> str | None:
         scene = self._scene
-        if step.verb == "undo":
-            self._has_undone |= scene.can_undo
-            self._cause_stays = not self._has_undone
         if (step.verb == "undo" and not scene.can_undo) or (step.verb == "restart" and step.words[0] == CLUSTER):
             return None
         scene.say(f"the person: {step}")
@@ -283,7 +282,7 @@ class ClusterTerminal:
             succeeded, output = _run(self._stage, step.words, self.command_seconds)
         self._scene.say(end := "\n".join(output.splitlines()[-8:]))
         if not only_shows(step):  # the exit code of such a command is about the cluster
-            self.attempts.append(Attempt(str(step), succeeded, end, self._cause_stays and "rejoin" in step.words))
+            self.attempts.append(Attempt(str(step), succeeded, end))
         return output
 
     def _run_sql(self, member: str, sql: str) -> str:

@@ -194,8 +194,11 @@ class FakeCluster:
 
     def add_down(self, name: str) -> str:
         """Add a controller whose port refuses connections. Returns its address."""
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address = f"127.0.0.1:{free.getsockname()[1]}"
+        held = self._stack.enter_context(
+            socket.socket()
+        )  # bound, so that no other member gets the port, but not listening
+        held.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{held.getsockname()[1]}"
         self.place(name, address)
         return address
 

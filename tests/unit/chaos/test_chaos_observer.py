@@ -160,8 +160,6 @@ def test_a_fault_is_held_until_it_is_told_or_the_time_has_run_out():
     [
         (Attempt("rejoin", True, ""), True),
         (Attempt("rejoin", False, "hint: run `raftctl member rebuild r1`"), False),
-        (Attempt("rejoin", False, "hint: run `raftctl member rebuild r1`", cause_stayed=True), True),
-        (Attempt("rejoin", False, "error: no", cause_stayed=True), False),
     ],
 )
 def test_an_advised_command_must_be_accepted(attempt, is_accepted):

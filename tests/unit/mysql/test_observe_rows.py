@@ -120,7 +120,7 @@ def test_a_replica() -> None:
         apply_lag_seconds=0.0,
         heard_seconds=0.5,
         source_user="raftctl_repl_db2",
-        received_age_seconds=0.5,
+        received_age_seconds=1.641077,
     )
 
 

@@ -183,6 +183,10 @@ REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
         Reason.ERRANT_TRANSACTIONS,
         lambda: rejoin(STEADY, "db3", reports=[ERRANT]),
     ),
+    "rejoin a primary that accepts no writes": (
+        Reason.PRIMARY_UNHEALTHY,
+        lambda: rejoin(STEADY, "db1", reports=[a_report("db1", state=STEADY, mysql=MySQLState.FENCED)]),
+    ),
     "rejoin while it leaves S": (Reason.LOCKED_OUT, lambda: rejoin(OUT, "db3")),
     "rejoin a member that does not connect": (Reason.NOT_REPLICATING, lambda: rejoin(STEADY, "db3", reports=[LOST])),
 }

@@ -77,6 +77,14 @@ def test_replication_that_has_stopped_is_a_warning_and_not_joining(trouble, comm
     assert commands_in(problems(status)[0].step) == commands
 
 
+def test_between_two_attempts_of_a_copy_the_cause_is_the_copys_error_and_not_the_appliers():
+    mysql = f.replica_mysqld(name="db3", lag=None, applier_error="its table is gone")
+    wait = Wait(50, 2, failed_attempts=3, failed_seconds=2, error="connection reset")
+    status = status_of(changed(SHRUNK, "db3", mysql, state=MySQLState.JOINING, incomplete=True, wait=wait))
+    assert causes(status)[0] == ("no-progress", "db3")
+    assert IssueCode.REPLICA_NOT_REPLICATING not in {issue.code for issue in status.issues}
+
+
 def test_without_the_primary_nobody_is_told_to_fail_over_or_to_erase_a_broken_replica():
     answers = stopped(stopped(f.healthy(), "db2", applier_error="x"), "db3", applier_error="x")
     found = problems(status_of(f.cut_off(answers, "db1") | {"db1": "no answer"}))

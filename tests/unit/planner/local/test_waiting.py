@@ -71,6 +71,13 @@ def test_a_copy_that_starts_over_is_stuck_until_it_has_advanced_for_a_while(seco
     assert (wait.is_stuck, wait.failed_attempts, wait.error) == (is_stuck, 1, "reset")
 
 
+@pytest.mark.parametrize(("failure", "is_stuck"), [("", False), ("reset", True)])
+def test_a_copy_that_has_succeeded_no_longer_starts_over(failure, is_stuck):
+    memory = lived(lambda now: (DOWN, {"rebuilding": True, "job": Job(now + 1, failures=now >= 10, error="reset")}))
+    memory.rebuilt(failure)
+    assert memory.waiting.wait(40).is_stuck is is_stuck
+
+
 def test_a_member_that_fills_its_role_waits_for_nothing():
     memory = lived(lambda _: (replica(100), {}))
     memory.observed(f.cluster_state(), replica(100), Circumstances(confirmed=True), 41)
