@@ -176,6 +176,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `commits_wait_seconds`: how long the same commits have been waiting for an acknowledgement.
     `unreplicated`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16).
     `behind_seconds`: how long it has lacked a write that the primary has reported, wherever that write is held up.
+        None if it lacks one of unknown age.
     `awaits_members_seconds`: how long a commit of this group member has waited for others to prepare it."""
 
     state: MySQLState
@@ -197,7 +198,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     starting: bool = False  # it is DOWN, but its service is at work: in the pre-start check, or in crash recovery
     prepares_rebuild: bool = False  # a rebuild is planned or under way, and has erased nothing yet
     restarts_for_rebuild: bool = False  # it is DOWN since a rebuild, which restarts mysqld before and after the copy
-    behind_seconds: float = 0.0
+    behind_seconds: float | None = 0.0
     awaits_members_seconds: float = 0.0
     blockers: tuple[Blocker, ...] = ()
 
@@ -207,6 +208,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
 
         This is the figure for readers and people. The planners ask the observation how far the applier is behind."""
         applying = self.observation.apply_lag_seconds if self.observation else None
+        if self.behind_seconds is None:
+            return applying or None
         return (self.behind_seconds or None) if applying is None else max(applying, self.behind_seconds)
 
     @property

@@ -199,7 +199,7 @@ class MysqldReconciler:
         serves = self._log.state.serving == self._context.me
         lease = self.lease.remaining(epoch, self._context.clock()) if serves else None
         return msgspec.structs.replace(
-            self.memory.report,
+            self.memory.report_at(self._context.clock()),
             seq=seq,
             lease_seconds=lease,
             pulse=self.watcher(pulse.PulseWatch).pulse(),

@@ -78,18 +78,21 @@ class WriteAges:
     def missing(self, executed: GTIDSet) -> GTIDSet:
         return self._committed.latest - executed
 
-    def behind_seconds(self, seen: MySQLObservation, now: float) -> float:
-        """Return the age of the oldest write that this member has not applied. Without fresh reports, that is 0."""
+    def behind_seconds(self, seen: MySQLObservation, now: float, *, replicates: bool) -> float | None:
+        """Return the age of the oldest write that this member has not applied. Without fresh reports, that is 0.
+
+        None if that write is older than this controller's first report, and may be much older."""
         self._committed.forget_before(seen.gtid_executed)
         if now - self._heard_at > FRESH_SECONDS or not (missing := self.missing(seen.gtid_executed)):
             return 0.0
         after, before = self._committed.arrival(missing)
         least = max(now - before, 0.0)
-        # If the write is older than this controller's first report, the last one that has arrived tells its age.
+        if after > -math.inf:
+            return round(least, 3)
         received_age = seen.channel.received_age_seconds if seen.channel else None
-        if after == -math.inf and least >= OVERDUE_SECONDS and received_age is not None:
-            return round(max(least, received_age), 3)
-        return round(least, 3)
+        if least >= OVERDUE_SECONDS and received_age is not None and (replicates or not seen.backlog):
+            return round(max(least, received_age), 3)  # the last write that has arrived tells the next one's age
+        return round(least, 3) if replicates else None
 
 
 class LagMeter:

@@ -518,13 +518,21 @@ class Memory:
         awaited = self._awaited.note(seen, others, now)
         if seen is None or known.rebuilding:
             return facts
-        behind = self.write_ages.behind_seconds(seen, now)
+        behind = self.write_ages.behind_seconds(seen, now, replicates=facts.state is MySQLState.REPLICA)
         return msgspec.structs.replace(
             facts,
             behind_seconds=0.0 if state.primary == self._me else behind,
             awaits_members_seconds=awaited,
             blockers=known.blockers,
         )
+
+    def report_at(self, now: float) -> MemberReport:
+        """No probe runs during an action, and an attempt to join a group can take a minute. The lag grows meanwhile."""
+        mysql = self.report.mysql
+        if not (mysql and mysql.observation and mysql.behind_seconds and mysql.state is MySQLState.JOINING):
+            return self.report
+        behind = self.write_ages.behind_seconds(mysql.observation, now, replicates=False)
+        return msgspec.structs.replace(self.report, mysql=msgspec.structs.replace(mysql, behind_seconds=behind))
 
     def _unreplicated(self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances) -> GTIDSet:
         if seen is None or seen.group is not None or self._me != state.last_primary:

@@ -119,11 +119,22 @@ def test_a_controller_that_has_just_started_dates_an_older_write_by_the_last_one
     assert lags == [0.0, 600.0]
 
 
+def test_the_lag_of_a_member_that_does_not_replicate_grows_during_a_long_action():
+    memory = lived(lambda _: (replica(100, channel=None), {}), seconds=10, writes=lambda now: 100 + now)
+    for now in range(10, 60):
+        memory.write_ages.heard(primary(100 + now), now)
+    assert (memory.report.mysql.lag_seconds, memory.report_at(60).mysql.lag_seconds) == (8, 59)
+
+
+def test_a_lag_that_began_before_the_controllers_start_is_unknown_and_not_small():
+    assert lived(lambda _: (replica(50, channel=None), {})).report.mysql.lag_seconds is None
+
+
 def test_what_no_binary_log_can_deliver_is_no_lag():
     memory = Memory("db3", 0.0)
     for now in range(20):
         memory.write_ages.heard(primary(100, unreplicated=f.gtids(100) - f.gtids(90)), now)
-    assert memory.write_ages.behind_seconds(replica(90).observation, 20) == 0
+    assert memory.write_ages.behind_seconds(replica(90).observation, 20, replicates=True) == 0
 
 
 @pytest.mark.parametrize(("own", "seconds"), [(lambda _: 100, 9), (lambda now: 100 + now, 0)])
