@@ -237,7 +237,7 @@ def _state_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterat
     if mysql.state == MySQLState.JOINING and has_stopped(evidence, row.name):
         yield not_replicating(evidence, row, mysql)
     elif (told := evidence.mysql(row.name)) and told.restarts_for_rebuild and not mysql.is_stuck:
-        text = ": ".join(filter(None, ["mysqld restarts for its rebuild", mysql.starting and row.note]))
+        text = ": ".join(filter(None, ["mysqld restarts for its rebuild", row.note if mysql.starting else ""]))
         yield Issue(IssueCode.REBUILDING, row.name, text, Case.RESTARTS)
     elif mysql.state in _BY_STATE:
         code, text = _BY_STATE[mysql.state]
