@@ -12,7 +12,7 @@ from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Issue, IssueCode,
 
 RECONNECT_SECONDS: Final = 4.0
 LOGS: Final = "see `raftctl logs {member}`"
-_COMMAND: Final = re.compile(r"`raftctl ([^`]+)`")
+_COMMAND: Final = re.compile(r"`raftctl\s([^`]+)`")
 _ONLY_SHOWS: Final = re.compile(r"(logs|explain|history)\b")
 _SENTENCE: Final = re.compile(r"(?<=\.) (?=[A-Z`])")
 
