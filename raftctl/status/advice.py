@@ -83,12 +83,19 @@ def problems(status: ClusterStatus) -> list[Problem]:
 
 def _by_cause(left: list[Issue], status: ClusterStatus) -> list[Problem]:
     """Let the deepest cause take what it explains, then the next one."""
-    found = []
+    found = [_stranger(issue, left, status) for issue in left if issue.code is IssueCode.NOT_A_MEMBER]
+    left = [issue for issue in left if not any(issue in problem.issues for problem in found)]
     for depth in Depth:
         while problem := _lost_members(left, status) if depth is Depth.LOSS else _with_symptoms(depth, left, status):
             found.append(problem)
             left = [issue for issue in left if issue not in problem.issues]
     return found + [Problem((issue,), (), advice(issue, status)) for issue in left]
+
+
+def _stranger(cause: Issue, issues: list[Issue], status: ClusterStatus) -> Problem:
+    """A host outside the cluster is no loss if it is silent: it was removed already, or has no controller yet."""
+    silence = (issue for issue in issues if issue.member == cause.member and issue.code.entry.revive)
+    return Problem((cause,), tuple(silence), advice(cause, status))
 
 
 def _with_standstill(stuck: Issue, found: list[Problem], status: ClusterStatus) -> list[Problem]:
@@ -229,10 +236,9 @@ def _signs_of_loss(issues: list[Issue], status: ClusterStatus) -> tuple[Issue, .
     rows = [row for row in status.members if row.leader_contact and (row.in_sync_set or row.role != MemberRole.DATA)]
     heard = {(IssueCode.MEMBER_UNREACHABLE, row.name) for row in rows}
     signs = tuple(issue for issue in issues if issue.code.entry.revive and (issue.code, issue.member) not in heard)
-    # The absence of a drained member may be planned, and that of a host which is not a member explains nothing.
+    # The absence of a drained member may be planned.
     drained = {row.name for row in status.members if row.drained_until and row.name != status.primary}
-    strangers = {issue.member for issue in status.issues if issue.code is IssueCode.NOT_A_MEMBER}
-    return tuple(issue for issue in signs if issue.member not in drained | strangers) or signs
+    return tuple(issue for issue in signs if issue.member not in drained) or signs
 
 
 def _lacks_mysqld(row: MemberRow) -> bool:

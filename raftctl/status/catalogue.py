@@ -618,7 +618,7 @@ class IssueCode(enum.StrEnum):
         "not-a-member",
         meaning="in the inventory, but not in the cluster",
         topics=(Topic.CONTROLLERS,),
-        advice="run `raftctl member add {member}`, or remove it from the inventory",
+        advice="run `raftctl member add {member}` when its host is up, or remove it from the inventory",
         attention=Attention.LATER,
     )
     NOT_A_VOTER = Entry(

@@ -59,6 +59,7 @@ ONE_CAUSE = {
     "two replicas": (without(f.leaderless(in_state(WELL, "db1", MySQLState.FENCED)), "db2", "db3"), FORCE),
     "primary and replica": (without(f.leaderless(ORPHANED), "db1", "db2"), FORCE),
     "two of five": (without(healthy(data=tuple(f.UUIDS), required_acks=2), "db4", "db5"), "member remove db4"),
+    "removed": (healthy(data=("db1", "db2")) | {"db3": "no answer"}, "member add db3"),
     "all": (without(WELL, *WELL), "doctor"),
     "group: secondary": (without(GROUP, "db3"), "member remove db3"),
     "group: primary": (without(GROUP, "db1"), "failover"),
