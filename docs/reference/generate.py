@@ -282,6 +282,7 @@ the cluster's health. In JSON they are in `notices`.
             cases = [f"If {form.when}: {form.advice}" for form in entry.cases.values()]
             advice = ". ".join(filter(None, [entry.advice, entry.manual, *cases]))
             advice = advice.replace(": {detail}", " with the SQL that `status` prints")
+            advice = advice.replace("set {detail}", "set mysqld.NAME=VALUE")
             advice = advice.replace("reach {detail}", "reach the primary").format(member="NAME", detail="NAME")
             text += f"| `{entry.code}` | {entry.meaning} | {advice} |\n"
     return f"""{text}

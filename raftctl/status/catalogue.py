@@ -104,6 +104,7 @@ class Case(enum.StrEnum):
     GAP = "gap"
     BLOCKED = "blocked"
     AWAITS_MEMBERS = "awaits-members"
+    SETTING_KNOWN = "setting-known"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -689,8 +690,13 @@ class IssueCode(enum.StrEnum):
         meaning="a `mysqld.NAME` setting is not in force on this member: somebody has changed the variable there, or "
         "its mysqld refuses the value or does not start with it",
         is_advisory=True,
-        advice="see `raftctl config show`. Set the variable again with `raftctl config set`, to the same value or "
-        "another",
+        advice="see `raftctl config show`, and set the variable again, to the same value or another",
+        cases={
+            Case.SETTING_KNOWN: Form(
+                "the stored value is to stay",
+                "run `raftctl config set {detail}`. If mysqld refuses that value, choose another",
+            )
+        },
         alert_after="5m",
         attention=Attention.LATER,
     )

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
 
 from raftctl.cluster.facts import MemberReport
-from raftctl.status.catalogue import without_commands
+from raftctl.status.catalogue import Case, without_commands
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode
 
@@ -24,10 +25,16 @@ def variable_issues(evidence: Evidence) -> Iterator[Issue]:
     for name, report in reports.items():
         if report.variables and report.variables.differing:
             texts = (text for _, text in sorted(report.variables.differing.items()))
-            yield Issue(IssueCode.SETTING_DIFFERS, name, without_commands("; ".join(texts)))
+            again = _assignments(state.settings.mysqld, report.variables.differing)
+            yield Issue(IssueCode.SETTING_DIFFERS, name, without_commands("; ".join(texts)), Case.SETTING_KNOWN, again)
         is_candidate = name in state.data_members and name != state.primary and state.primary in reports
         if is_candidate and (lacks := ". Also, ".join(_shortfalls(report, reports[state.primary]))):
             yield Issue(IssueCode.CANNOT_SERVE, name, f"could not serve today's applications: {lacks}")
+
+
+def _assignments(settings: Mapping[str, str], names: Iterable[str]) -> str:
+    """Return the arguments of `config set` that repeat these settings. One that was removed is removed again."""
+    return shlex.join(f"mysqld.{name}={settings.get(name, 'unset')}" for name in sorted(names))
 
 
 def _shortfalls(candidate: MemberReport, primary: MemberReport) -> Iterator[str]:
