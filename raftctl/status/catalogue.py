@@ -996,7 +996,8 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.BACKUP,),
         advice="run `raftctl backup expire --repair` with restic 0.17 or later, or choose another backup.repository. "
-        "Then run `raftctl backup create`",
+        "If the hosts may only append, give that command an --env-file that may delete. Then run "
+        "`raftctl backup create`",
         begun="the backup repository is damaged",
     )
     BACKUP_MAINTENANCE_FAILING = Entry(
@@ -1004,8 +1005,9 @@ class IssueCode(enum.StrEnum):
         meaning="restic could not remove expired backups, nobody has removed them for 3 days, or restic's check has "
         "found damage in the repository",
         topics=(Topic.BACKUP,),
-        advice="remove the cause of the error; if the hosts may only append, run `raftctl backup expire` daily. "
-        "`raftctl backup verify` tests whether a restore still works",
+        advice="remove the cause of the error; if the hosts may only append, remove expired backups daily with "
+        "credentials that may delete: see `raftctl backup expire --help`. `raftctl backup verify` tests whether a "
+        "restore still works",
         begun="the maintenance of the backup repository fails",
     )
     FOREIGN_REPOSITORY = Entry(
