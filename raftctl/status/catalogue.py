@@ -977,7 +977,8 @@ class IssueCode(enum.StrEnum):
         meaning="the last trial restore has failed, or gave other rows than the next base backup has. It ends when a "
         "later one passes",
         topics=(Topic.BACKUP,),
-        advice="raftctl repairs the repository, makes a new base backup, and tries again. If rows differ, run "
+        advice="raftctl repairs the repository, makes a new base backup, and tries again. If that has failed too, "
+        "`raftctl backup create` tries once more, before the next scheduled backup does. If rows differ, run "
         "`raftctl checksum`, and look for sessions with `sql_log_bin = 0`",
         told_by=Event.VERIFICATION_FAILED,
     )
