@@ -10,6 +10,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
+from tests.support.advised import follow
 from tests.support.faults.errant import undo_errant, write_errant
 from tests.support.faults.locks import writes_held
 from tests.support.stage import Stage
@@ -53,7 +54,7 @@ def test_without_automatic_failover_it_is_only_recommended(stage: Stage) -> None
                 lambda s: any("run `raftctl failover`" in i.text for i in s.issues), "the failover is recommended"
             )
             assert stage.status().epoch == before.epoch
-            assert stage.raftctl("failover", "--yes").returncode == 0
+            follow(stage, IssueCode.MYSQLD_DOWN, "failover", until=lambda s: s.primary not in (None, primary))
             stage.wait_new_primary(primary)
             assert writer.wait_for(20, 60), stage.story()
             stage.sandbox.start(primary, Target.MYSQLD)

@@ -15,6 +15,7 @@ from raftctl.mysql.binlog.search import end_of_log
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import IssueCode
+from tests.support.advised import follow
 from tests.support.existing_group import root
 from tests.support.faults.errant import write_errant
 from tests.support.stage import CALM, Stage, start_stage
@@ -195,7 +196,7 @@ def test_a_memory_table_after_a_restart_and_then_a_real_write(stage: Stage) -> N
         errant = write_errant(stage, member)
         stage.wait(lambda s: any(i.code == IssueCode.ERRANT_TRANSACTIONS for i in s.issues), "the write is found")
         assert not errant & stage.executed(primary)
-    assert stage.raftctl("member", "rebuild", member, "--yes").returncode == 0
+    follow(stage, IssueCode.ERRANT_TRANSACTIONS, "member rebuild *", member=member)
     wait_for_events(stage, "late")
     assert not own(stage, member), "the copy of the event has not run"
 

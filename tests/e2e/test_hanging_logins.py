@@ -12,7 +12,9 @@ import pytest
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
+from raftctl.status.model import IssueCode
 from raftctl.waiting import in_background
+from tests.support.advised import follow
 from tests.support.as_root import codes, root, sql
 from tests.support.faults.frozen_thread import frozen
 from tests.support.sandboxes import mysqld_pid
@@ -74,6 +76,20 @@ def test_it_is_critical_and_then_replaced(either, fault):
     either.wait_healthy()
     sql(either, primary, "SET GLOBAL init_connect = ''")
     assert set() < acknowledged <= set(sql(either, new, f"SELECT n FROM {table}"))
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_the_advice_for_a_busy_primary_works(either):
+    """The pause keeps raftctl from replacing the primary before the person does."""
+    primary, table = either.healthy_primary(), f"{either.database}.busy"
+    old = root(either, primary).cursor()
+    old.execute(f"CREATE TABLE {table} (n INT AUTO_INCREMENT PRIMARY KEY)")
+    assert either.raftctl("pause", "--reason", "test").returncode == 0
+    with each_second(lambda: old.execute(f"INSERT INTO {table} VALUES ()")), no_probe_either(either, primary):
+        follow(either, IssueCode.PRIMARY_BUSY, "failover --even-if-healthy")
+        assert either.takes_a_write(either.wait_new_primary(primary).primary)
+    assert either.raftctl("resume").returncode == 0
+    either.wait_healthy()
 
 
 def test_a_person_overrules_healthy(either):

@@ -14,7 +14,9 @@ from raftctl.cluster.request_bodies import SettingsRequest
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
+from raftctl.status.model import IssueCode
 from raftctl.waiting import in_background
+from tests.support.advised import follow
 from tests.support.sandboxes import mysqld_pid, mysqld_socket, query
 from tests.support.stage import WAIT_SECONDS, Stage, reopened
 from tests.support.waiting import wait_until
@@ -115,7 +117,7 @@ def test_set_global_is_reported_and_stays(either: Stage) -> None:
     either.wait(lambda now: [(i.code, i.member) for i in now.issues] == [("setting-differs", primary)], "a warning")
     run(either, "config set mysqld.long_query_time=2.5 --yes")
     assert "4096" in either.raftctl("config", "show").stdout
-    assert run(either, "config set mysqld.tmp_table_size=20M --yes")["changed"]
+    follow(either, IssueCode.SETTING_DIFFERS, "config set *")
     assert values(either, "tmp_table_size") == {str(20 << 20)}
     assert not run(either, "config set mysqld.tmp_table_size=20M --yes")["changed"]
 
@@ -179,8 +181,13 @@ def test_candidates_that_could_not_serve(either: Stage) -> None:
         assert either.raftctl("check").returncode == 1
         assert [one["host"] for one in run(either, "doctor")["findings"] if named[0] in one["what"]] == [small]
         assert either.raftctl("config", "set", "mysqld.max_connections=50", "--yes").returncode == 1
-        run(either, "config set mysqld.max_connections=500 mysqld.max_allowed_packet=64M --yes")
         query(sandbox, primary, "CREATE USER IF NOT EXISTS shop")
+        follow(
+            either,
+            IssueCode.CANNOT_SERVE,
+            "config set mysqld.max_connections=*",
+            "config set mysqld.max_allowed_packet=*",
+        )
         either.wait_healthy()
 
 
