@@ -4,13 +4,28 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import time
 
 from raftctl.sandbox.cluster import Target
 from raftctl.status.steps import APPLYING, advice
+from tests.support.advised import status_text
 from tests.support.as_root import codes, holding, roles, sql
 
 ROWS, UPDATES = 2**15, 400
+
+
+def mentioned_failover(stage):
+    """Return the primary that a recent failover has replaced, by the JSON and by the first line of `status`."""
+    stored = json.loads(stage.raftctl("status", "-o", "json").stdout)["recent_failover"]
+    printed = re.search(r"failover from (\w+)", status_text(stage).splitlines()[0])
+    return stored and stored["previous_primary"], printed and printed[1]
+
+
+def test_a_switchover_is_not_mentioned_as_a_failover(either):
+    """This is the first test: `status` mentions a failover for an hour."""
+    either.switch_over()
+    assert mentioned_failover(either) == (None, None)
 
 
 def test_a_backlog_is_forecast_and_its_catch_up_is_shown(either, record_property):
@@ -59,5 +74,7 @@ def test_a_backlog_is_forecast_and_its_catch_up_is_shown(either, record_property
     done = stage.wait(lambda s: (new := of_successor(s)) and new.writable and not new.backlog, "it opens", 180)
     record_property("forecast_and_outage_seconds", (busy.failover_forecast_seconds, time.monotonic() - killed_at))
     assert sql(stage, done.primary, f"SELECT MAX(n) FROM {table}") == ((UPDATES,),)
+    assert mentioned_failover(stage) == (primary, primary)
     stage.sandbox.start(primary, Target.HOST)
     stage.wait_healthy()
+    assert mentioned_failover(stage) == (primary, primary)

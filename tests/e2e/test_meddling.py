@@ -13,6 +13,8 @@ from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
+from raftctl.status.catalogue import Case
+from tests.support.advised import commands_in, status_text
 from tests.support.as_root import sql
 from tests.support.dba import dba_of
 from tests.support.programs.recovery_page import in_shell, on_member, recipe
@@ -202,6 +204,10 @@ def test_replicas_that_can_apply_nothing_more_do_not_replace_the_primary(stage: 
     wait_until(lambda: why in stage.raftctl("explain", primary).stdout, what="the leader knows it", timeout=30)
     stage.sandbox.kill(primary, Target.MYSQLD, restart=False)
     stage.wait(lambda s: any(why in i.text for i in s.issues), "status says why it waits")
+    stage.wait(lambda s: {i.member for i in s.issues if i.case is Case.NO_DONOR} == set(replicas), "both are named")
+    for printed in (status_text(stage), status_text(stage, "--all")):
+        assert "docs/operate/recovery.md" in printed
+        assert [one for one in commands_in(printed) if one.startswith(("failover", "member rebuild"))] == [], printed
     assert stage.status().epoch == epoch
     for member in replicas:
         on_member(stage, member, recipe("IDEMPOTENT"))

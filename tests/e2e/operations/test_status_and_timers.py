@@ -11,8 +11,10 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from raftctl.status.catalogue import Case
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.status.steps import AWAY, advice
+from tests.support.advised import follow, on_the_screen
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -27,6 +29,11 @@ def cluster(distribution: MySQLDistribution) -> Iterator[Stage]:
 
 def single_points(status: ClusterStatus) -> set[str | None]:
     return {issue.member for issue in status.issues if issue.code is IssueCode.SINGLE_POINT_OF_FAILURE}
+
+
+def excluded(status: ClusterStatus) -> dict[str | None, str]:
+    """Return the member that each excluded host must reach before it is started."""
+    return {issue.member: issue.detail for issue in status.issues if issue.case is Case.EXCLUDED}
 
 
 def succeeds(stage: Stage, *arguments: str) -> str:
@@ -102,7 +109,7 @@ def test_a_failing_applier_makes_the_primary_a_single_point(cluster: Stage) -> N
     assert (single_points(status), status.failures_tolerated) == ({primary}, 0)
     assert cluster.raftctl("check").returncode == 1
     assert json.loads(succeeds(cluster, "explain", "-o", "json"))["serving"] is False
-    succeeds(cluster, "member", "rebuild", replica, "--yes")
+    follow(cluster, IssueCode.REPLICA_NOT_REPLICATING, "member rebuild *", member=replica)
     assert cluster.wait_healthy().failures_tolerated == 1
 
 
@@ -119,5 +126,9 @@ def test_after_force_members_nobody_is_told_to_wait_for_dead_hosts(cluster: Stag
     status = cluster.wait(lambda s: s.quorum.ok and s.phase == "steady", "the survivor goes on", 30)
     advised = {one.member: advice(one, status) for one in status.issues if one.code is IssueCode.NOT_A_VOTER}
     assert advised == {name: AWAY.format(member=name) for name in dead}
+    status = cluster.wait(lambda s: len(excluded(s)) == len(dead), "the excluded hosts are named", 30)
+    assert excluded(status) == dict.fromkeys(dead, survivor)
+    warning = IssueCode.MEMBER_UNREACHABLE.entry.cases[Case.EXCLUDED].advice.format(detail=survivor)
+    assert warning in on_the_screen(cluster, "next")
     shown = json.loads(succeeds(cluster, "config", "show", "-o", "json"))
     assert shown["settings"]["raft.election_timeout"] == "4s"
