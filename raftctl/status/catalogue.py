@@ -105,6 +105,7 @@ class Case(enum.StrEnum):
     GAP = "gap"
     BLOCKED = "blocked"
     AWAITS_MEMBERS = "awaits-members"
+    SETTING_KNOWN = "setting-known"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -620,7 +621,7 @@ class IssueCode(enum.StrEnum):
         "not-a-member",
         meaning="in the inventory, but not in the cluster",
         topics=(Topic.CONTROLLERS,),
-        advice="run `raftctl member add {member}`, or remove it from the inventory",
+        advice="run `raftctl member add {member}` when its host is up, or remove it from the inventory",
         attention=Attention.LATER,
     )
     NOT_A_VOTER = Entry(
@@ -691,8 +692,13 @@ class IssueCode(enum.StrEnum):
         meaning="a `mysqld.NAME` setting is not in force on this member: somebody has changed the variable there, or "
         "its mysqld refuses the value or does not start with it",
         is_advisory=True,
-        advice="see `raftctl config show`. Set the variable again with `raftctl config set`, to the same value or "
-        "another",
+        advice="see `raftctl config show`, and set the variable again, to the same value or another",
+        cases={
+            Case.SETTING_KNOWN: Form(
+                "the stored value is to stay",
+                "run `raftctl config set {detail}`. If mysqld refuses that value, choose another",
+            )
+        },
         alert_after="5m",
         attention=Attention.LATER,
     )
@@ -982,7 +988,8 @@ class IssueCode(enum.StrEnum):
         meaning="the last trial restore has failed, or gave other rows than the next base backup has. It ends when a "
         "later one passes",
         topics=(Topic.BACKUP,),
-        advice="raftctl repairs the repository, makes a new base backup, and tries again. If rows differ, run "
+        advice="raftctl repairs the repository, makes a new base backup, and tries again. If that has failed too, "
+        "`raftctl backup create` tries once more, before the next scheduled backup does. If rows differ, run "
         "`raftctl checksum`, and look for sessions with `sql_log_bin = 0`",
         told_by=Event.VERIFICATION_FAILED,
     )
@@ -1001,7 +1008,8 @@ class IssueCode(enum.StrEnum):
         severity=Severity.CRITICAL,
         topics=(Topic.BACKUP,),
         advice="run `raftctl backup expire --repair` with restic 0.17 or later, or choose another backup.repository. "
-        "Then run `raftctl backup create`",
+        "If the hosts may only append, give that command an --env-file that may delete. Then run "
+        "`raftctl backup create`",
         begun="the backup repository is damaged",
     )
     BACKUP_MAINTENANCE_FAILING = Entry(
@@ -1009,8 +1017,9 @@ class IssueCode(enum.StrEnum):
         meaning="restic could not remove expired backups, nobody has removed them for 3 days, or restic's check has "
         "found damage in the repository",
         topics=(Topic.BACKUP,),
-        advice="remove the cause of the error; if the hosts may only append, run `raftctl backup expire` daily. "
-        "`raftctl backup verify` tests whether a restore still works",
+        advice="remove the cause of the error; if the hosts may only append, remove expired backups daily with "
+        "credentials that may delete: see `raftctl backup expire --help`. `raftctl backup verify` tests whether a "
+        "restore still works",
         begun="the maintenance of the backup repository fails",
     )
     FOREIGN_REPOSITORY = Entry(
