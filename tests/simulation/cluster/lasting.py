@@ -54,7 +54,8 @@ class WatchedController(Controller):
     def circumstances(self) -> Circumstances:
         world = self._world
         job = Job(world.copied.get(self.name, 0), failures=world.failed_copies[self.name], error=COPY_FAILS)
-        return replace(super().circumstances(), rebuilding=self.name in world.cloning, job=job)
+        is_copying, is_incomplete = self.name in world.cloning, self.name in world.incomplete
+        return replace(super().circumstances(), rebuilding=is_copying, incomplete=is_incomplete, job=job)
 
 
 class LastingWorld(World):
@@ -68,6 +69,7 @@ class LastingWorld(World):
         self.damaged: set[str] = set()
         self.refused: set[str] = set()
         self.failing_copies: set[str] = set()
+        self.incomplete: set[str] = set()  # from the start of a copy until one succeeds
         self.copy_ticks: dict[str, int] = {}
         self.copied: dict[str, int] = {}
         self.failed_copies = Counter[str]()
@@ -140,6 +142,7 @@ class LastingWorld(World):
             ticks = self.copy_ticks.get(mysqld.name, 12)
             self.cloning[mysqld.name], self.copied[mysqld.name] = (self.now + ticks * TICK, action.donor), 0
             self.damaged.discard(mysqld.name)
+            self.incomplete.add(mysqld.name)
 
     def _finish_clones(self) -> None:
         running = list(self.cloning)
@@ -154,6 +157,7 @@ class LastingWorld(World):
     def cloned(self, name: str, donor: Mysqld) -> None:
         if name not in self.failing_copies:
             super().cloned(name, donor)
+            self.incomplete.discard(name)
 
     def plan(self, request: PlannedRequest) -> RequestPlan | list[Refusal] | None:
         """Return the leader's answer to a person's request, None without a leader."""
