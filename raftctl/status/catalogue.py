@@ -724,7 +724,8 @@ class IssueCode(enum.StrEnum):
         cases={
             Case.CUT_OFF: Form(
                 "no certificate is valid by that clock",
-                f"on {{member}}, {CLOCK_FIX}. The member then returns by itself",
+                f"on {{member}}, {CLOCK_FIX}. The member then returns by itself, but restart a mysqld that has "
+                "started with a year after 2037: it has not loaded its plugins",
                 depth=Depth.CLOCK,
             )
         },

@@ -148,6 +148,9 @@ def test_a_host_returns_with_a_clock_for_which_no_certificate_is_valid(stage, cl
         told = wait_until(lambda: chat.events("clock-wrong"), what="a message", timeout=90)
         assert [event["member"] for event in told] == [replica]
         wait_until(lambda: names_its_own_clock(stage, replica), what="the member's own metrics name it", timeout=60)
+    if seconds > 0:  # as advised: after 2037, mysqld starts without the plugins for CLONE and Group Replication
+        stage.sandbox.stop(replica, Target.MYSQLD)
+        stage.sandbox.start(replica, Target.MYSQLD)
     wait_until_healed(stage)
     wait_until(lambda: chat.events("clock-wrong", resolved=True), what="a message about the end", timeout=90)
 
