@@ -14,7 +14,16 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole, Phase
 from raftctl.status.catalogue import Attention, Depth, Loss, Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
-from raftctl.status.steps import IN_THE_CAUSE, LOGS, accepted, advice, commands_in, is_unexplained_wait, while_starting
+from raftctl.status.steps import (
+    IN_THE_CAUSE,
+    LOGS,
+    NOT_POSSIBLE,
+    accepted,
+    advice,
+    commands_in,
+    is_unexplained_wait,
+    while_starting,
+)
 from raftctl.status.waiting import no_progress, waiter
 
 FAILING_OVER: Final = "let the failover finish; `raftctl explain` says what it waits for"
@@ -114,9 +123,10 @@ def _with_standstill(stuck: Issue, found: list[Problem], status: ClusterStatus) 
 
 
 def _urgency(problem: Problem) -> tuple[bool, ...]:
+    """Among equals, one whose step is refused comes last: solving the others may make that step possible."""
     is_outage = any(issue.code.is_outage for issue in problem.issues)
     is_outlook = problem.causes[0].code.entry.attention is Attention.NEXT_FAULT
-    return not is_outage, not problem.is_critical, problem.is_housekeeping, is_outlook
+    return not is_outage, not problem.is_critical, problem.is_housekeeping, is_outlook, NOT_POSSIBLE in problem.step
 
 
 # --- a member that answers, and cannot do its part ----------------------------------------------------

@@ -20,6 +20,7 @@ _SENTENCE: Final = re.compile(r"(?<=\.) (?=[A-Z`])")
 AWAY: Final = "start its host and its controller. If it is lost for good, run `raftctl member remove {member}`"
 WITHOUT_QUORUM: Final = "restore the quorum first: nothing changes without it"
 FAILING: Final = f"raftctl keeps trying. If the error stays, remove the cause; {LOGS}"
+NOT_POSSIBLE: Final = "would help, but is not possible now"
 IN_THE_CAUSE: Final = "do what the cause says"
 RESTS: Final = "raftctl admits it after a pause. To admit it now, run `raftctl member rejoin {member}`"
 HELD: Final = "raftctl cannot go on by itself: see the other lines, and `raftctl explain`"
@@ -44,7 +45,7 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
     if (allowed := accepted(step, status)) or not step:
         return allowed
     command = min(commands_in(step) & status.refused.keys())
-    return f"{command} would help, but is not possible now: {without_commands(status.refused[command])}"
+    return f"{command} {NOT_POSSIBLE}: {without_commands(status.refused[command])}"
 
 
 def commands_in(text: str) -> set[str]:

@@ -162,7 +162,7 @@ def test_certificates_that_expire_are_replaced(stage: Stage) -> None:
     for path in (directory / "ca.crt", *(Path(one.authority) for one in files.values())):
         write_private(path, authority)
     follow(reopened(stage), IssueCode.CERTIFICATE_EXPIRES, "rotate certificates --authority")
-    assert authority not in (directory / "ca.crt").read_bytes()
+    assert authority not in (directory / "ca.crt").read_text()
 
 
 def test_the_work_is_taken_off_a_slow_member(stage: Stage) -> None:
