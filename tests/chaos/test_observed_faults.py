@@ -17,6 +17,13 @@ from tests.chaos.run import tell
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(1200)]
 
 
+@pytest.fixture(autouse=True)
+def unwrapped(monkeypatch):
+    """With COLUMNS, `status` wraps its lines. readline sets it behind the back of `os.environ`, so set it first."""
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.delenv("COLUMNS")
+
+
 def observe(engine, fault, whom):
     """Return the warnings that a receiver got during one trial, in which the observer found nothing false."""
     if os.geteuid() != 0 or not (shutil.which("ip") and shutil.which("tc")):
@@ -39,7 +46,7 @@ def observe(engine, fault, whom):
     [
         ("semi-sync", "applier:row-missing", READER, "replica-not-replicating"),
         ("semi-sync", "link:narrow", "replica", "replica-lagging"),
-        ("semi-sync", "login:refused", "replica", "replica-not-replicating"),
+        ("semi-sync", "login:refused", "replica", "path-fails"),
         ("semi-sync", "copy:failing", "replica", "no-progress"),
         ("group", "upgrade:flush-hosts", "replicas", "replica-not-replicating"),
         ("group", "lock:consistency-after", "replica", "writes-stalled"),
