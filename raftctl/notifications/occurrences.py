@@ -16,7 +16,8 @@ from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry
 from raftctl.cluster.stored_results import StoredResult, result_of
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
-from raftctl.status.catalogue import Urgency, entry_of
+from raftctl.status.catalogue import entry_of
+from raftctl.status.entry import Urgency
 from raftctl.status.history import (
     STEPS,
     ChangeOutcome,

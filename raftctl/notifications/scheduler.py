@@ -19,7 +19,8 @@ from raftctl.notifications import occurrences
 from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
 from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
 from raftctl.status.advice import problems
-from raftctl.status.catalogue import Loss, Topic, entry_of
+from raftctl.status.catalogue import entry_of
+from raftctl.status.entry import Loss, Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work

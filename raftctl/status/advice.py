@@ -12,15 +12,15 @@ from msgspec.structs import replace
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole, Phase
-from raftctl.status.catalogue import Attention, Depth, Loss, Topic
+from raftctl.status.entry import Attention, Depth, Loss, Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
 from raftctl.status.steps import (
     IN_THE_CAUSE,
     LOGS,
-    NOT_POSSIBLE,
     accepted,
     advice,
     commands_in,
+    is_refused,
     is_unexplained_wait,
     while_starting,
 )
@@ -87,7 +87,7 @@ def problems(status: ClusterStatus) -> list[Problem]:
     for issue in status.issues:
         if issue.code is IssueCode.NO_PROGRESS:
             found = _with_standstill(issue, found, status)
-    return sorted(found, key=_urgency)
+    return sorted(found, key=lambda problem: _urgency(problem, status))
 
 
 def _by_cause(left: list[Issue], status: ClusterStatus) -> list[Problem]:
@@ -122,11 +122,12 @@ def _with_standstill(stuck: Issue, found: list[Problem], status: ClusterStatus) 
     return [*others, Problem((stuck,), effects, advice(stuck, status))]
 
 
-def _urgency(problem: Problem) -> tuple[bool, ...]:
+def _urgency(problem: Problem, status: ClusterStatus) -> tuple[bool, ...]:
     """Among equals, one whose step is refused comes last: solving the others may make that step possible."""
     is_outage = any(issue.code.is_outage for issue in problem.issues)
     is_outlook = problem.causes[0].code.entry.attention is Attention.NEXT_FAULT
-    return not is_outage, not problem.is_critical, problem.is_housekeeping, is_outlook, NOT_POSSIBLE in problem.step
+    must_wait = is_refused(problem.causes[0], status)
+    return not is_outage, not problem.is_critical, problem.is_housekeeping, is_outlook, must_wait
 
 
 # --- a member that answers, and cannot do its part ----------------------------------------------------

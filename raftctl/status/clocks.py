@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.clocks import FAR_OFF_SECONDS, ClockFacts
 from raftctl.cluster.facts import CertificateFacts, MemberFacts
-from raftctl.status.catalogue import Case
+from raftctl.status.entry import Case
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode
 

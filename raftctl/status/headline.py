@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.state import Phase
-from raftctl.status.catalogue import Loss
+from raftctl.status.entry import Loss
 from raftctl.status.model import ClusterStatus, IssueCode
 
 _PHASES: Final[dict[str | None, str]] = {

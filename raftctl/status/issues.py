@@ -22,8 +22,8 @@ from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Pha
 from raftctl.cluster.zones import commits_leave_zone, is_zoned
 from raftctl.planner.estimates import about
 from raftctl.planner.rehearsal import describe_path
-from raftctl.status.catalogue import Case
 from raftctl.status.dependencies import dependency_issues
+from raftctl.status.entry import Case
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.hooks import hook_issues
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider

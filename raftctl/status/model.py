@@ -11,8 +11,8 @@ import msgspec
 
 from raftctl.cluster.facts import Kept, RecentFailover, Wait, ZoneTolerance
 from raftctl.cluster.observation import reader_text
-from raftctl.status.catalogue import Case, Depth, Form
 from raftctl.status.catalogue import IssueCode as IssueCode  # noqa: PLC0414 (part of this format)
+from raftctl.status.entry import Case, Depth, Form
 
 SINGLE_PRIMARY, MULTI_PRIMARY = "single-primary", "multi-primary"
 

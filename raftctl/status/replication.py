@@ -13,7 +13,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import version_of
-from raftctl.status.catalogue import Case, sql_on, without_commands
+from raftctl.status.catalogue import sql_on, without_commands
+from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow
 

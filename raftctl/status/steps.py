@@ -7,7 +7,8 @@ from typing import Final
 
 from raftctl.cluster.facts import MySQLState
 from raftctl.planner.estimates import backlog_text
-from raftctl.status.catalogue import Case, WaitsFor, without_commands
+from raftctl.status.catalogue import without_commands
+from raftctl.status.entry import Case, WaitsFor
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Issue, IssueCode, MemberRow
 
 RECONNECT_SECONDS: Final = 4.0
@@ -38,7 +39,7 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
     """Return what to do about the issue, or "" if its entry leaves that to `issue.text`.
 
     A controller that names a command knows more than general advice does, and one cause must not have two steps."""
-    step = _step(issue, status).format(member=issue.member or "", detail=issue.detail)
+    step = _filled_step(issue, status)
     is_general = step and all(_ONLY_SHOWS.match(command) for command in commands_in(step))
     if is_general and not commands_in(issue.text) <= commands_in(step):
         return IN_THE_CAUSE
@@ -46,6 +47,12 @@ def advice(issue: Issue, status: ClusterStatus) -> str:
         return allowed
     command = min(commands_in(step) & status.refused.keys())
     return f"{command} {NOT_POSSIBLE}: {without_commands(status.refused[command])}"
+
+
+def is_refused(issue: Issue, status: ClusterStatus) -> bool:
+    """Whether the leader would refuse all that the advice for this issue offers."""
+    step = _filled_step(issue, status)
+    return bool(step) and not accepted(step, status)
 
 
 def commands_in(text: str) -> set[str]:
@@ -57,6 +64,10 @@ def accepted(text: str, status: ClusterStatus) -> str:
     """Return the advice without its sentences that name a command which the leader would refuse."""
     sentences = [one for one in _SENTENCE.split(text) if commands_in(one).isdisjoint(status.refused)]
     return " ".join(sentences).removesuffix(".")
+
+
+def _filled_step(issue: Issue, status: ClusterStatus) -> str:
+    return _step(issue, status).format(member=issue.member or "", detail=issue.detail)
 
 
 def _step(issue: Issue, status: ClusterStatus) -> str:

@@ -6,7 +6,8 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 from raftctl.cluster.facts import MemberReport
-from raftctl.status.catalogue import Case, without_commands
+from raftctl.status.catalogue import without_commands
+from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from raftctl.cluster.facts import Wait
 from raftctl.cluster.state import MemberRole, Phase
-from raftctl.status.catalogue import Topic
+from raftctl.status.entry import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 

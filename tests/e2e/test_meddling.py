@@ -13,7 +13,7 @@ from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
-from raftctl.status.catalogue import Case
+from raftctl.status.entry import Case
 from tests.support.advised import commands_in, status_text
 from tests.support.as_root import sql
 from tests.support.dba import dba_of

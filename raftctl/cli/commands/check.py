@@ -87,7 +87,7 @@ def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list
     from raftctl.cli.views.nagios import CheckResult, Level, Range, judge
     from raftctl.client.cluster import status_of_all
     from raftctl.client.credential import expiry_warning
-    from raftctl.status.catalogue import Topic
+    from raftctl.status.entry import Topic
 
     if topic not in list(Topic):
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")

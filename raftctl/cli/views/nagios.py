@@ -14,7 +14,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import UsageError
 from raftctl.status import advice
-from raftctl.status.catalogue import Topic
+from raftctl.status.entry import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 from raftctl.status.waiting import belongs_to
 

@@ -130,12 +130,19 @@ def needless_messages(messages: Iterable[Mapping[str, Any]], tasks: Sequence[Don
     for message in messages:
         arrived = message["arrived"]
         during = next((one.task for one in reversed(tasks) if one.began <= arrived), "the start")
-        for event in message["events"]:
-            is_problem = event["kind"] in _OF_STATUS and not event["resolved"]
-            if is_problem and not any(one.excuses(event, arrived) for one in tasks):
+        begun = [event for event in message["events"] if event["kind"] in _OF_STATUS and not event["resolved"]]
+        excused = [event for event in begun if any(one.excuses(event, arrived) for one in tasks)]
+        for event in begun:
+            if event not in excused and not _explains(event, excused):
                 about = event["member"] or "the cluster"
                 found.append(f"{during}: a message reports {event['kind']} of {about}: {event['text']}")
     return found
+
+
+def _explains(event: Mapping[str, Any], excused: Iterable[Mapping[str, Any]]) -> bool:
+    """A message about a stopped primary also says why no failover follows. That event has no member of its own."""
+    primaries = [other["member"] for other in excused if other["kind"] == IssueCode.PRIMARY_UNREACHABLE]
+    return event["kind"] == IssueCode.HELD_BACK and any(name in event["text"] for name in primaries)
 
 
 def run_routine(plan: Plan, tell: Callable[[str], None]) -> list[str]:

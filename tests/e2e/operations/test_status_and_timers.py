@@ -11,7 +11,7 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
-from raftctl.status.catalogue import Case
+from raftctl.status.entry import Case
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.status.steps import AWAY, advice
 from tests.support.advised import follow, on_the_screen

@@ -18,7 +18,7 @@ from raftctl.cluster.codec import to_json
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.operations.restart_plan import obstacles
-from raftctl.status.catalogue import Topic
+from raftctl.status.entry import Topic
 from raftctl.status.model import Health, IssueCode
 from raftctl.web.summary import Tone, figures
 from tests.support.builders import member_facts as f

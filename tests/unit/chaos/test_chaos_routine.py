@@ -55,3 +55,13 @@ def test_a_message_that_the_task_explains_is_no_harm(told):
 def test_any_other_problem_is_harm(told, task):
     (found,) = needless_messages([told], TASKS)
     assert found.startswith(f"{task}: a message reports {told['events'][0]['kind']} ")
+
+
+@pytest.mark.parametrize(
+    ("beside", "about", "needless"),
+    [("primary-unreachable", "db2", 0), ("primary-unreachable", "db3", 1), ("mysqld-down", "db2", 1)],
+)
+def test_a_held_back_failover_is_excused_only_beside_its_stopped_primary(beside, about, needless):
+    told = message(110, beside, "db2")
+    told["events"].append({"kind": "held-back", "member": None, "resolved": False, "text": f"{about} is silent"})
+    assert len(needless_messages([told], TASKS)) == needless

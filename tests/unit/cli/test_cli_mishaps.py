@@ -15,7 +15,7 @@ from raftctl.cluster.hook_facts import HookFacts, HookFailure
 from raftctl.cluster.state import HistoryEntry
 from raftctl.notifications.occurrences import by_key
 from raftctl.status.build import build_status
-from raftctl.status.catalogue import Topic
+from raftctl.status.entry import Topic
 from raftctl.status.mishaps import mishaps_in, unfinished_hooks
 from raftctl.status.model import ClusterStatus, IssueCode
 from tests.support.builders.fake_controllers import FakeCluster, Reply

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from raftctl.cluster.clocks import ClockFacts
 from raftctl.cluster.facts import CertificateFacts
 from raftctl.status.advice import problems
-from raftctl.status.catalogue import Case
 from raftctl.status.clocks import clock_issues
+from raftctl.status.entry import Case
 from raftctl.status.evidence import DirectAnswer, gather_evidence
 from tests.support.builders import member_facts as f
 

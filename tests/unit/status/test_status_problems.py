@@ -13,7 +13,7 @@ from raftctl.cluster.facts import Fitness, Kept, MySQLState
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
 from raftctl.status.advice import problems
-from raftctl.status.catalogue import Topic
+from raftctl.status.entry import Topic
 from raftctl.status.evidence import DirectAnswer
 from raftctl.status.model import Health
 from raftctl.status.steps import advice

@@ -19,7 +19,7 @@ from raftctl.planner.advised import refused_commands
 from raftctl.planner.member_facts import RECENT_SECONDS, recent_failover
 from raftctl.planner.view import ClusterView
 from raftctl.status.advice import problems
-from raftctl.status.catalogue import Case, Topic
+from raftctl.status.entry import Case, Topic
 from raftctl.status.headline import Writes, headline
 from raftctl.status.model import IssueCode
 from raftctl.status.steps import IN_THE_CAUSE, commands_in
