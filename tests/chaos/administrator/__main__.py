@@ -18,6 +18,7 @@ from pathlib import Path
 import raftctl
 from tests.chaos.administrator.faults import READER, faults_of
 from tests.chaos.administrator.observer import NO_FAILURE, ObservedRun, missing_servers
+from tests.chaos.administrator.overlap import run_overlapping
 from tests.chaos.administrator.routine import run_routine
 from tests.chaos.administrator.run import PROGRAM, Plan, Run, kind_named, listed_kinds, summary
 from tests.chaos.administrator.trial import FAILURES, WHOM
@@ -39,6 +40,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--observe", action="store_true", help="cause faults, and hold `status` against a client's view"
     )
+    parser.add_argument(
+        "--overlap", action="store_true", help="no faults, but commands that overlap or are interrupted"
+    )
     parser.add_argument("--list", action="store_true", help="print the kinds, except the variables")
     parser.add_argument("--directory", type=Path, help="an empty or new one for result.json and logs [a temporary one]")
     return parser
@@ -54,6 +58,8 @@ def _check_options(parser: argparse.ArgumentParser, options: argparse.Namespace)
             parser.error(f"{name} is no kind of action with the engine {options.engine}; see --list")
     if options.observe and options.no_failures:
         parser.error("--observe causes faults, so it does not go with --no-failures")
+    if options.overlap and (options.observe or options.no_failures or options.only):
+        parser.error("--overlap does not go with --observe, --no-failures or --only; --matching chooses its rounds")
     if not options.observe and (options.whom == READER or options.failure == NO_FAILURE):
         parser.error(f"--whom {READER} and --failure {NO_FAILURE} need --observe")
 
@@ -91,9 +97,9 @@ def main() -> int:
     os.environ.pop("COLUMNS", None)  # `status` would wrap the advice
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the cluster then, too
     tell(f"seed {plan.seed}, engine {plan.engine}, raftctl of {checkout}, results in {directory}")
-    if options.no_failures:
-        harm = run_routine(plan, tell)
-        print(*harm, f"{len(harm)} kills, fences, failovers, copies, lasting warnings or needless messages", sep="\n")
+    if options.no_failures or options.overlap:
+        harm = (run_overlapping if options.overlap else run_routine)(plan, tell)
+        print(*harm, f"{len(harm)} broken promises", sep="\n")
         (directory / "result.json").write_text(json.dumps({"plan": dataclasses.asdict(plan), "harm": harm}, indent=1))
         return 1 if harm else 0
     run = (ObservedRun if plan.observe else Run)(plan, directory, tell)
