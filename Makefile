@@ -167,7 +167,7 @@ chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. PO
 	  $(if $(filter-out no 0,$(BACKUPS)),--backups) $(if $(ZONES),--zones $(ZONES)) \
 	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 
-chaos-admin: $(READY) ## for MINUTES, from SEED: an administrator's action, then a failure of the primary; as root. ARGS=--no-failures: ordinary tasks only; ARGS=--observe: is `status` true under faults; ARGS=--help
+chaos-admin: $(READY) ## for MINUTES, from SEED: an administrator's action, then a failure of the primary; as root. ARGS=--no-failures: ordinary tasks only; ARGS=--observe: is `status` true under faults; ARGS=--overlap: commands that overlap; ARGS=--help
 	$(BIN)/python -m tests.chaos.administrator --minutes $(MINUTES) --engine $(ENGINE) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 pictures: $(READY) ## record the pictures of the documentation again; needs Chromium

@@ -53,6 +53,7 @@ _PATHS: Final = {
     "/v1/members/remove": "remove a member",
     "/v1/members/rebuild": "replace a member's data with a copy of the primary's",
     "/v1/members/rejoin": "let a member replicate again",
+    "/v1/members/restart": "reserve a member's absence, before the caller restarts its mysqld",
     "/v1/members/set": "change a member's role, zone or priority",
     "/v1/members/drain": "drain a replica, for `seconds` or without an end",
     "/v1/members/undrain": "end a drain",
@@ -70,6 +71,7 @@ _PATHS: Final = {
     "/v1/access/recovered": "for `raftctl access recover`: note it in the history",
     "/v1/commands/init": "for `raftctl bootstrap`: create the cluster",
     "/v1/pre-stop": "for the host itself: before mysqld stops, switch over, or let commits do without this replica",
+    "/v1/pre-stop/turn": "announce that mysqld stops; refused while the stop should wait for another member's return",
     "/v1/introduce": "for a host that was added while this one was off: accept its Raft messages if there is no leader",
 }
 

@@ -78,6 +78,8 @@ class Event(enum.StrEnum):
     HOOK = "hook", Severity.INFO
     HELD_BACK = "held-back", Severity.WARNING
     ZONE_PREFERRED = "zone-preferred", Severity.INFO
+    PLANNED_STOP = "planned-stop", Severity.INFO
+    PLANNED_STOP_ENDED = "planned-stop-ended", Severity.INFO
     FAILSAFE = "failsafe", Severity.WARNING
     FENCED = "fenced", Severity.WARNING
     FENCING_FAILED = "fencing-failed", Severity.CRITICAL

@@ -421,6 +421,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member.
     `still_seconds`: how long nothing has moved on this member's mysqld. None if its release does not tell.
     `wait`: None while it fills its role, on a witness, and if its release does not tell.
+    `rehearsed`: by source, how long ago the last rehearsal began, if it passed. None if its release does not tell.
     `refused` (leader only): the commands that `status` may advise and the leader would refuse now, with the reasons."""
 
     node: str
@@ -452,3 +453,4 @@ class MemberFacts(msgspec.Struct, frozen=True):
     name_troubles: dict[str, str] = {}  # by host name: what is wrong with its lookup
     mysqld_days_left: float | None = None  # until mysqld's certificate or an issuer expires
     hooks: HookFacts | None = None  # None if its release does not tell
+    rehearsed: dict[str, float] | None = None

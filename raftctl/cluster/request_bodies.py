@@ -97,6 +97,12 @@ class UndrainRequest(_Body, frozen=True):
     name: str
 
 
+class RestartRequest(_Body, frozen=True):
+    """POST /v1/members/restart. It reserves the member's absence, and the caller then restarts its mysqld."""
+
+    name: str
+
+
 class PauseRequest(_Body, frozen=True):
     """POST /v1/pause and /v1/resume. Only a pause has a `reason`, and ends after `seconds` if these are given."""
 
@@ -176,5 +182,5 @@ class RecoveredRequest(_Body, frozen=True):
 
 
 MemberChange = AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest | DrainRequest | UndrainRequest
-PlannedRequest = SwitchoverRequest | FailoverRequest | MemberChange
+PlannedRequest = SwitchoverRequest | FailoverRequest | RestartRequest | MemberChange
 """The requests that the leader plans, and that `?dry_run=1` only shows."""

@@ -49,6 +49,7 @@ from raftctl.controller.process import clock
 from raftctl.controller.process.tasks import in_background, retried, until
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
+from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.source_history import SourceHistoryWatch
@@ -523,6 +524,7 @@ class Node:
             own_disk=self._own_disk.trouble,
             name_troubles=self._names.troubles,
             hooks=self.role_hooks.facts(),
+            rehearsed=self.reconciler.watcher(RehearsalWatch).passed() if self.reconciler else {},
             mysqld_days_left=self.reconciler.watcher(CertificateWatch).days_left if self.reconciler else None,
         )
 

@@ -40,7 +40,12 @@ RETURNING: Final = AWAY | {code for code in IssueCode if code.entry.on_the_way_b
 CRITICAL: Final = frozenset(code for code in IssueCode if code.is_outage)
 URGENT: Final = frozenset(code for code in IssueCode if code.entry.message_after_seconds == BRIEF_SECONDS)
 
-_ROUTINE: Final = frozenset({Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED})
+_ROUTINE: Final = frozenset(
+    {
+        *(Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED),
+        *(Event.PLANNED_STOP, Event.PLANNED_STOP_ENDED),
+    }
+)
 # An issue of `status` tells these, and also when they end.
 _AS_ISSUES: Final = frozenset(
     {

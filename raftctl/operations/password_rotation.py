@@ -4,7 +4,8 @@ The steps are ordered so that raftctl and the replicas can always log in:
 
     1  Create the new passwords in secrets-next.json.
     2  Make every mysqld accept both the new and the old passwords (MySQL's dual passwords).
-    3  On one host at a time, write the new passwords to secrets.json. Wait until the host uses them.
+    3  On one host at a time, write the new passwords to secrets.json. Wait until the host uses them, and
+       has rehearsed a failover with them.
     4  Drop the old passwords from every mysqld, and delete secrets-next.json.
 
 Step 3 waits for the controller, the replica and the watchdog. The watchdog needs a valid password to make mysqld
@@ -14,6 +15,7 @@ An interrupted rotation continues when you run it again."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Final
@@ -24,6 +26,7 @@ from raftctl.bootstrap.existing_cluster import current_state
 from raftctl.client.api import ApiClient
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
+from raftctl.client.rehearsed import require_proof
 from raftctl.client.waiting import wait_for_member, wait_until_used
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER, replication_user
@@ -159,12 +162,16 @@ class _PasswordRotation:
                 write = partial(machine.write_file, path, data, mode=0o600)
                 yield Step(write, f"{host.name}: writing the new passwords")
             wait_until_used(self._api, host.member, "passwords", timeout=self._timeout, problem=check)
-            self._wait_until_healthy(tolerated)
+            self._prove(host.name, tolerated)
 
-    def _wait_until_healthy(self, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
+    def _prove(self, name: str, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
+        """Wait until the cluster is healthy, and the member has rehearsed a failover with its new passwords."""
+        changed_at = time.monotonic()
         formation.wait_until_healthy(
             self._api, self._cluster.members(), timeout=self._timeout, progress=self._progress, tolerated=tolerated
         )
+        state = current_state(self._api, self._cluster)
+        require_proof(self._api, state, name, changed_at=changed_at, progress=self._progress)
 
 
 class PasswordRecovery(_PasswordRotation):
@@ -234,7 +241,7 @@ class PasswordRecovery(_PasswordRotation):
         missing = missing_accounts(conn, self._users.keys() - {ADMIN_USER}, timeout=CALL_SECONDS)
         return {user: uid for user, uid in self._users.items() if user not in missing}
 
-    def _wait_until_healthy(self, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
+    def _prove(self, name: str, tolerated: Collection[tuple[IssueCode, str | None]]) -> None:
         """That the host replicates is enough: no other problem may keep stolen passwords valid."""
 
 

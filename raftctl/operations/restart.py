@@ -1,7 +1,10 @@
 """Restart mysqld on one member after the other, the primary last, while writes go on.
 
-A run stores nothing. To continue, the operator names the members that are left. Each restart goes through the
-service manager, so the unit's pre-stop command and pre-start check run as for any other (rules R8, R9)."""
+Each stop waits for its turn (`planner/absences.py`), and each member is proven before the next one is touched
+(`client/rehearsed.py`). A run stores nothing. To continue, the operator names the members that are left.
+
+Each restart goes through the service manager, so the unit's pre-stop command and pre-start check run as for any other
+(rules R8, R9)."""
 
 from __future__ import annotations
 
@@ -18,12 +21,13 @@ from raftctl.bootstrap.checks.startup import installed_version, read_startup, st
 from raftctl.bootstrap.server_change import while_restarting
 from raftctl.client.api import CallError
 from raftctl.client.catching_up import CatchUp
-from raftctl.client.cluster import PATIENT_SECONDS, Cluster
+from raftctl.client.cluster import PATIENT_SECONDS, Cluster, requester
 from raftctl.client.mysql_login import log_in, own_endpoint
+from raftctl.client.rehearsed import require_proof
 from raftctl.client.variables import SET_SECONDS, wait_for_reports
 from raftctl.client.waiting import on_all
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.request_bodies import SwitchoverRequest
+from raftctl.cluster.request_bodies import RestartRequest, SwitchoverRequest
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.logs import LogLine, parse_file, read_logs, shortened
 from raftctl.hosts.reach import located, reach, services_of
@@ -36,6 +40,7 @@ from raftctl.operations import restart_plan
 from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart_plan import CATCHING_UP
 from raftctl.planner.refusal import Reason
+from raftctl.planner.view import ANNOUNCED_SECONDS
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience, retry
@@ -46,9 +51,11 @@ _POLL_SECONDS: Final = 0.5
 _FIRST_CATCH_UP_SECONDS: Final = 30.0  # before anything has changed
 _FIRST_TROUBLE_SECONDS: Final = 3.0
 _TROUBLE_SECONDS: Final = 60.0
+_TURN_SECONDS: Final = 2 * ANNOUNCED_SECONDS  # in a healthy cluster, for a stop that was announced and does not come
 _TAKE_BACK_SECONDS: Final = 30.0
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
+_NO_SUCH_ROUTE: Final = "not-found"
 
 
 class RollingRestart:
@@ -70,6 +77,8 @@ class RollingRestart:
         self._down: tuple[str, ...] = ()
         self._drained: list[str] = []  # when the plan was made
         self._are_named = False
+        self._ailing = ""
+        self._unproven: dict[str, float] = {}  # when their new mysqld first answered
         self._turn = ""  # the member that is being restarted, or catches up
         self.skipped: list[str] = []
         self.pending_unknown: list[str] = []
@@ -94,12 +103,12 @@ class RollingRestart:
                 return []
         plan = restart_plan.plan_restart(status, names)
         if not plan.down:
-            self.left = list(plan.names)
+            self.left, self._ailing = list(plan.names), plan.ailing
             deadline = Deadline(min(_FIRST_CATCH_UP_SECONDS, self._timeout))
             status = self._wait_until_healthy(progress, deadline, _FIRST_TROUBLE_SECONDS)
             plan = restart_plan.plan_restart(status, names)
         self.primary, self.left, self._down = plan.primary, list(plan.names), plan.down
-        self._are_named, self.skipped = bool(typed), list(plan.skipped)
+        self._are_named, self.skipped, self._ailing = bool(typed), list(plan.skipped), plan.ailing
         self._drained = restart_plan.drained(status)
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
@@ -149,7 +158,7 @@ class RollingRestart:
                     self.skipped.append(self.left.pop(0))
                     continue
                 self._turn = name
-                if restart_plan.obstacles(status, self.left, name):
+                if self._obstacles(status):
                     status = self._settle()
                 restart_plan.require_writes_go_on(status, name)
             elif not restart_plan.is_down_replica(self._status(), name):
@@ -159,8 +168,50 @@ class RollingRestart:
             if name == self.primary and (change := self._wait_for_a_target()):
                 self._progress(f"switching over from {name}")
                 yield Step(partial(self._switch_over, change))
+            if name not in self._down:
+                self._await_turn(name)
             yield Step(partial(self._restart, name), f"restarting mysqld on {name} ({number} of {len(names)})")
+            if not set(self.left) & set(self._down):  # until all of those run, the cluster cannot be healthy
+                self._prove()
         self._settle()
+
+    def _await_turn(self, name: str) -> None:
+        """Have the leader reserve this member's absence. One before 1.5.0 keeps no such budget."""
+        request, status = RestartRequest(name=name, by=requester()), self._status()
+        for deadline in Deadline(seconds := min(self._timeout, _TURN_SECONDS)).tries(_POLL_SECONDS):
+            try:
+                self._cluster.post(status, "/v1/members/restart", request, self._answer_seconds)
+            except RefusedError as error:
+                if error.reason == _NO_SUCH_ROUTE:
+                    return
+                if error.reason not in (Reason.ANOTHER_ABSENCE, Reason.CHANGE_UNDER_WAY):
+                    raise
+                refusal = error
+                self._progress(f"waiting: {error}")
+                if self._obstacles(self._status()):  # a rebuild takes as long as it takes
+                    status = self._settle()
+                    deadline.restart(seconds)
+            else:
+                return
+        raise refusal
+
+    def _prove(self) -> None:
+        """Wait until the restarted members fill their roles again. One that does not is left to do once more."""
+        try:
+            status = self._settle()
+            members = self._cluster.in_order(status)
+            state = self._cluster.api.fetch(members, "/v1/member", PATIENT_SECONDS, MemberFacts).state
+            for name, restarted_at in list(self._unproven.items()):
+                require_proof(self._cluster.api, state, name, changed_at=restarted_at, progress=self._progress)
+                del self._unproven[name]
+        except RefusedError as error:
+            status = self._status()
+            for name in (one for one in self._unproven if restart_plan.is_ailing(status, one)):
+                self.done.remove(name)
+                self.left.insert(0, name)
+                if changes := self._servers[name].changes():
+                    error.add_note(f"the restart has changed on {name}: {'; '.join(changes)}")
+            raise
 
     def _switch_over(self, change: PrimaryChange) -> None:
         self.primary = change.carry_out(self._progress).primary
@@ -179,6 +230,7 @@ class RollingRestart:
                 error.add_note(f"if it starts without the new {', '.join(tried)}, raftctl takes that back by itself")
             raise
         self.done.append(self.left.pop(0))
+        self._unproven[name] = time.monotonic()
         if tried:
             self._require_applied(name, tried, before.state.settings.mysqld)
         self._progress(f"{name} is back, and catches up")
@@ -187,6 +239,9 @@ class RollingRestart:
 
     def _status(self) -> ClusterStatus:
         return self._cluster.patient_status(self._status_seconds)
+
+    def _obstacles(self, status: ClusterStatus) -> list[Issue]:
+        return restart_plan.obstacles(status, self.left, self._turn, self._ailing)
 
     def _ask(self, name: str) -> MemberFacts:
         return self._cluster.ask(self._cluster.inventory.host(name).member, self._answer_seconds)
@@ -258,7 +313,7 @@ class RollingRestart:
         """Wait until `deadline`, but only `trouble` seconds in a row for more than members that catch up."""
         patience, catch_up = Deadline(trouble), CatchUp(deadline)
         for _ in deadline.tries(_POLL_SECONDS):
-            if not (issues := restart_plan.obstacles(status := self._status(), self.left, self._turn)):
+            if not (issues := self._obstacles(status := self._status())):
                 return status
             catch_up.note(status, {issue.member for issue in issues})
             if all(issue.code in CATCHING_UP for issue in issues):
@@ -323,6 +378,7 @@ class Mysqld:
         self._services = services_of(self._host)
         self._error_log: str | None = None
         self._old_errors: list[LogLine] = []
+        self._checked: tuple[Secrets, Mapping[str, str]] | None = None  # the login, and the variables at that time
 
     def check(self, secrets: Secrets, *, is_down: bool, new: Sequence[str] = ()) -> str | None:
         """Make sure that a restart would reach the running mysqld, and that it would accept its option files.
@@ -380,6 +436,18 @@ class Mysqld:
                 error.add_note(f"its error log is {self._error_log}")
             raise error from None
 
+    def changes(self) -> list[str]:
+        """Return the options that differ from those at the time of `check`, as far as both can be read."""
+        if self._checked is None:
+            return []
+        secrets, before = self._checked
+        try:
+            with log_in(own_endpoint(self._host, secrets)) as conn:
+                after, from_files = existing_setup.read_state(conn).variables, existing_setup.set_by_options(conn)
+        except (HostError, MySQLError):
+            return []
+        return restart_plan.changed_variables(before, after, from_files)
+
     def new_errors(self) -> list[str]:
         """Return the first errors that mysqld has logged since `restart` began."""
         new = dict.fromkeys(line.text for line in self._logged_errors() if line not in self._old_errors)
@@ -397,6 +465,7 @@ class Mysqld:
     def _variables(self, secrets: Secrets) -> Mapping[str, str]:
         with log_in(own_endpoint(self._host, secrets)) as conn:
             variables = existing_setup.read_state(conn).variables
+        self._checked = secrets, variables
         if variables["log_error"] != "stderr":
             self._error_log = posixpath.normpath(posixpath.join(variables["datadir"], variables["log_error"]))
         return variables

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Sequence
+import re
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from raftctl.cluster.facts import MemberFacts, MySQLState
@@ -28,6 +29,8 @@ TOLERATED: Final = frozenset(
 )
 # A restart with other options cures these, so they do not count on a replica that is still to be restarted.
 CURABLE: Final = frozenset({IssueCode.VIP_NOT_READY, IssueCode.CONNECTIONS_USED_UP})
+# Other options may be what a replica with one of these needs, and a failover cannot count on it anyway.
+AILMENTS: Final = frozenset({IssueCode.PATH_FAILS, IssueCode.REPLICA_NOT_REPLICATING, IssueCode.NO_PROGRESS})
 # A member has these while it catches up, which can take long.
 CATCHING_UP: Final = frozenset(
     {
@@ -39,6 +42,7 @@ CATCHING_UP: Final = frozenset(
         IssueCode.WRITES_IN_ONE_ZONE,
     }
 )
+_IS_SECRET: Final = re.compile("password|pwd|secret|token")
 _NOT_ANSWERING: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN)
 
 
@@ -46,12 +50,13 @@ _NOT_ANSWERING: Final = (MySQLState.DOWN, MySQLState.UNRESPONSIVE, MySQLState.UN
 class Plan:
     """`names`: the members in the order of their restarts. `down`: those of them whose mysqld does not run.
 
-    `skipped`: lost members without a vote, which nobody has named."""
+    `skipped`: lost members without a vote, which nobody has named. `ailing`: see `is_ailing`; it comes first."""
 
     names: tuple[str, ...]
     primary: str | None
     down: tuple[str, ...] = ()
     skipped: tuple[str, ...] = ()
+    ailing: str = ""
 
     @property
     def switches_over(self) -> bool:
@@ -61,7 +66,7 @@ class Plan:
 def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
     """Plan the restart of these members, or of all that have a mysqld. Raises UsageError, RefusedError.
 
-    A named replica that is down comes first: a run that has failed at this member can then continue."""
+    A named replica that is down or ailing comes first: a run that has failed at this member can then continue."""
     rows = {row.name: row for row in _members(status)}
     for name in names:
         if name not in rows:
@@ -73,9 +78,10 @@ def plan_restart(status: ClusterStatus, names: Sequence[str]) -> Plan:
     down = tuple(name for name in chosen if names and is_down_replica(status, name))
     if not (names and set(chosen) <= {*drained(status), *down}):
         require_no_drain(status)
-    chosen.sort(key=lambda name: (name == status.primary, name not in down))
+    ailing = next((name for name in chosen if names and not down and is_ailing(status, name)), "")
+    chosen.sort(key=lambda name: (name == status.primary, name not in (*down, ailing)))
     skipped = tuple(name for name in chosen if not names and is_lost_non_voter(status, name))
-    return Plan(tuple(name for name in chosen if name not in skipped), status.primary, down, skipped)
+    return Plan(tuple(name for name in chosen if name not in skipped), status.primary, down, skipped, ailing)
 
 
 def pending(status: ClusterStatus, names: Sequence[str]) -> list[str]:
@@ -174,10 +180,20 @@ def is_down_replica(status: ClusterStatus, name: str) -> bool:
     return status.primary not in (None, name) and mysql is not None and mysql.state == MySQLState.DOWN
 
 
-def obstacles(status: ClusterStatus, pending: Collection[str], turn: str = "") -> list[Issue]:
-    """Return the issues that forbid stopping a mysqld. `pending`: the members that are still to be restarted."""
+def is_ailing(status: ClusterStatus, name: str) -> bool:
+    """Whether this replica's mysqld runs, but cannot follow or be followed. A restart must not end its rebuild."""
+    codes = {issue.code for issue in status.issues if issue.member == name}
+    return status.primary not in (None, name) and bool(codes & AILMENTS) and IssueCode.REBUILDING not in codes
+
+
+def obstacles(status: ClusterStatus, pending: Collection[str], turn: str = "", ailing: str = "") -> list[Issue]:
+    """Return the issues that forbid stopping a mysqld. `pending`: the members that are still to be restarted.
+
+    `ailing`: that of the plan. Its ailments do not count until it has been restarted."""
     members = {None, *waited_for(status, [row.name for row in _members(status)], turn)}
     curable = {(code, name) for code in CURABLE for name in pending if name != status.primary}
+    if ailing in pending and is_ailing(status, ailing):
+        curable |= {(code, ailing) for code in AILMENTS | CATCHING_UP}
     return [
         issue
         for issue in status.availability_issues
@@ -240,6 +256,15 @@ def has_restarted(facts: MemberFacts, seconds: float) -> bool:
     if mysql is None or seen is None or mysql.state in _NOT_ANSWERING:
         return False
     return seen.uptime_seconds <= seconds + 1  # MySQL subtracts two times in whole seconds
+
+
+def changed_variables(before: Mapping[str, str], after: Mapping[str, str], from_files: Collection[str]) -> list[str]:
+    """Describe what a restart has changed. `from_files`: the variables that option files set. Others vary anyway."""
+    return [
+        f"{name}: {before[name]} -> {after[name]}"
+        for name in sorted(before.keys() & after.keys() & set(from_files))
+        if before[name] != after[name] and not _IS_SECRET.search(name)
+    ]
 
 
 def written(status: ClusterStatus) -> GTIDSet | None:

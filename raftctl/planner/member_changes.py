@@ -14,6 +14,7 @@ from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.zones import rank
+from raftctl.planner.absences import announced
 from raftctl.planner.handover import hand_over
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
@@ -140,4 +141,5 @@ def switchover_target(
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
     drawbacks = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
-    return min(fit, key=lambda m: (drawbacks[m], rank(state, m), m))
+    stopping = announced(state)
+    return min(fit, key=lambda m: (m in stopping, drawbacks[m], rank(state, m), m))

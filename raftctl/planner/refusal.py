@@ -55,6 +55,7 @@ class Reason(enum.StrEnum):
     WOULD_LOSE_QUORUM = "would-lose-quorum"
     WOULD_LOSE_DURABILITY = "would-lose-durability"
     ALREADY_UNDER_WAY = "already-under-way"
+    ANOTHER_ABSENCE = "another-absence"
     INVALID_ROLE = "invalid-role"
     INVALID_MEMBER = "invalid-member"
     INVALID_SETTINGS = "invalid-settings"

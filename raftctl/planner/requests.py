@@ -16,11 +16,13 @@ from raftctl.cluster.request_bodies import (
     RebuildRequest,
     RejoinRequest,
     RemoveRequest,
+    RestartRequest,
     SetRequest,
     SwitchoverRequest,
     UndrainRequest,
 )
 from raftctl.cluster.state import ZONES_VERSION, ClusterState, Member, MemberRole, Phase
+from raftctl.planner import absences
 from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
 from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
@@ -46,7 +48,52 @@ class RequestPlan(msgspec.Struct, frozen=True):
 
 def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest) -> RequestPlan | list[Refusal]:
     """Return how the leader carries out `request`, or why it refuses."""
+    plan, name = _plan_alone(state, view, request), taken_away_by(request)
+    if isinstance(request, SwitchoverRequest) and isinstance(plan, RequestPlan):
+        return [stops] if (stops := absences.about_to_stop(state, plan.target)) else plan
+    refusal = absences.refuse_absence(state, view, name) if name else None
+    if refusal is None:
+        return plan
+    if isinstance(plan, list):
+        return [*plan, refusal] if any(one.reason is Reason.WOULD_LOSE_DURABILITY for one in plan) else plan
+    return [refusal]
+
+
+def taken_away_by(request: PlannedRequest) -> str:
+    """Return the member that commits must do without, "" if there is none."""
+    match request:
+        case RestartRequest() | RemoveRequest() | RebuildRequest(cancel=False) | SetRequest(role=MemberRole.ASYNC):
+            return request.name
+        case _:
+            return ""
+
+
+def plan_turn(state: ClusterState, view: ClusterView, name: str) -> RequestPlan | list[Refusal]:
+    """Plan the announcement of a stop by the service manager. That of a `raftctl restart` has had its turn."""
+    if name in absences.announced(state):
+        return RequestPlan(None, ("the stop is announced already",))
+    if refusal := absences.refuse_absence(state, view, name, can_wait=False):
+        return [refusal]
+    return RequestPlan(absences.announcement(state, name, by=name, is_restart=False), (), name)
+
+
+def _plan_restart(state: ClusterState, request: RestartRequest) -> RequestPlan | list[Refusal]:
+    name = request.name
+    if refusal := unknown_member(state, name) or not_steady(state):
+        return [refusal]
+    if state.members[name].role is MemberRole.WITNESS:
+        return [Refusal(Reason.NOT_A_DATA_MEMBER, f"{name} is a witness: it has no mysqld", name)]
+    if state.is_to_go(name):
+        return [Refusal(Reason.CHANGE_UNDER_WAY, f"{name} is being rebuilt or removed, or changes its role", name)]
+    step = f"{name} counts as absent until it works again"
+    return RequestPlan(absences.announcement(state, name, by=request.by, is_restart=True), (step,), name)
+
+
+def _plan_alone(state: ClusterState, view: ClusterView, request: PlannedRequest) -> RequestPlan | list[Refusal]:
+    """Plan the request without regard to other absences."""
     rules = rules_for(state.engine)
+    if isinstance(request, RestartRequest):
+        return _plan_restart(state, request)
     if isinstance(request, FailoverRequest):
         return _plan_failover(state, view, request)
     if isinstance(request, SwitchoverRequest):
@@ -107,9 +154,9 @@ def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequ
 
 def plan_stop(state: ClusterState, view: ClusterView, by: str) -> RequestPlan | list[Refusal]:
     """Plan the switchover before the primary's mysqld stops. A drained successor is better than a failover."""
-    plan = plan_request(state, view, SwitchoverRequest(by=by))
+    plan = _plan_alone(state, view, SwitchoverRequest(by=by))
     if isinstance(plan, list) and state.drains:
-        return plan_request(msgspec.structs.replace(state, drains={}), view, SwitchoverRequest(by=by))
+        return _plan_alone(msgspec.structs.replace(state, drains={}), view, SwitchoverRequest(by=by))
     return plan
 
 

@@ -28,7 +28,7 @@ from raftctl.waiting import Deadline
 
 CALL_SECONDS: Final = 5.0  # one request to a host's service manager
 KILL_SECONDS: Final = 30.0  # the kernel frees a killed mysqld's memory before the process disappears
-STOP_SECONDS: Final = 120.0  # time for a switchover, and for mysqld to write its memory to disk
+STOP_SECONDS: Final = 165.0  # time for its turn, for a switchover, and for mysqld to write its memory to disk
 _CONTROLLER_STOP_SECONDS: Final = 15.0  # as in its systemd unit
 
 

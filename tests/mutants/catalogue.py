@@ -567,6 +567,32 @@ MUTANTS += [
         "R23: flee from logins that hang everywhere", LOGINS, "all(unanswered_by(heard, name)", "all(False", HANGING
     ),
 ]
+ABSENCES, BUDGET = "planner/absences.py", "tests/unit/planner/test_absences.py"
+LEADER = "controller/coordination/leader.py"
+MUTANTS += [
+    Mutant("R23: count on a member that is about to go", ABSENCES, "m not in away and ", "m != name and ", BUDGET),
+    Mutant("R23: plan with the policy available", ABSENCES, 'policy="strict"', 'policy="available"', BUDGET),
+    Mutant(
+        "R23: hold back work on an absent member", ABSENCES, " or not _works(state, view, name) or ", " or ", BUDGET
+    ),
+    Mutant("R23: end a stop before it has come", ABSENCES, "seconds > ANNOUNCED_SECONDS", "True", BUDGET),
+    Mutant("R23: end a stop before the return", ABSENCES, "if not is_back or (seen", "if (seen", BUDGET),
+    Mutant(
+        "R23: plan two absences at once",
+        LEADER,
+        "_granting = asyncio.Lock()",
+        "_granting = asyncio.Semaphore(2)",
+        BUDGET,
+    ),
+    Mutant("R23: overlook a late entry", LEADER, "if is_announced else None", "if False else None", BUDGET),
+    Mutant(
+        "R17: go on after an old rehearsal",
+        "client/rehearsed.py",
+        'float("inf")) < seconds',
+        'float("inf")) < 1e9',
+        "tests/unit/operations/test_rehearsed.py",
+    ),
+]
 STATUS = "tests/simulation/test_status_model.py::test_status_is_true_during_each_fault"
 MUTANTS += [
     Mutant(

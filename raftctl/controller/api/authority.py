@@ -67,6 +67,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "POST /v1/members/remove": ADMINISTRATOR_ONLY,
     "POST /v1/members/rebuild": ADMINISTRATOR_ONLY,
     "POST /v1/members/rejoin": ADMINISTRATOR_ONLY,
+    "POST /v1/members/restart": ADMINISTRATOR_ONLY,
     "POST /v1/members/set": ADMINISTRATOR_ONLY,
     "POST /v1/settings": ADMINISTRATOR_ONLY,
     "POST /v1/commands/init": ADMINISTRATOR_ONLY,
@@ -80,6 +81,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "POST /v1/sources/set": ADMINISTRATOR_ONLY,
     "POST /v1/sources/remove": ADMINISTRATOR_ONLY,
     "POST /v1/pre-stop": frozenset({Caller.OWN_HOST}),  # before a planned stop
+    "POST /v1/pre-stop/turn": frozenset({Caller.OWN_HOST}),
     "POST /v1/introduce": frozenset({Caller.STRANGER}),  # a host that was added meanwhile; the route checks it
 }
 

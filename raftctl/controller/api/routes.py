@@ -35,6 +35,7 @@ from raftctl.cluster.request_bodies import (
     RejoinRequest,
     RemoveRequest,
     RemoveSourceRequest,
+    RestartRequest,
     RevokeRequest,
     SetRequest,
     SetSourceRequest,
@@ -100,6 +101,7 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
     "/v1/members/remove": RemoveRequest,
     "/v1/members/rebuild": RebuildRequest,
     "/v1/members/rejoin": RejoinRequest,
+    "/v1/members/restart": RestartRequest,
     "/v1/members/set": SetRequest,
     "/v1/members/drain": DrainRequest,
     "/v1/members/undrain": UndrainRequest,
@@ -147,6 +149,7 @@ class Api:
                 ),
                 web.post("/v1/commands/init", self.init),
                 web.post("/v1/pre-stop", self.pre_stop),
+                web.post("/v1/pre-stop/turn", self.turn_to_stop),
                 web.post(known_members.PATH, self.introduce),
             ]
         )
@@ -377,6 +380,11 @@ class Api:
         """Ask the leader to do without this member, because this host's mysqld is about to stop."""
         _refuse_parameters(request)
         return _outcome(await self._node.requests.ask(PreStop()))
+
+    async def turn_to_stop(self, request: web.Request) -> web.Response:
+        """Announce that this host's mysqld stops, unless it should wait for another member's return."""
+        _refuse_parameters(request)
+        return _outcome(await self._node.requests.ask(PreStop(asks_for_turn=True)))
 
     async def introduce(self, request: web.Request) -> web.Response:
         """Accept Raft messages from a host that was added while this one was off."""

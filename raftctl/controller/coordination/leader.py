@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -14,7 +15,7 @@ from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, LearnCertificate, Lockout, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberReport, MySQLState
-from raftctl.cluster.request_bodies import PlannedRequest
+from raftctl.cluster.request_bodies import FailoverRequest, PlannedRequest, RestartRequest
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.cluster.timers import asked_for, version_for, with_times
 from raftctl.cluster.zones import is_too_near
@@ -33,6 +34,7 @@ from raftctl.controller.coordination.messages import (
     rejected,
 )
 from raftctl.controller.process.tasks import wait_for
+from raftctl.planner.absences import end_of_stop, refuse_absence
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import predict_tolerance
@@ -42,7 +44,7 @@ from raftctl.planner.local.pacing import ReadmissionBackoff
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
-from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, raise_version
+from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, plan_turn, raise_version, taken_away_by
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -104,6 +106,7 @@ class Leader:
         self._readmissions = ReadmissionBackoff()
         self._stopping_until: dict[str, float] = {}
         self._primary_back_by = float("-inf")
+        self._granting = asyncio.Lock()  # an absence is planned only when the log has the one before it
         log.listen(self._state_changed)
 
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
@@ -270,7 +273,7 @@ class Leader:
             self._log_why_away(state, view)
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
-            if command := verdict.command or self._log.expired() or take_back(state, view):
+            if command := verdict.command or self._log.expired() or take_back(state, view) or self._end_of_stop(view):
                 await self._propose(command)
             successors = next_leaders(state, view, verdict)
             if not (successors or command):
@@ -282,6 +285,9 @@ class Leader:
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
+
+    def _end_of_stop(self, view: ClusterView) -> Record | None:
+        return end_of_stop(self._log.state, view, self._log.now_ms())
 
     def _log_why_away(self, state: ClusterState, view: ClusterView) -> None:
         why = switch_back(state, view, rules_for(state.engine).membership_rules)
@@ -335,8 +341,12 @@ class Leader:
                 return await self.commit(_signed(record, member))
             case ShowCertificate(certificate):
                 return await self.commit(LearnCertificate(member=member, certificate=certificate))
+            case PreStop(asks_for_turn=True):
+                async with self._granting:
+                    await self._end_stops()
+                    return await self._follow(plan_turn(self._log.state, self.view(), member))
             case PreStop():
-                await self._catch_up()
+                await self._end_stops()
                 if self._log.state.primary not in ("", member):
                     return refused([self._replica_stops(member)])
                 return await self._follow(self._primary_stops(member))
@@ -360,8 +370,26 @@ class Leader:
 
     async def carry_out(self, request: PlannedRequest, *, dry_run: bool = False) -> OperationResult:
         """Carry out an operator's request. Raises NotLeader, ProposalLost, TimeoutError."""
-        await self._catch_up()
+        if not (name := taken_away_by(request)):
+            return await self._plan_and_follow(request, dry_run=dry_run)
+        async with self._granting:
+            result = await self._plan_and_follow(request, dry_run=dry_run)
+        # An entry whose proposal had timed out may have been committed after the plan, but before this announcement.
+        is_announced = result.applied and isinstance(request, RestartRequest)
+        refusal = refuse_absence(self._log.state, self.view(), name) if is_announced else None
+        return refused([refusal]) if refusal else result
+
+    async def _plan_and_follow(self, request: PlannedRequest, *, dry_run: bool) -> OperationResult:
+        await (self._catch_up() if isinstance(request, FailoverRequest) else self._end_stops())
         return await self._follow(plan_request(self._log.state, self.view(), request), dry_run=dry_run)
+
+    async def _end_stops(self) -> None:
+        """Bring the log up to date, so that no request is refused for a member that has just come back."""
+        await self._catch_up()
+        for _ in self._log.state.members:
+            if (end := self._end_of_stop(self.view())) is None:
+                return
+            await self._log.propose(end)
 
     async def _follow(self, plan: RequestPlan | list[Refusal], *, dry_run: bool = False) -> OperationResult:
         if isinstance(plan, list):

@@ -3,8 +3,10 @@
 On SIGTERM, MySQL answers waiting commits with OK, although no replica has them. So mysqld gets SIGTERM only when it is
 read-only and no commit is running.
 
-A primary first tries a switchover. If that fails, mysqld is fenced. Exception: with Group Replication, the primary
-leaves the group if possible, and the other members elect a new primary.
+First, a stop that the cluster cannot afford waits briefly for a member that is on its way back (rule R23).
+
+A primary then tries a switchover, and another one if its successor fails. If none succeeds, mysqld is fenced.
+Exception: with Group Replication, the primary leaves the group if possible, and the other members elect a new primary.
 
 With `durability_policy: available`, a replica first waits until commits no longer need its acknowledgement."""
 
@@ -48,6 +50,9 @@ KILL_SECONDS: Final = 10.0
 LEAVE_SECONDS: Final = 15.0  # measured: 3 s
 REFUSED_SECONDS: Final = 2.0  # a refused switchover is requested again for this long; writes go on meanwhile
 RELEASE_SECONDS: Final = 3.0
+RETRY_SECONDS: Final = 10.0  # the same after a cancelled one, from which the replicas must come back first
+TURN_SECONDS: Final = 45.0  # long enough for another member's restart. A host that shuts down must not wait for a copy
+_TURN_PAUSE_SECONDS: Final = 0.25
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
 
 
@@ -60,12 +65,13 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
     if not config_path.exists():
         yield "this host is not a member of a cluster: nothing to do"
         return
-    deadline = Deadline(timeout)
     config = load(config_path)
     if config.mysql is None:
         yield f"{config.node} is a witness: nothing to do"
         return
     planned = _PlannedStop(config)
+    yield from planned.await_turn()
+    deadline = Deadline(timeout)
     try:
         yield planned.switch_over(deadline)
     except RaftctlError as error:
@@ -101,25 +107,44 @@ class _PlannedStop:
         )
         self._api = ApiClient(tls.client_context(config.api.ca, config.api.cert, config.api.key))
 
+    def await_turn(self) -> Iterator[str]:
+        """Announce the stop. Only the leader's word that another member is about to return delays it."""
+        own, told = {self._config.node: self._config.member_here}, False
+        for _ in Deadline(TURN_SECONDS).tries(_TURN_PAUSE_SECONDS):
+            try:
+                self._api.post(own, "/v1/pre-stop/turn", {}, CALL_SECONDS)
+            except RaftctlError as error:
+                if not (isinstance(error, RefusedError) and error.reason == Reason.ANOTHER_ABSENCE):
+                    return
+                if not told:
+                    told = True
+                    yield f"waiting up to {TURN_SECONDS:g} s: {error}"
+            else:
+                return
+        yield "the other member is not back yet, so writes may have to wait for one of them"
+
     def switch_over(self, deadline: Deadline) -> str:
         """Make another member primary and wait for it. Raises RaftctlError if that fails."""
         me, member = self._config.node, self._config.member_here
         state = self._state = self._facts().state
         if state.primary and state.primary != me:
             return f"{state.primary} is the primary: nothing to do"
-        steps_down = state.phase in (Phase.PREPARING, Phase.SWITCHOVER) and state.last_primary == me
-        self._is_primary = steps_down or state.primary == me
-
-        def is_replaced() -> bool:
-            return self._facts().state.primary not in ("", me)
+        self._is_primary = _steps_down(state, me) or state.primary == me
 
         def ask() -> None:
-            if not is_replaced():
+            now = self._facts().state
+            if now.primary in ("", me) and not _steps_down(now, me):
                 self._api.post({me: member}, "/v1/pre-stop", {}, max(CALL_SECONDS, deadline.left))
 
-        # Giving up costs a kill, and many refusals last only a moment. A switchover under way may drain for seconds.
-        retry(ask, RaftctlError, timeout=deadline.left if steps_down else min(deadline.left, REFUSED_SECONDS))
-        if not wait_until(is_replaced, timeout=deadline.left):
+        # Giving up costs a kill, and many refusals last only a moment.
+        patience = REFUSED_SECONDS
+        for _ in deadline.tries():
+            retry(ask, RaftctlError, timeout=min(deadline.left, patience))
+            wait_until(lambda: not _steps_down(self._facts().state, me), timeout=deadline.left)
+            if self._facts().state.primary not in ("", me):
+                break
+            patience = RETRY_SECONDS
+        else:
             raise HostError("no member took over in time")
         self._is_primary = False
         if not wait_until(self._is_closed, timeout=deadline.left):
@@ -239,6 +264,10 @@ class _PlannedStop:
                 activity.look(deadline)
         self._killer.kill()
         return "mysqld did not stop in time and was killed"
+
+
+def _steps_down(state: ClusterState, me: str) -> bool:
+    return state.phase in (Phase.PREPARING, Phase.SWITCHOVER) and state.last_primary == me
 
 
 def primaries_to_close(state: ClusterState, me: str, group: GroupView) -> list[str]:

@@ -61,6 +61,7 @@ class RehearsalWatch(Watcher):
         self.failed: dict[str, PathFailure] = {}
         self._failing_since: dict[str, float] = {}
         self._tried_at: dict[str, float] = {}
+        self._passed_at: dict[str, float] = {}  # when the last attempt began, if it passed
         self._asked_at = float("-inf")
         self._version = self._turn = 0
         self._own_locks: set[str] = set()  # members whose accounts raftctl itself may have left locked on this mysqld
@@ -105,19 +106,24 @@ class RehearsalWatch(Watcher):
         """Record that somebody wants to know the status, so that the next answer is fresher."""
         self._asked_at = self._context.clock()
 
+    def passed(self) -> dict[str, float]:
+        """Return `MemberFacts.rehearsed`."""
+        now = self._context.clock()
+        return {source: now - at for source, at in self._passed_at.items()}
+
     async def check(self) -> None:
         state, before = self._context.log.state, self.failed
         if state.phase is not Phase.STEADY:
             return  # the change of primary uses the last results, and must not wait for new ones
         if state.version != self._version:
             self._version, self._tried_at = state.version, {}
-        sources = self._sources(state)
+        sources, began = self._sources(state), self._context.clock()
         due = [source for source in sources if self._is_due(source)]
         if self._context.me in due and self._context.me in state.data_members:
             self._mysqld.watcher(ProgressWatch).test_write()
         results = await asyncio.gather(*(in_own_thread(partial(self._try, state, source)) for source in due))
         if self._context.log.state.version == state.version:
-            self._note(dict(zip(due, results, strict=True)), self._sources(state))
+            self._note(dict(zip(due, results, strict=True)), self._sources(state), began)
         if self.failed != before:
             self._mysqld.poke()
 
@@ -144,14 +150,16 @@ class RehearsalWatch(Watcher):
             pause = min(ROUND_SECONDS, seconds / 2) if is_unanswered else min(pause, seconds / 10)
         return now - at >= pause
 
-    def _note(self, results: dict[str, MySQLError | None], sources: list[str]) -> None:
+    def _note(self, results: dict[str, MySQLError | None], sources: list[str], began: float) -> None:
         now, failed = self._context.clock(), dict(self.failed)
         for source, error in results.items():
             self._tried_at[source] = now
             failed.pop(source, None)
             if error is None:
                 self._failing_since.pop(source, None)
+                self._passed_at[source] = began
                 continue
+            self._passed_at.pop(source, None)
             seconds = now - self._failing_since.setdefault(source, now)
             failure = PathFailure(error.code or 0, str(error)[:_TEXT_MAX], lasts=seconds >= LASTS_SECONDS)
             if seconds or not failure.is_about_account:  # its controller may just be unlocking or creating it

@@ -119,6 +119,12 @@ def read_state(conn: Connection) -> RunState:
     )
 
 
+def set_by_options(conn: Connection) -> frozenset[str]:
+    """Return the variables that have their values from an option file or the command line."""
+    sources = pairs(conn, "SELECT VARIABLE_NAME, VARIABLE_SOURCE FROM performance_schema.variables_info")
+    return frozenset(current_name(name) for name, source in sources.items() if source not in ("COMPILED", "DYNAMIC"))
+
+
 def _by_current_name(values: Mapping[str, str]) -> dict[str, str]:
     return {current_name(name): value for name, value in values.items()}
 

@@ -149,10 +149,10 @@ class Office:
         first = _lines(one.first, primary, replicas[0])
         second = _lines(one.second, primary, replicas[0 if one.is_same_replica else 1])
         index, self.writer.longest_pause = stage.history()[-1].index, 0.0
-        with self._option(one.option):
+        with self.option(one.option):
             ended = self._overlap(one, first, second)
             found = self._lost_failover(primary) if one.option else []
-        ended += [self._run(f"{line} --yes") for done in ended[:1] if one.option and (line := done.continuation)]
+        ended += [self.run(f"{line} --yes") for done in ended[:1] if one.option and (line := done.continuation)]
         found += filter(None, (done.fault for done in ended))
         for done in ended:
             self.tell(f"    {done.line}: {done.code}" + (f" {' '.join(done.errors.split())[-400:]}" * bool(done.code)))
@@ -175,9 +175,9 @@ class Office:
         return [*ended, *beside, *repeated]
 
     def _run_all(self, lines: Sequence[str], interrupt: tuple[float, signal.Signals] | None = None) -> list[Ended]:
-        return [self._run(line, None if number else interrupt) for number, line in enumerate(lines)]
+        return [self.run(line, None if number else interrupt) for number, line in enumerate(lines)]
 
-    def _run(self, line: str, interrupt: tuple[float, signal.Signals] | None = None) -> Ended:
+    def run(self, line: str, interrupt: tuple[float, signal.Signals] | None = None) -> Ended:
         sandbox = self.stage.sandbox
         if line.startswith(BY_SYSTEMD):
             member = line.removeprefix(BY_SYSTEMD).strip()
@@ -193,7 +193,7 @@ class Office:
             return Ended(line, code, text.read(), sent.is_set())
 
     @contextlib.contextmanager
-    def _option(self, key: str) -> Iterator[None]:
+    def option(self, key: str) -> Iterator[None]:
         names = self.stage.sandbox.layout.names if key else ()
         paths = [self.stage.data_directory(name).parent / "conf.d" / "zzz-dba.cnf" for name in names]
         for path in paths:
@@ -259,16 +259,19 @@ def an_office(plan: Plan, tell: Callable[[str], None]) -> Iterator[Office]:
 
 def run_overlapping(plan: Plan, tell: Callable[[str], None]) -> list[str]:
     """Return the broken promises, each with the command that replays its round."""
-    broken: list[str] = []
-    with an_office(plan, tell) as office:
-        office.measure_switchovers(SWITCHOVERS)
-        end = time.monotonic() + 60 * plan.minutes
-        for seed, one in rounds_of(plan):
-            replay = f"{PROGRAM} --overlap --engine {plan.engine} --seed {seed} --minutes 0"
-            tell(f"{seed}: {one}")
-            found = [f"{one.name}: {text}\n  replay: {replay}" for text in office.play(one)]
-            tell("\n".join(found) or f"    ok; writes paused for {office.writer.longest_pause:.2f} s")
-            broken += found
-            if time.monotonic() > end:
-                break
+    broken, replay = [], "the set-up"
+    try:
+        with an_office(plan, tell) as office:
+            office.measure_switchovers(SWITCHOVERS)
+            end = time.monotonic() + 60 * plan.minutes
+            for seed, one in rounds_of(plan):
+                replay = f"replay: {PROGRAM} --overlap --engine {plan.engine} --seed {seed} --minutes 0"
+                tell(f"{seed}: {one}")
+                found = [f"{one.name}: {text}\n  {replay}" for text in office.play(one)]
+                tell("\n".join(found) or f"    ok; writes paused for {office.writer.longest_pause:.2f} s")
+                broken += found
+                if time.monotonic() > end:
+                    break
+    except AssertionError as error:  # the cluster is of no use for further rounds
+        broken.append("\n  ".join([*map(str, error.args), replay]))
     return broken

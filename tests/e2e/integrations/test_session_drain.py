@@ -71,10 +71,10 @@ class Site:
         with inside(vip.space(self.stage.sandbox, self.primary)):
             return vip.address_of(self.stage.sandbox) in map(str, tcp_sockets.listeners(3306))
 
-    def hold(self):
+    def hold(self, begin=None):
         """Begin a switchover, and keep it in its drain. Return the open transaction, and the waiting requests."""
         first = self.begin(self.session(self.ways[0]))
-        self.threads.submit(self.change().send)
+        self.switching = self.threads.submit(begin or self.change().send)
 
         def has_begun():
             first.execute("COMMIT AND CHAIN")  # always in a transaction, but never in the same one
@@ -256,6 +256,23 @@ def test_a_planned_stop_waits_for_the_switchover_that_is_under_way(site, is_give
     finally:
         transaction.close()
         sandbox.start(site.target, Target.CONTROLLER)
+    site.stage.wait_healthy()
+    assert not {entry.kind for entry in site.stage.history()[count:]} & {"begin-failover", "fenced"}, site.stage.story()
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_a_planned_stop_takes_the_next_successor_if_its_own_crashes_in_the_drain(site):
+    sandbox, count = site.stage.sandbox, len(site.stage.history())
+    config = sandbox.directory / site.primary / "controller.yaml"
+    transaction, _ = site.hold(lambda: list(pre_stop(config, stop=False, timeout=SECONDS)))
+    chosen = next(entry.member for entry in site.stage.history()[count:] if entry.kind == "begin-switchover")
+    sandbox.kill(chosen, Target.HOST)
+    try:
+        transaction.close()
+        site.switching.result(2 * SECONDS)
+        assert site.stage.status().primary not in (None, site.primary, chosen)
+    finally:
+        sandbox.start(chosen, Target.HOST)
     site.stage.wait_healthy()
     assert not {entry.kind for entry in site.stage.history()[count:]} & {"begin-failover", "fenced"}, site.stage.story()
 

@@ -1,4 +1,4 @@
-"""A planned stop of the primary gives up its switchover only after a refusal has lasted."""
+"""A planned stop of the primary gives up its switchover only after a refusal has lasted, and waits for its turn."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld_unit import pre_stop
-from raftctl.errors import RefusedError
+from raftctl.errors import NoQuorumError, RefusedError
 from raftctl.planner.refusal import Reason
 from raftctl.waiting import Deadline
 
@@ -51,3 +51,56 @@ def test_a_refusal_that_lasts_does_not_use_up_the_timeout():
 def test_a_stop_without_time_does_not_wait_for_the_end_of_a_refusal():
     with pytest.raises(RefusedError):
         RefusedStop(refusals=3).switch_over(Deadline(0))
+
+
+class ScriptedStop(RefusedStop):
+    """Each request begins the next switchover. `ends`: who is the primary after each, some looks later."""
+
+    def __init__(self, *ends):
+        super().__init__(refusals=0)
+        self._ends, self._looks_left = list(ends), 0
+
+    def post(self, *_):
+        assert not self._looks_left, "a switchover is under way"
+        self.requests, self._looks_left, self.primary = self.requests + 1, 3, self._ends.pop(0)
+
+    def _facts(self):
+        if not self._looks_left:
+            return super()._facts()
+        self._looks_left -= 1
+        return SimpleNamespace(state=SimpleNamespace(primary="", last_primary="db1", phase=Phase.SWITCHOVER))
+
+
+def test_a_cancelled_switchover_is_followed_by_one_to_the_next_successor():
+    stop = ScriptedStop("db1", "db3")
+    stop.switch_over(Deadline(60))
+    assert (stop.primary, stop.requests) == ("db3", 2)
+
+
+class WaitingStop(RefusedStop):
+    def __init__(self, *answers):
+        super().__init__(refusals=0)
+        self.answers = list(answers)
+
+    def post(self, *_):
+        if error := self.answers.pop(0):
+            raise error
+
+
+ANOTHER = RefusedError("db2 is being rebuilt", reason=Reason.ANOTHER_ABSENCE)
+
+
+@pytest.mark.parametrize(
+    "last", [None, NoQuorumError("no leader"), RefusedError("an earlier release", reason="not-found")]
+)
+def test_only_another_absence_delays_a_stop(last):
+    stop = WaitingStop(ANOTHER, ANOTHER, last, ANOTHER)
+    assert len(list(stop.await_turn())) == 1
+    assert stop.answers == [ANOTHER]
+
+
+def test_a_stop_goes_on_when_its_turn_does_not_come(monkeypatch):
+    monkeypatch.setattr(pre_stop, "TURN_SECONDS", 0.0)
+    stop = WaitingStop(ANOTHER, None)
+    list(stop.await_turn())
+    assert stop.answers == [None]

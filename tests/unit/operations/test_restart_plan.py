@@ -207,3 +207,23 @@ def test_with_durability_zone_writes_need_the_only_member_of_the_second_zone():
     assert refusal.value.reason == "would-lose-durability"
     now = replace(now, durability=replace(now.durability, policy="available"))
     assert [bool(planning.warning(now, plan_restart(now, [name]))) for name in ("db2", "db3")] == [False, True]
+
+
+def test_a_named_replica_that_nobody_can_follow_restarts_first_and_alone() -> None:
+    moved = with_issue(IssueCode.PATH_FAILS, "db3")
+    plan = plan_restart(moved, ["db2", "db3"])
+    assert (plan.names, plan.ailing) == (("db3", "db2"), "db3")
+    assert planning.obstacles(moved, plan.names, ailing=plan.ailing) == []
+    assert planning.obstacles(moved, ["db2"], ailing=plan.ailing), "its restart has not helped"
+    assert not plan_restart(moved, []).ailing
+
+
+def test_a_copy_that_stands_still_is_not_ended_by_a_restart() -> None:
+    issues = Issue(IssueCode.REBUILDING, "db3", ""), Issue(IssueCode.NO_PROGRESS, "db3", "")
+    assert not plan_restart(replace(status(), issues=issues), ["db3"]).ailing
+
+
+def test_the_changes_of_a_restart_are_those_of_options_and_hold_no_secret() -> None:
+    before = {"port": "3306", "gtid_executed": "1", "report_password": "old", "tmpdir": "/a"}
+    after = {"port": "3307", "gtid_executed": "2", "report_password": "new", "tmpdir": "/a"}
+    assert planning.changed_variables(before, after, ["port", "report_password", "tmpdir"]) == ["port: 3306 -> 3307"]

@@ -95,6 +95,7 @@ ROUTES = {
     "POST /v1/members/remove": {"administrator"},
     "POST /v1/members/rebuild": {"administrator"},
     "POST /v1/members/rejoin": {"administrator"},
+    "POST /v1/members/restart": {"administrator"},
     "POST /v1/members/set": {"administrator"},
     "POST /v1/members/drain": OPERATORS,
     "POST /v1/members/undrain": OPERATORS,
@@ -109,6 +110,7 @@ ROUTES = {
     "POST /v1/sources/remove": {"administrator"},
     "POST /v1/access/recovered": {"administrator"},
     "POST /v1/pre-stop": {"own host"},
+    "POST /v1/pre-stop/turn": {"own host"},
     "POST /v1/introduce": set(),  # only while there is no leader: see test_member_lists.py
 }
 

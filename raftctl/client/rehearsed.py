@@ -1,0 +1,77 @@
+"""Wait until a member that a rolling operation has changed is proven by a rehearsal (rule R17).
+
+The promise: the next member is left alone until this one has followed each other member, and each has followed it, in
+a rehearsal that began after the change. A healthy status does not show that: it may be older than the change."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from raftctl.client.api import ApiClient
+from raftctl.client.waiting import CALL_SECONDS
+from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.cluster.state import ClusterState
+from raftctl.errors import RefusedError
+from raftctl.planner.rehearsal import describe_path
+from raftctl.waiting import Deadline
+
+NOT_PROVEN: Final = "not-proven"
+PROOF_SECONDS: Final = 60.0
+FAILING_SECONDS: Final = 15.0  # a path that has failed for so long is not being repaired
+UNTOLD_SECONDS: Final = 8.0  # a controller before 1.5.0 tells only of failures, and does so within this time
+_POLL_SECONDS: Final = 0.25
+
+
+class Doubt(NamedTuple):
+    """Why one path is not proven. `has_failed`: its rehearsal has run, in vain."""
+
+    text: str
+    has_failed: bool = False
+
+
+def doubts(state: ClusterState, answers: Mapping[str, MemberFacts | str], name: str, seconds: float) -> list[Doubt]:
+    """Return what is unproven about `name`, which was changed `seconds` before the members were asked.
+
+    Only the sync set of `state` counts: no other member could take over, or would be waited for."""
+    able = [member for member in state.sync_set if member not in state.locked]
+    paths = [(one, other) for one in able for other in able if name in (one, other) and other in state.certificates]
+    return [doubt for one, other in paths if (doubt := _doubt(one, answers[one], other, seconds))]
+
+
+def _doubt(follower: str, facts: MemberFacts | str, source: str, seconds: float) -> Doubt | None:
+    if isinstance(facts, str):
+        return Doubt(f"the controller of {follower} does not answer: {facts}")
+    if failure := facts.report.failed_paths.get(source):
+        return Doubt(describe_path(follower, source, failure), has_failed=True)
+    if facts.rehearsed is None:
+        mysql = facts.report.mysql
+        works = mysql is not None and mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA)
+        is_proven = works and seconds >= UNTOLD_SECONDS
+    else:
+        is_proven = facts.rehearsed.get(source, float("inf")) < seconds
+    return None if is_proven else Doubt(f"{follower} has not rehearsed with {source} since the change")
+
+
+def require_proof(
+    api: ApiClient, state: ClusterState, name: str, *, changed_at: float, progress: Callable[[str], None]
+) -> None:
+    """Raise RefusedError unless `name` is proven soon. `changed_at` is by this machine's monotonic clock."""
+    members, failing = {member: state.members[member] for member in state.sync_set}, Deadline(FAILING_SECONDS)
+    progress(f"rehearsing a failover to {name}")
+    for _ in Deadline(PROOF_SECONDS).tries(_POLL_SECONDS):
+        seconds = time.monotonic() - changed_at
+        found = doubts(state, api.fetch_all(members, "/v1/member", CALL_SECONDS, MemberFacts), name, seconds)
+        if not found:
+            return
+        if not any(doubt.has_failed for doubt in found):
+            failing.restart(FAILING_SECONDS)
+        if failing.has_passed:
+            break
+    raise RefusedError(
+        f"{name} could not take its part in a failover now, so the other members are left alone",
+        reason=NOT_PROVEN,
+        causes=[doubt.text for doubt in found],
+        hint=f"remove the cause; see `raftctl status` and `raftctl logs {name}`",
+    )

@@ -1,0 +1,172 @@
+"""The budget for planned absences (rule R23).
+
+The promise: a member is taken away beside another one only if the rest can still commit with the configured
+durability. Only such a second absence is held back: never the first, and never work on a member that is away already.
+
+The state has the rebuilds and removals. A stop of mysqld is announced by an entry of the history, which members of
+every release accept. Another entry ends it when the member works again, whatever has become of the command."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final, NamedTuple
+
+import msgspec
+
+from raftctl.cluster.commands import Record
+from raftctl.cluster.durability import can_commit
+from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.group import members_needed
+from raftctl.cluster.state import ClusterState, HistoryEntry
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
+
+_IS_RESTART: Final = "restart"  # in the details of an announcement
+_ANNOUNCEMENT: Final = "announcement"  # in the details of its end: the index of the entry that it ends
+_UPTIME_ERROR_SECONDS: Final = 1.0  # MySQL counts whole seconds
+
+
+class Why(enum.Enum):
+    """Why a member is away, or is about to be."""
+
+    RESTART = "is being restarted"
+    REBUILD = "is being rebuilt"
+    RETURN = "is still catching up"
+    STOP = "has a planned stop of mysqld"
+    REMOVAL = "is being removed"
+    RETIREMENT = "is changing to the role async"
+
+    @property
+    def ends_by_itself(self) -> bool:
+        return self in (Why.RESTART, Why.REBUILD, Why.RETURN)
+
+
+class Absence(NamedTuple):
+    member: str
+    why: Why
+    by: str = ""  # who has asked for a restart
+
+    def __str__(self) -> str:
+        return f"{self.member} {self.why.value}" + (f" by {self.by}" if self.by else "")
+
+
+def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
+    """Return the absences of data members. Commits wait for no other member."""
+    stops, found = announced(state), []
+    for name in state.data_members:
+        if name == state.leaving:
+            found.append(Absence(name, Why.REMOVAL))
+        elif name in state.retiring:
+            found.append(Absence(name, Why.RETIREMENT))
+        elif name in state.rebuilds:
+            found.append(Absence(name, Why.REBUILD))
+        elif name in stops and stops[name].detail.get(_IS_RESTART):
+            found.append(Absence(name, Why.RESTART, stops[name].by))
+        elif _is_returning(state, view, name):
+            found.append(Absence(name, Why.RETURN))
+        elif name in stops:
+            found.append(Absence(name, Why.STOP))
+    return found
+
+
+def refuse_absence(state: ClusterState, view: ClusterView, name: str, *, can_wait: bool = True) -> Refusal | None:
+    """Return why `name` must wait for its turn, None if the cluster can spare it as far as other absences go.
+
+    Without `can_wait`, the member stops anyway. Then only an absence that ends by itself is worth a delay."""
+    others = [one for one in under_way(state, view) if one.member != name]
+    awaited = [one for one in others if can_wait or one.why.ends_by_itself]
+    if not awaited or not _works(state, view, name) or state.is_to_go(name):
+        return None
+    away = {name, *(one.member for one in others)}
+    if _suffice(state, [m for m in state.data_members if m not in away and _works(state, view, m)]):
+        return None
+    first = awaited[0]
+    text = f"{' and '.join(map(str, awaited))}, and the cluster cannot spare {name} at the same time"
+    hint = "try again when that is over; `raftctl status` shows how far it is"
+    if first.why is Why.STOP:
+        hint = f"start mysqld on {first.member}. If it stays away, run `raftctl member remove {first.member}` first"
+    return Refusal(Reason.ANOTHER_ABSENCE, text, first.member, hint)
+
+
+def _suffice(state: ClusterState, members: list[str]) -> bool:
+    """The policy `available` gives up copies after a failure. Planned work must not count on that."""
+    if not state.engine.traits.counts_acks:
+        return len(members) >= members_needed(state)
+    strict = msgspec.structs.replace(state.settings, durability_policy="strict")
+    return can_commit(msgspec.structs.replace(state, settings=strict), members)
+
+
+def _works(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether commits can count on the member."""
+    return name in state.sync_set and name not in state.locked and _fills_its_role(state, view, name)
+
+
+def _fills_its_role(state: ClusterState, view: ClusterView, name: str) -> bool:
+    report = view.up(state, name)
+    if report is None or not state.primary:
+        return False
+    if name == state.primary:
+        return True
+    return view.mysql_state(state, name) is MySQLState.REPLICA and receives(state, report) and not report.unfit
+
+
+def _is_returning(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether the member is on its way back, and nothing is known that would stop it. A new member was never there."""
+    report = view.up(state, name)
+    if report is None or report.mysql is None or name in state.joining or _works(state, view, name):
+        return False
+    return not (report.mysql.error or report.errant or report.unfit or report.damage)
+
+
+# --- stops of mysqld ----------------------------------------------------------------------------------
+
+
+def announcement(state: ClusterState, name: str, *, by: str, is_restart: bool) -> Record:
+    why = f"restart requested by {by}" if is_restart else "its service stops"
+    detail: dict[str, str | int | float | bool] = {_IS_RESTART: is_restart}
+    return Record(kind=Event.PLANNED_STOP, member=name, epoch=state.epoch, why=why, by=by, detail=detail)
+
+
+def announced(state: ClusterState) -> dict[str, HistoryEntry]:
+    """Return the stops that have not ended, by member."""
+    stops: dict[str, HistoryEntry] = {}
+    for entry in state.history:
+        if entry.kind == Event.PLANNED_STOP:
+            stops[entry.member] = entry
+        elif entry.member in stops and _ends(entry, stops[entry.member]):
+            del stops[entry.member]
+    return stops
+
+
+def _ends(entry: HistoryEntry, stop: HistoryEntry) -> bool:
+    if entry.kind == Event.PLANNED_STOP_ENDED:
+        return entry.detail.get(_ANNOUNCEMENT) == stop.index  # a late one must not end the member's next stop
+    return entry.kind == Event.REMOVE_MEMBER
+
+
+def about_to_stop(state: ClusterState, name: str) -> Refusal | None:
+    """Refuse a person's switchover to a member whose stop is announced."""
+    if name not in announced(state):
+        return None
+    return Refusal(Reason.ANOTHER_ABSENCE, f"{name} {Why.STOP.value}", name, "try again when it is back")
+
+
+def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record | None:
+    """Return the entry that ends a stop: the member works with a new mysqld, or the stop has not come.
+
+    `now_ms` is the cluster's time. If that steps, a stop ends early or late; no rule against loss depends on it."""
+    for name, stop in announced(state).items():
+        is_back = _works(state, view, name) if name in state.data_members else _fills_its_role(state, view, name)
+        if not is_back or (seen := view.observation(state, name)) is None:
+            continue
+        seconds = abs(now_ms - stop.at_ms) / 1000
+        if seen.uptime_seconds + view.members[name].age + _UPTIME_ERROR_SECONDS < seconds:
+            why = "works again"
+        elif seconds > ANNOUNCED_SECONDS:
+            why = "mysqld has not stopped"
+        else:
+            continue
+        detail: dict[str, str | int | float | bool] = {_ANNOUNCEMENT: stop.index}
+        return Record(kind=Event.PLANNED_STOP_ENDED, member=name, epoch=state.epoch, why=why, detail=detail)
+    return None

@@ -1,0 +1,55 @@
+"""When a rolling operation may go on to the next member."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftctl.client import rehearsed
+from raftctl.client.rehearsed import UNTOLD_SECONDS, doubts, require_proof
+from raftctl.cluster.facts import PathFailure
+from raftctl.cluster.state import ServerCertificate
+from raftctl.errors import RefusedError
+from tests.support.builders.member_facts import cluster_state, healthy, replace
+
+NAMES = ("db1", "db2", "db3")
+STATE = cluster_state(certificates=dict.fromkeys(NAMES, ServerCertificate("certificate", "authority")))
+
+
+def answers(**changed):
+    """Each member has rehearsed with each one a second ago, except as `changed` says."""
+    recent = dict.fromkeys(NAMES, 1.0)
+    return {name: replace(one, rehearsed=recent | changed.get(name, {})) for name, one in healthy(state=STATE).items()}
+
+
+def test_rehearsals_that_began_after_the_change_prove_the_member():
+    assert doubts(STATE, answers(db1={"db3": 99.0}), "db2", 2.0) == []
+
+
+@pytest.mark.parametrize(("follower", "source"), [("db3", "db2"), ("db2", "db3"), ("db2", "db2")])
+def test_a_rehearsal_from_before_the_change_proves_nothing(follower, source):
+    assert len(doubts(STATE, answers(**{follower: {source: 3.0}}), "db2", 2.0)) == 1
+
+
+def test_a_member_that_could_not_take_over_needs_no_proof():
+    silent = answers() | {"db2": "no answer"}
+    assert doubts(replace(STATE, sync_set=("db1", "db3")), silent, "db2", 2.0) == []
+    assert doubts(STATE, silent, "db3", 2.0)
+
+
+def test_an_earlier_release_gets_the_time_to_report_a_failure():
+    earlier = {name: replace(one, rehearsed=None) for name, one in answers().items()}
+    assert doubts(STATE, earlier, "db2", UNTOLD_SECONDS - 1)
+    assert doubts(STATE, earlier, "db2", UNTOLD_SECONDS) == []
+
+
+def test_a_failure_that_lasts_stops_the_operation_with_its_error(monkeypatch):
+    monkeypatch.setattr(rehearsed, "FAILING_SECONDS", 0.0)
+    told = answers()
+    report = replace(told["db3"].report, failed_paths={"db2": PathFailure(2003, "connection refused")})
+    api = SimpleNamespace(fetch_all=lambda *_: told | {"db3": replace(told["db3"], report=report)})
+    with pytest.raises(RefusedError) as refusal:
+        require_proof(api, STATE, "db2", changed_at=-1e9, progress=lambda _: None)
+    assert refusal.value.reason == "not-proven"
+    assert "connection refused" in str(refusal.value.causes[0])

@@ -1,0 +1,183 @@
+"""The budget for planned absences: whatever is granted, in whatever order, the rest can commit."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.cluster import commands as c
+from raftctl.cluster.apply import apply
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.request_bodies import (
+    FailoverRequest,
+    RebuildRequest,
+    RemoveRequest,
+    RestartRequest,
+    SetRequest,
+    SwitchoverRequest,
+)
+from raftctl.cluster.state import Engine, MemberRole, Settings
+from raftctl.controller.coordination.leader import Leader
+from raftctl.planner.absences import announced, announcement, end_of_stop, refuse_absence
+from raftctl.planner.refusal import Reason
+from raftctl.planner.requests import plan_request, plan_stop, plan_turn
+from raftctl.planner.view import ANNOUNCED_SECONDS
+from tests.support.builders.instant_log import InstantLog
+from tests.support.builders.leader_views import reasons
+from tests.support.builders.planner_builders import a_replica, a_report, a_state, a_view
+
+REQUESTS = {
+    "restart": lambda name: RestartRequest(name=name, by="ann"),
+    "rebuild": lambda name: RebuildRequest(name=name),
+    "remove": lambda name: RemoveRequest(name=name),
+    "retire": lambda name: SetRequest(name=name, role=MemberRole.ASYNC),
+}
+
+
+def cluster(data=3, policy="strict", **changes):
+    acks = data // 2
+    settings = Settings(durability_policy=policy)
+    return a_state(data=data, settings=settings, required_acks=acks, source_acks=acks, **changes)
+
+
+def view_of(state, **given):
+    return replace(a_view(state, **given), voters=tuple(state.members))
+
+
+def then(state, command):
+    after, outcome = apply(state, command, len(state.history) + 1)
+    assert outcome.applied, outcome
+    return after
+
+
+def stopping(state, name, *, is_restart=True):
+    return then(state, announcement(state, name, by="ann", is_restart=is_restart))
+
+
+@pytest.mark.parametrize("policy", ["strict", "available"])
+@pytest.mark.parametrize("data", [3, 4, 5])
+def test_no_order_of_requests_takes_away_more_than_the_cluster_can_spare(data, policy):
+    """The reports never change: each request comes before any member has reacted to an earlier one."""
+    most = 0
+    for kinds in itertools.product(REQUESTS, repeat=3):
+        state, away = cluster(data, policy), set()
+        for kind, name in zip(kinds, state.data_members[1:], strict=False):
+            if not isinstance(plan := plan_request(state, view_of(state), REQUESTS[kind](name)), list):
+                state = then(state, plan.command)
+                away.add(name)
+            assert away, "the first absence is never held back"
+            assert data - len(away) > len(state.lasting_data_members) // 2, kinds
+        most = max(most, len(away))
+    assert most >= (data - 1) // 2, "all that the cluster can spare is granted"
+
+
+@pytest.mark.parametrize(("first", "second"), list(itertools.product(REQUESTS, repeat=2)))
+def test_the_second_absence_is_refused_with_the_name_of_the_first(first, second):
+    state = cluster()
+    state = then(state, plan_request(state, view_of(state), REQUESTS[first]("db2")).command)
+    assert "db2" in [refusal.member for refusal in plan_request(state, view_of(state), REQUESTS[second]("db3"))]
+
+
+@pytest.mark.parametrize(("data", "is_refused"), [(3, True), (4, True), (5, False)])
+def test_a_group_keeps_its_majority_with_any_durability(data, is_refused):
+    state = stopping(cluster(data), "db2")
+    state = replace(state, engine=Engine.GROUP, settings=Settings(durability="1"))
+    assert bool(refuse_absence(state, view_of(state), "db3")) is is_refused
+
+
+def test_work_on_a_member_that_is_away_already_is_not_held_back():
+    state = stopping(cluster(), "db2")
+    broken = a_report("db3", state=state, mysql=MySQLState.JOINING)
+    assert refuse_absence(state, view_of(state, reports=[broken]), "db3") is None
+    assert refuse_absence(state, view_of(state), "db2") is None
+
+
+def test_a_failover_is_not_held_back():
+    state = stopping(stopping(cluster(), "db2"), "db3")
+    plan = plan_request(state, view_of(state), FailoverRequest(target="db2", even_if_healthy=True))
+    assert isinstance(plan.command, c.BeginFailover)
+
+
+def test_a_member_counts_until_it_has_caught_up_unless_it_fails():
+    state = cluster(policy="available", sync_set=("db1", "db3"))
+    assert reasons(plan_request(state, view_of(state), RebuildRequest(name="db3"))) == [Reason.ANOTHER_ABSENCE]
+    errant = a_report("db2", state=state, errant="B:1")
+    assert refuse_absence(state, view_of(state, reports=[errant]), "db3") is None
+
+
+@pytest.mark.parametrize("is_restart", [True, False])
+def test_a_stop_by_the_service_manager_waits_only_for_a_member_that_will_return(is_restart):
+    state = stopping(cluster(), "db2", is_restart=is_restart)
+    assert isinstance(plan_turn(state, view_of(state), "db3"), list) is is_restart
+    assert reasons(plan_request(state, view_of(state), RestartRequest(name="db3"))) == [Reason.ANOTHER_ABSENCE]
+    assert plan_turn(state, view_of(state), "db2").command is None
+
+
+def test_a_member_that_is_about_to_stop_is_the_last_choice_as_the_primary():
+    state = stopping(cluster(), "db2")
+    assert plan_request(state, view_of(state), SwitchoverRequest()).target == "db3"
+    assert reasons(plan_request(state, view_of(state), SwitchoverRequest(target="db2"))) == [Reason.ANOTHER_ABSENCE]
+    assert plan_stop(state, view_of(state, missing=["db3"]), "db1").target == "db2"
+
+
+@pytest.mark.parametrize(
+    ("seconds", "uptime", "mysql", "ends"),
+    [
+        pytest.param(20, 3000, MySQLState.REPLICA, False, id="it has not stopped yet"),
+        pytest.param(20, 5, MySQLState.JOINING, False, id="it is not back yet"),
+        pytest.param(9000, 5, MySQLState.DOWN, False, id="it stays down"),
+        pytest.param(20, 5, MySQLState.REPLICA, True, id="it is back"),
+        pytest.param(ANNOUNCED_SECONDS + 1, 3000, MySQLState.REPLICA, True, id="the stop has not come"),
+    ],
+)
+def test_the_end_of_a_stop(seconds, uptime, mysql, ends):
+    state = stopping(cluster(), "db2")
+    report = a_report("db2", state=state, seen=a_replica(uptime_seconds=uptime), mysql=mysql)
+    end = end_of_stop(state, view_of(state, reports=[report]), round(1000 * seconds))
+    assert (end is not None) is ends
+    assert bool(announced(then(state, end) if end else state)) is not ends
+
+
+def test_a_late_end_does_not_end_the_next_stop():
+    state = stopping(cluster(), "db2")
+    end = end_of_stop(state, view_of(state), 10**9)
+    assert list(announced(then(stopping(then(state, end), "db2"), end))) == ["db2"]
+
+
+class SlowLog(InstantLog):
+    """Other tasks run before a proposal is committed. `late`: an entry that is committed just before the next one."""
+
+    late = None
+
+    async def propose(self, command):
+        await asyncio.sleep(0)
+        if late := self.late:
+            self.late = None
+            await super().propose(late)
+        return await super().propose(command)
+
+
+def a_leader(log):
+    leader = Leader(log=log, raft=SimpleNamespace(read_index=lambda _: asyncio.sleep(0)))
+    seen = a_replica(uptime_seconds=3000)
+    leader.view = lambda: view_of(log.state, reports=[a_report(m, state=log.state, seen=seen) for m in ("db2", "db3")])
+    return leader
+
+
+def test_of_two_requests_at_the_same_moment_only_one_passes():
+    async def both():
+        leader = a_leader(SlowLog(cluster()))
+        requests = RestartRequest(name="db2"), RebuildRequest(name="db3")
+        return [result.applied for result in await asyncio.gather(*map(leader.carry_out, requests))]
+
+    assert asyncio.run(both()) == [True, False]
+
+
+def test_an_entry_that_is_committed_late_comes_first():
+    log = SlowLog(cluster())
+    log.late = plan_request(log.state, view_of(log.state), RebuildRequest(name="db3")).command
+    assert asyncio.run(a_leader(log).carry_out(RestartRequest(name="db2"))).reason == Reason.ANOTHER_ABSENCE
