@@ -45,6 +45,8 @@ def _doubt(follower: str, facts: MemberFacts | str, source: str, seconds: float)
         return Doubt(f"the controller of {follower} does not answer: {facts}")
     if failure := facts.report.failed_paths.get(source):
         return Doubt(describe_path(follower, source, failure), has_failed=True)
+    if source in (facts.report.unheard or ()):
+        return None  # it rehearses only with members whose reports it gets, so a proof would never come
     if facts.rehearsed is None:
         mysql = facts.report.mysql
         works = mysql is not None and mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA)

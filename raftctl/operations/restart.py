@@ -23,7 +23,7 @@ from raftctl.client.api import CallError
 from raftctl.client.catching_up import CatchUp
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster, requester
 from raftctl.client.mysql_login import log_in, own_endpoint
-from raftctl.client.rehearsed import require_proof
+from raftctl.client.rehearsed import NOT_PROVEN, require_proof
 from raftctl.client.variables import SET_SECONDS, wait_for_reports
 from raftctl.client.waiting import on_all
 from raftctl.cluster.facts import MemberFacts
@@ -162,8 +162,9 @@ class RollingRestart:
                     status = self._settle()
                 restart_plan.require_writes_go_on(status, name)
             elif not restart_plan.is_down_replica(self._status(), name):
-                self._settle()  # it has started meanwhile, and so has read its option files
-                self.done.append(self.left.pop(0))
+                self.done.append(self.left.pop(0))  # it has started meanwhile, and so has read its option files
+                self._unproven[name] = time.monotonic()
+                self._prove()
                 continue
             if name == self.primary and (change := self._wait_for_a_target()):
                 self._progress(f"switching over from {name}")
@@ -171,8 +172,7 @@ class RollingRestart:
             if name not in self._down:
                 self._await_turn(name)
             yield Step(partial(self._restart, name), f"restarting mysqld on {name} ({number} of {len(names)})")
-            if not set(self.left) & set(self._down):  # until all of those run, the cluster cannot be healthy
-                self._prove()
+            self._prove()
         self._settle()
 
     def _await_turn(self, name: str) -> None:
@@ -197,6 +197,8 @@ class RollingRestart:
 
     def _prove(self) -> None:
         """Wait until the restarted members fill their roles again. One that does not is left to do once more."""
+        if not set(self.left).isdisjoint(self._down):
+            return  # until all of those run, the cluster cannot be healthy
         try:
             status = self._settle()
             members = self._cluster.in_order(status)
@@ -206,7 +208,10 @@ class RollingRestart:
                 del self._unproven[name]
         except RefusedError as error:
             status = self._status()
-            for name in (one for one in self._unproven if restart_plan.is_ailing(status, one)):
+            failed = [
+                one for one in self._unproven if error.reason == NOT_PROVEN or restart_plan.is_ailing(status, one)
+            ]
+            for name in failed:
                 self.done.remove(name)
                 self.left.insert(0, name)
                 if changes := self._servers[name].changes():

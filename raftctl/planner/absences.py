@@ -18,7 +18,8 @@ from raftctl.cluster.durability import can_commit
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import members_needed
-from raftctl.cluster.state import ClusterState, HistoryEntry
+from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.state import ClusterState, HistoryEntry, Phase
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
 
@@ -37,10 +38,6 @@ class Why(enum.Enum):
     REMOVAL = "is being removed"
     RETIREMENT = "is changing to the role async"
 
-    @property
-    def ends_by_itself(self) -> bool:
-        return self in (Why.RESTART, Why.REBUILD, Why.RETURN)
-
 
 class Absence(NamedTuple):
     member: str
@@ -55,6 +52,8 @@ def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
     """Return the absences of data members. Commits wait for no other member."""
     stops, found = announced(state), []
     for name in state.data_members:
+        if name in (state.leaving, *state.retiring) and name not in state.sync_set:
+            continue  # it has gone, and the cluster is smaller
         if name == state.leaving:
             found.append(Absence(name, Why.REMOVAL))
         elif name in state.retiring:
@@ -70,16 +69,19 @@ def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
     return found
 
 
-def refuse_absence(state: ClusterState, view: ClusterView, name: str, *, can_wait: bool = True) -> Refusal | None:
+def refuse_absence(
+    state: ClusterState, view: ClusterView, name: str, *, for_good: bool = False, is_forced: bool = False
+) -> Refusal | None:
     """Return why `name` must wait for its turn, None if the cluster can spare it as far as other absences go.
 
-    Without `can_wait`, the member stops anyway. Then only an absence that ends by itself is worth a delay."""
+    `for_good`: the cluster gets smaller. `is_forced`: the member stops anyway, so a delay must be worth it."""
     others = [one for one in under_way(state, view) if one.member != name]
-    awaited = [one for one in others if can_wait or one.why.ends_by_itself]
-    if not awaited or not _works(state, view, name) or state.is_to_go(name):
+    awaited = [one for one in others if not is_forced or _may_end_soon(state, view, one)]
+    if not awaited or _is_away(state, view, name):
         return None
     away = {name, *(one.member for one in others)}
-    if _suffice(state, [m for m in state.data_members if m not in away and _works(state, view, m)]):
+    left = [m for m in state.data_members if m not in away and _works(state, view, m)]
+    if _suffice(msgspec.structs.replace(state, retiring=(*state.retiring, name)) if for_good else state, left):
         return None
     first = awaited[0]
     text = f"{' and '.join(map(str, awaited))}, and the cluster cannot spare {name} at the same time"
@@ -97,18 +99,36 @@ def _suffice(state: ClusterState, members: list[str]) -> bool:
     return can_commit(msgspec.structs.replace(state, settings=strict), members)
 
 
+def _may_end_soon(state: ClusterState, view: ClusterView, absence: Absence) -> bool:
+    """A member that has been out of order for a minute is not merely restarting."""
+    if absence.why not in (Why.RESTART, Why.RETURN):
+        return absence.why is Why.REBUILD
+    name = absence.member
+    seconds = view.members[name].steady_seconds if view.report(state, name) else view.silence_seconds(name)
+    return _works(state, view, name) or seconds < ANNOUNCED_SECONDS
+
+
+def _is_in_service(state: ClusterState, view: ClusterView, name: str) -> bool:
+    report = view.up(state, name)
+    return name in state.sync_set and name not in state.locked and report is not None and not report.unfit
+
+
+def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether the cluster does without the member already. One that only changes its source is not away."""
+    if state.is_to_go(name) or not _is_in_service(state, view, name):
+        return True
+    mysql = view.members[name].report.mysql
+    return name != state.primary and mysql is not None and bool(mysql.error)
+
+
 def _works(state: ClusterState, view: ClusterView, name: str) -> bool:
-    """Whether commits can count on the member."""
-    return name in state.sync_set and name not in state.locked and _fills_its_role(state, view, name)
+    """Whether commits can count on the member. During a change of primary, nobody has a role to fill."""
+    return _is_in_service(state, view, name) and (state.phase is not Phase.STEADY or _fills_its_role(state, view, name))
 
 
 def _fills_its_role(state: ClusterState, view: ClusterView, name: str) -> bool:
-    report = view.up(state, name)
-    if report is None or not state.primary:
-        return False
-    if name == state.primary:
-        return True
-    return view.mysql_state(state, name) is MySQLState.REPLICA and receives(state, report) and not report.unfit
+    is_replica = view.mysql_state(state, name) is MySQLState.REPLICA
+    return name == state.primary or (is_replica and receives(state, view.up(state, name)))
 
 
 def _is_returning(state: ClusterState, view: ClusterView, name: str) -> bool:
@@ -116,7 +136,9 @@ def _is_returning(state: ClusterState, view: ClusterView, name: str) -> bool:
     report = view.up(state, name)
     if report is None or report.mysql is None or name in state.joining or _works(state, view, name):
         return False
-    return not (report.mysql.error or report.errant or report.unfit or report.damage)
+    channel = report.observation.channel if report.observation else None
+    is_held = channel is not None and channel.receiver is ReceiverState.ON and not channel.applier_running
+    return not (is_held or report.mysql.error or report.errant or report.unfit or report.damage)
 
 
 # --- stops of mysqld ----------------------------------------------------------------------------------
@@ -145,17 +167,18 @@ def _ends(entry: HistoryEntry, stop: HistoryEntry) -> bool:
     return entry.kind == Event.REMOVE_MEMBER
 
 
-def about_to_stop(state: ClusterState, name: str) -> Refusal | None:
-    """Refuse a person's switchover to a member whose stop is announced."""
-    if name not in announced(state):
-        return None
-    return Refusal(Reason.ANOTHER_ABSENCE, f"{name} {Why.STOP.value}", name, "try again when it is back")
+def is_being_restarted(state: ClusterState, name: str) -> bool:
+    """Whether `raftctl restart` has announced the member's stop."""
+    stop = announced(state).get(name)
+    return stop is not None and bool(stop.detail.get(_IS_RESTART))
 
 
 def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record | None:
     """Return the entry that ends a stop: the member works with a new mysqld, or the stop has not come.
 
     `now_ms` is the cluster's time. If that steps, a stop ends early or late; no rule against loss depends on it."""
+    if state.phase is not Phase.STEADY:
+        return None
     for name, stop in announced(state).items():
         is_back = _works(state, view, name) if name in state.data_members else _fills_its_role(state, view, name)
         if not is_back or (seen := view.observation(state, name)) is None:

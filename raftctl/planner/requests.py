@@ -50,13 +50,21 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
     """Return how the leader carries out `request`, or why it refuses."""
     plan, name = _plan_alone(state, view, request), taken_away_by(request)
     if isinstance(request, SwitchoverRequest) and isinstance(plan, RequestPlan):
-        return [stops] if (stops := absences.about_to_stop(state, plan.target)) else plan
-    refusal = absences.refuse_absence(state, view, name) if name else None
-    if refusal is None:
+        return _unless_target_restarts(state, plan)
+    if not name:
         return plan
-    if isinstance(plan, list):
-        return [*plan, refusal] if any(one.reason is Reason.WOULD_LOSE_DURABILITY for one in plan) else plan
-    return [refusal]
+    if isinstance(plan, list):  # another absence may be why too few members are left
+        is_short = any(one.reason is Reason.WOULD_LOSE_DURABILITY for one in plan)
+        return [*plan, first] if is_short and (first := absences.refuse_absence(state, view, name)) else plan
+    refusal = absences.refuse_absence(state, view, name, for_good=isinstance(request, RemoveRequest | SetRequest))
+    return [refusal] if refusal else plan
+
+
+def _unless_target_restarts(state: ClusterState, plan: RequestPlan) -> RequestPlan | list[Refusal]:
+    if not absences.is_being_restarted(state, plan.target):
+        return plan
+    text = f"{plan.target} {absences.Why.RESTART.value}"
+    return [Refusal(Reason.ANOTHER_ABSENCE, text, plan.target, "try again when it is back")]
 
 
 def taken_away_by(request: PlannedRequest) -> str:
@@ -69,11 +77,11 @@ def taken_away_by(request: PlannedRequest) -> str:
 
 
 def plan_turn(state: ClusterState, view: ClusterView, name: str) -> RequestPlan | list[Refusal]:
-    """Plan the announcement of a stop by the service manager. That of a `raftctl restart` has had its turn."""
-    if name in absences.announced(state):
-        return RequestPlan(None, ("the stop is announced already",))
-    if refusal := absences.refuse_absence(state, view, name, can_wait=False):
+    """Plan the announcement of a stop by the service manager."""
+    if refusal := absences.refuse_absence(state, view, name, is_forced=True):
         return [refusal]
+    if absences.is_being_restarted(state, name):
+        return RequestPlan(None, ("`raftctl restart` has announced this stop",))
     return RequestPlan(absences.announcement(state, name, by=name, is_restart=False), (), name)
 
 

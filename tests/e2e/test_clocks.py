@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from functools import partial
 
 import pytest
 
@@ -118,6 +119,11 @@ def seen_by(stage, controller):
     return stage.cluster.api.get(stage.cluster.inventory.members()[controller], "/v1/status", 10, ClusterStatus)
 
 
+def knows_the_wrong_clock(stage, controller):
+    facts = stage.cluster.ask(stage.cluster.inventory.members()[controller], 10)
+    return facts.clocks and facts.clocks.wrong
+
+
 def names_its_own_clock(stage, member):
     client = ApiClient(tls.context_without_dates(stage.cluster.inventory.credentials / "ca.crt"))
     metrics = client.call(stage.cluster.inventory.members()[member], "GET", "/metrics", timeout=10).body.decode()
@@ -158,6 +164,9 @@ def test_a_host_returns_with_a_clock_for_which_no_certificate_is_valid(stage, cl
 def test_the_clock_of_a_running_host_jumps_past_the_end_of_the_certificates(stage, clocks):
     primary, replica = primary_and_replica(stage)
     with wrong(stage, clocks, replica, 30 * YEAR):
+        # So far, only the member itself may know. A new connection does not reach it, so wait for its next report.
+        for other in set(stage.sandbox.layout.names) - {replica}:
+            wait_until(partial(knows_the_wrong_clock, stage, other), what=f"{other} compares the clocks", timeout=60)
         assert_the_clock_comes_first(reopened(stage).status(), replica)
         assert_the_clock_comes_first(seen_by(stage, primary), replica)
     wait_until_healed(stage)

@@ -572,9 +572,7 @@ LEADER = "controller/coordination/leader.py"
 MUTANTS += [
     Mutant("R23: count on a member that is about to go", ABSENCES, "m not in away and ", "m != name and ", BUDGET),
     Mutant("R23: plan with the policy available", ABSENCES, 'policy="strict"', 'policy="available"', BUDGET),
-    Mutant(
-        "R23: hold back work on an absent member", ABSENCES, " or not _works(state, view, name) or ", " or ", BUDGET
-    ),
+    Mutant("R23: hold back work on an absent member", ABSENCES, " or _is_away(state, view, name):", ":", BUDGET),
     Mutant("R23: end a stop before it has come", ABSENCES, "seconds > ANNOUNCED_SECONDS", "True", BUDGET),
     Mutant("R23: end a stop before the return", ABSENCES, "if not is_back or (seen", "if (seen", BUDGET),
     Mutant(

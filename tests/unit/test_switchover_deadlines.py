@@ -21,5 +21,5 @@ def test_the_default_timeouts_cover_the_slowest_switchover():
 
 def test_the_unit_leaves_a_slow_host_as_long_again_as_the_pre_stop_commands_own_deadlines():
     (in_unit,) = re.findall(r"pre-stop .*? --timeout (\d+)", mysqld_drop_in(HostLayout("/var/lib/raftctl"), "raftctl"))
-    own_deadlines = TURN_SECONDS + int(in_unit) + LEAVE_SECONDS + KILL_SECONDS
+    own_deadlines = TURN_SECONDS + 2 * int(in_unit) + LEAVE_SECONDS + KILL_SECONDS
     assert 2 * own_deadlines < STOP_SECONDS

@@ -3,18 +3,18 @@
 On SIGTERM, MySQL answers waiting commits with OK, although no replica has them. So mysqld gets SIGTERM only when it is
 read-only and no commit is running.
 
-First, a stop that the cluster cannot afford waits briefly for a member that is on its way back (rule R23).
-
-A primary then tries a switchover, and another one if its successor fails. If none succeeds, mysqld is fenced.
+A primary first tries a switchover, and another one if its successor fails. If none succeeds, mysqld is fenced.
 Exception: with Group Replication, the primary leaves the group if possible, and the other members elect a new primary.
 
-With `durability_policy: available`, a replica first waits until commits no longer need its acknowledgement."""
+A stop that the cluster cannot afford then waits briefly for a member that is on its way back (rule R23).
+With `durability_policy: available`, a replica also waits until commits no longer need its acknowledgement."""
 
 from __future__ import annotations
 
 import contextlib
 import signal
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -52,6 +52,7 @@ REFUSED_SECONDS: Final = 2.0  # a refused switchover is requested again for this
 RELEASE_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 10.0  # the same after a cancelled one, from which the replicas must come back first
 TURN_SECONDS: Final = 45.0  # long enough for another member's restart. A host that shuts down must not wait for a copy
+UNANSWERED_SECONDS: Final = 5.0
 _TURN_PAUSE_SECONDS: Final = 0.25
 REPLICATE_SECONDS: Final = 5.0  # measured: 0.5 s
 
@@ -70,12 +71,14 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
         yield f"{config.node} is a witness: nothing to do"
         return
     planned = _PlannedStop(config)
-    yield from planned.await_turn()
     deadline = Deadline(timeout)
-    try:
-        yield planned.switch_over(deadline)
-    except RaftctlError as error:
-        yield f"no switchover: {error}"
+    yield planned.try_switchover(deadline)  # at once: a cloud may give a host only half a minute to shut down
+    if awaited := planned.ask_for_turn():
+        yield f"waiting up to {TURN_SECONDS:g} s: {awaited}"
+        if not planned.await_turn():
+            yield "the other member is not back yet, so writes may have to wait for one of them"
+        deadline = Deadline(timeout)
+        yield planned.try_switchover(deadline)  # that member may be the successor, or the primary may have come here
     if not planned.release_commits(deadline):
         yield "commits still need this replica, so they will wait for a moment"
     if stopped := planned.stop_group_writes():
@@ -107,27 +110,40 @@ class _PlannedStop:
         )
         self._api = ApiClient(tls.client_context(config.api.ca, config.api.cert, config.api.key))
 
-    def await_turn(self) -> Iterator[str]:
-        """Announce the stop. Only the leader's word that another member is about to return delays it."""
-        own, told = {self._config.node: self._config.member_here}, False
-        for _ in Deadline(TURN_SECONDS).tries(_TURN_PAUSE_SECONDS):
-            try:
-                self._api.post(own, "/v1/pre-stop/turn", {}, CALL_SECONDS)
-            except RaftctlError as error:
-                if not (isinstance(error, RefusedError) and error.reason == Reason.ANOTHER_ABSENCE):
-                    return
-                if not told:
-                    told = True
-                    yield f"waiting up to {TURN_SECONDS:g} s: {error}"
-            else:
-                return
-        yield "the other member is not back yet, so writes may have to wait for one of them"
+    def ask_for_turn(self) -> str:
+        """Announce the stop. Return why it should wait, "" if it need not, or if no leader tells."""
+        try:
+            return self._ask_for_turn()
+        except RaftctlError:
+            return ""
+
+    def await_turn(self) -> bool:
+        """Return whether the turn has come. An election or a slow answer does not end the wait."""
+        ask = partial(retry, self._ask_for_turn, RaftctlError, timeout=UNANSWERED_SECONDS, every=_TURN_PAUSE_SECONDS)
+        try:
+            return wait_until(lambda: not ask(), timeout=TURN_SECONDS, every=_TURN_PAUSE_SECONDS)
+        except RaftctlError:
+            return False
+
+    def _ask_for_turn(self) -> str:
+        try:
+            self._api.post({self._config.node: self._config.member_here}, "/v1/pre-stop/turn", {}, CALL_SECONDS)
+        except RefusedError as error:
+            return str(error) if error.reason == Reason.ANOTHER_ABSENCE else ""
+        return ""
+
+    def try_switchover(self, deadline: Deadline) -> str:
+        try:
+            return self.switch_over(deadline)
+        except RaftctlError as error:
+            return f"no switchover: {error}"
 
     def switch_over(self, deadline: Deadline) -> str:
         """Make another member primary and wait for it. Raises RaftctlError if that fails."""
         me, member = self._config.node, self._config.member_here
         state = self._state = self._facts().state
         if state.primary and state.primary != me:
+            self._is_primary = False
             return f"{state.primary} is the primary: nothing to do"
         self._is_primary = _steps_down(state, me) or state.primary == me
 
@@ -136,11 +152,16 @@ class _PlannedStop:
             if now.primary in ("", me) and not _steps_down(now, me):
                 self._api.post({me: member}, "/v1/pre-stop", {}, max(CALL_SECONDS, deadline.left))
 
+        def has_ended() -> bool:
+            with contextlib.suppress(RaftctlError):  # the switchover goes on while this controller restarts
+                return not _steps_down(self._facts().state, me)
+            return False
+
         # Giving up costs a kill, and many refusals last only a moment.
         patience = REFUSED_SECONDS
         for _ in deadline.tries():
             retry(ask, RaftctlError, timeout=min(deadline.left, patience))
-            wait_until(lambda: not _steps_down(self._facts().state, me), timeout=deadline.left)
+            wait_until(has_ended, timeout=deadline.left)
             if self._facts().state.primary not in ("", me):
                 break
             patience = RETRY_SECONDS

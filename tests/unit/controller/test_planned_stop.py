@@ -90,17 +90,20 @@ class WaitingStop(RefusedStop):
 ANOTHER = RefusedError("db2 is being rebuilt", reason=Reason.ANOTHER_ABSENCE)
 
 
-@pytest.mark.parametrize(
-    "last", [None, NoQuorumError("no leader"), RefusedError("an earlier release", reason="not-found")]
-)
-def test_only_another_absence_delays_a_stop(last):
-    stop = WaitingStop(ANOTHER, ANOTHER, last, ANOTHER)
-    assert len(list(stop.await_turn())) == 1
-    assert stop.answers == [ANOTHER]
+NO_LEADER = NoQuorumError("no leader")
 
 
-def test_a_stop_goes_on_when_its_turn_does_not_come(monkeypatch):
-    monkeypatch.setattr(pre_stop, "TURN_SECONDS", 0.0)
-    stop = WaitingStop(ANOTHER, None)
-    list(stop.await_turn())
-    assert stop.answers == [None]
+@pytest.mark.parametrize("answer", [None, NO_LEADER, RefusedError("an earlier release", reason="not-found"), ANOTHER])
+def test_only_another_absence_delays_a_stop(answer):
+    assert bool(WaitingStop(answer).ask_for_turn()) is (answer is ANOTHER)
+
+
+def test_an_election_does_not_end_the_wait():
+    stop = WaitingStop(ANOTHER, NO_LEADER, ANOTHER, None)
+    assert (stop.await_turn(), stop.answers) == (True, [])
+
+
+@pytest.mark.parametrize(("limit", "answer"), [("TURN_SECONDS", ANOTHER), ("UNANSWERED_SECONDS", NO_LEADER)])
+def test_a_stop_goes_on_when_its_turn_does_not_come(monkeypatch, limit, answer):
+    monkeypatch.setattr(pre_stop, limit, 0.0)
+    assert not WaitingStop(answer).await_turn()

@@ -38,6 +38,12 @@ def test_a_member_that_could_not_take_over_needs_no_proof():
     assert doubts(STATE, silent, "db3", 2.0)
 
 
+def test_no_rehearsal_is_awaited_between_controllers_that_do_not_hear_each_other():
+    told = answers(db3={"db2": 99.0})
+    deaf = replace(told["db3"], report=replace(told["db3"].report, unheard=("db2",)))
+    assert doubts(STATE, told | {"db3": deaf}, "db2", 2.0) == []
+
+
 def test_an_earlier_release_gets_the_time_to_report_a_failure():
     earlier = {name: replace(one, rehearsed=None) for name, one in answers().items()}
     assert doubts(STATE, earlier, "db2", UNTOLD_SECONDS - 1)

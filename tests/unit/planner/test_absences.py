@@ -20,7 +20,7 @@ from raftctl.cluster.request_bodies import (
     SetRequest,
     SwitchoverRequest,
 )
-from raftctl.cluster.state import Engine, MemberRole, Settings
+from raftctl.cluster.state import Engine, MemberRole, Phase, Settings
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.absences import announced, announcement, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
@@ -28,7 +28,7 @@ from raftctl.planner.requests import plan_request, plan_stop, plan_turn
 from raftctl.planner.view import ANNOUNCED_SECONDS
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.leader_views import reasons
-from tests.support.builders.planner_builders import a_replica, a_report, a_state, a_view
+from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view
 
 REQUESTS = {
     "restart": lambda name: RestartRequest(name=name, by="ann"),
@@ -92,6 +92,8 @@ def test_a_group_keeps_its_majority_with_any_durability(data, is_refused):
 def test_work_on_a_member_that_is_away_already_is_not_held_back():
     state = stopping(cluster(), "db2")
     broken = a_report("db3", state=state, mysql=MySQLState.JOINING)
+    assert refuse_absence(state, view_of(state, reports=[broken]), "db3"), "it only changes its source"
+    broken = replace(broken, mysql=replace(broken.mysql, error="a row is missing"))
     assert refuse_absence(state, view_of(state, reports=[broken]), "db3") is None
     assert refuse_absence(state, view_of(state), "db2") is None
 
@@ -114,7 +116,37 @@ def test_a_stop_by_the_service_manager_waits_only_for_a_member_that_will_return(
     state = stopping(cluster(), "db2", is_restart=is_restart)
     assert isinstance(plan_turn(state, view_of(state), "db3"), list) is is_restart
     assert reasons(plan_request(state, view_of(state), RestartRequest(name="db3"))) == [Reason.ANOTHER_ABSENCE]
-    assert plan_turn(state, view_of(state), "db2").command is None
+    assert (plan_turn(state, view_of(state), "db2").command is None) is is_restart
+
+
+@pytest.mark.parametrize(("seconds", "waits"), [(5.0, True), (ANNOUNCED_SECONDS, False)])
+def test_a_stop_does_not_wait_for_a_restart_that_has_failed(seconds, waits):
+    state = stopping(cluster(), "db2")
+    view = view_of(state, reports=[a_report("db2", state=state, mysql=MySQLState.DOWN)])
+    view.members["db2"] = replace(view.members["db2"], steady_seconds=seconds)
+    assert isinstance(plan_turn(state, view, "db3"), list) is waits
+
+
+def test_a_switchover_does_not_suspend_the_budget():
+    state = replace(cluster(rebuilds={"db3": "uuid"}), phase=Phase.SWITCHOVER, primary="", previous_primary="db1")
+    assert reasons(plan_turn(state, view_of(state), "db2")) == [Reason.ANOTHER_ABSENCE]
+
+
+def test_a_replica_whose_applier_is_stopped_is_not_on_its_way_back():
+    state, seen = cluster(), a_replica(channel=a_channel(applier_running=False))
+    held = a_report("db2", state=state, seen=seen, mysql=MySQLState.JOINING)
+    assert refuse_absence(state, view_of(state, reports=[held]), "db3") is None
+
+
+def test_a_lost_member_that_waits_for_its_retirement_is_no_absence():
+    state = cluster(policy="available", retiring=("db3",), sync_set=("db1", "db2"), locked=("db3",))
+    assert refuse_absence(state, view_of(state, missing=["db3"]), "db2") is None
+
+
+def test_a_removal_is_judged_by_the_cluster_that_it_leaves():
+    state = stopping(cluster(4), "db4")
+    assert refuse_absence(state, view_of(state), "db3", for_good=True) is None
+    assert refuse_absence(state, view_of(state), "db3")
 
 
 def test_a_member_that_is_about_to_stop_is_the_last_choice_as_the_primary():
