@@ -44,6 +44,17 @@ def network(host: str) -> str:
     return host if address.version == 4 or address.ipv4_mapped else hex(int(address) >> 64)
 
 
+def listen_at(host: str, port: int) -> socket.socket:
+    """Return a listening socket. The IP address `::` stands for every address of both families. Raises OSError."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    return socket.create_server((host, port), family=family, dualstack_ipv6=host == "::")
+
+
+def unmapped(host: str) -> str:
+    """A socket for both families shows an IPv4 address as ::ffff:192.0.2.1."""
+    return host.removeprefix("::ffff:") if "." in host else host
+
+
 class Incoming(socket.socket):
     """An accepted socket. Closing it calls the callback `closed`."""
 
@@ -135,7 +146,7 @@ class Listener:
                     self._loop.call_later(PAUSE_SECONDS, self._accept_again)
                     self._refused("", error)
                 return
-            self._admit(Incoming(accepted, str(address[0]), self._loop.time(), self._forget))
+            self._admit(Incoming(accepted, unmapped(address[0]), self._loop.time(), self._forget))
 
     def _admit(self, incoming: Incoming) -> None:
         if self._count >= PLACES:

@@ -21,6 +21,7 @@ from raftctl.bootstrap.checks import variable_checks
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
 from raftctl.bootstrap.checks.preflight import check_cluster, check_upgrade
+from raftctl.bootstrap.checks.reachability import check_replication_addresses
 from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
 from raftctl.bootstrap.checks.zone_checks import check_zones
@@ -179,6 +180,7 @@ def _examine_plan(
     if has_cluster:
         primary = writable_server(facts)
         plans, findings = plan_servers(cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True)
+        findings += check_replication_addresses(cluster, facts)
         return findings + check_running(cluster, primary=primary, plans=plans)
     try:
         require_layout(cluster)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import ipaddress
 from collections.abc import Callable, Mapping
 
 import msgspec
@@ -20,7 +19,7 @@ from raftctl.bootstrap.receivers import receiver_files
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import interface_files
 from raftctl.client.mysql_login import admin_endpoint, despite_brief_locks
-from raftctl.cluster.names import ADMIN_USER
+from raftctl.cluster.names import ADMIN_USER, is_address
 from raftctl.cluster.state import Member, Settings
 from raftctl.cluster.timers import with_times
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -92,6 +91,7 @@ def plan_host(
         members=members,
         settings=settings,
         joins=found.config.joins if found.config else joins,
+        with_ipv6=bool(found.ipv6_names) or (found.config is not None and found.config.listens_on_both_families),
     )
     if found.config:  # the controller writes this key
         config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
@@ -126,6 +126,7 @@ def controller_config(
     members: Mapping[str, Member] | None = None,
     settings: Settings | None = None,
     joins: bool = False,
+    with_ipv6: bool = False,
 ) -> c.ControllerConfig:
     """Return the configuration of the host's controller.
 
@@ -141,13 +142,16 @@ def controller_config(
         directory=layout.state,
         secrets_file=layout.secrets if host.has_mysql else "",
         raft=c.RaftConfig(
-            listen=_listen(host.address, host.raft_port),
+            listen=_listen(host.address, host.raft_port, with_ipv6=with_ipv6),
             election_timeout=times.election_timeout,
             heartbeat_interval=times.heartbeat_interval,
             log_batch_size=cluster.log_batch_size,
         ),
         api=c.ApiConfig(
-            listen=_listen(host.address, host.api_port), cert=layout.certificate, key=layout.key, ca=layout.authority
+            listen=_listen(host.address, host.api_port, with_ipv6=with_ipv6),
+            cert=layout.certificate,
+            key=layout.key,
+            ca=layout.authority,
         ),
         peers=dict(members or cluster.members()),
         joins=joins,
@@ -191,15 +195,13 @@ def _certificate(host: InventoryHost, uid: str, authority: KeyPair, *, now: dt.d
     return cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid)
 
 
-def _listen(address: str, port: int) -> str:
+def _listen(address: str, port: int, *, with_ipv6: bool) -> str:
     """Return the address to listen on: all interfaces if `address` is a name.
 
-    On the host itself, its name may resolve to a loopback address (127.0.1.1 on Debian)."""
-    try:
-        ipaddress.ip_address(address)
-    except ValueError:
-        address = "0.0.0.0"  # noqa: S104
-    return join_address(address, port)
+    On the host itself, its name may resolve to a loopback address (127.0.1.1 on Debian). IPv6 is opened only
+    where it is needed, because the host's firewall may cover only IPv4."""
+    everywhere = "::" if with_ipv6 else "0.0.0.0"  # noqa: S104
+    return join_address(address if is_address(address) else everywhere, port)
 
 
 class PreflightError(RefusedError):

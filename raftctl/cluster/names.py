@@ -30,7 +30,7 @@ RELAXED: Final = ("sync_binlog = 0", "innodb_flush_log_at_trx_commit = 2")
 
 
 def is_valid(name: str) -> bool:
-    return _HOST_NAME.fullmatch(name) is not None or ("%" not in name and _is_address(name))
+    return _HOST_NAME.fullmatch(name) is not None or ("%" not in name and is_address(name))
 
 
 def shortened(name: str, room: int) -> str:
@@ -65,13 +65,13 @@ def full_name(typed: str, names: Collection[str]) -> str:
     if typed in names:
         return typed
     start = f"{typed.lower()}."
-    found = sorted({name for name in names if f"{name.lower()}.".startswith(start) and not _is_address(name)})
+    found = sorted({name for name in names if f"{name.lower()}.".startswith(start) and not is_address(name)})
     if len(found) > 1:
         raise UsageError(f"{typed} can mean {' or '.join(found)}", hint="give the full name")
     return found[0] if found else typed
 
 
-def _is_address(name: str) -> bool:
+def is_address(name: str) -> bool:
     try:
         ipaddress.ip_address(name)
     except ValueError:

@@ -79,6 +79,7 @@ class NameWatch(Periodic):
         proven = addresses.ProvenAddresses(
             {found.host: found.proven for found in named if found.proven},
             {found.host: sorted(found.copies) for found in named if found.copies},
+            {found.host: found.former for found in named if found.mysqld_lags},
         )
         if proven == self._saved:
             return
@@ -96,6 +97,6 @@ class NameWatch(Periodic):
 def _trouble(found: HostAddress) -> str:
     if found.unanswered_seconds >= UNANSWERED_SECONDS:
         return found.error or "no answer"
-    if found.proven and found.answer and found.proven not in found.answer:
-        return f"it gives {found.answer[0]}, but the member was found at {found.proven}"
+    if elsewhere := found.elsewhere:
+        return f"it gives {elsewhere[0]}, but the member was found at {found.proven}"
     return ""

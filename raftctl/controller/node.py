@@ -233,7 +233,7 @@ class Node:
             hears=lambda member: not self.leader.unheard((member,)),
             leader=lambda: self.raft.status().leader,
             cluster_id=self.config.cluster_id,
-            locate=self._addresses.locate,
+            addresses=self._addresses,
             is_copy=lambda: self.raft.is_copy,
             clock=clock.now,
         )

@@ -7,21 +7,38 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.codec import from_json
 from raftctl.member_files.state_file import StateFile
 from raftctl.raftnode.addresses import AddressBook
 
 
 class ProvenAddresses(msgspec.Struct, frozen=True):
+    """`of_mysqld` has only the names that have moved to an address at which no login to mysqld has worked yet."""
+
     by_name: dict[str, str] = {}
     copies: dict[str, list[str]] = {}
+    of_mysqld: dict[str, str] = {}
 
 
 FILE: Final = StateFile("addresses.json", ProvenAddresses, names_format=False)
 
 
 def load_addresses(directory: str | Path) -> AddressBook:
-    saved = FILE.load(Path(directory)) or ProvenAddresses()
+    return _book_of(FILE.load(Path(directory)) or ProvenAddresses())
+
+
+def stored_addresses(data: bytes | None) -> AddressBook:
+    """Parse another host's file. A damaged one counts as empty, as it does for that host's controller."""
+    try:
+        return _book_of(from_json(data or b"{}", ProvenAddresses))
+    except (ValueError, msgspec.DecodeError):
+        return AddressBook()
+
+
+def _book_of(saved: ProvenAddresses) -> AddressBook:
     book = AddressBook(saved.by_name)
     for host, copies in saved.copies.items():
         book.of(host).copies.update(copies)
+    for host, former in saved.of_mysqld.items():
+        book.of(host).former, book.of(host).mysqld_lags = former, True
     return book

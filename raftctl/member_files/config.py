@@ -93,10 +93,14 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
         return self.peers[self.node]
 
     @property
+    def listens_on_both_families(self) -> bool:
+        return self.raft.listen.startswith("[::]:")
+
+    @property
     def member_here(self) -> Member:
         """This member, as programs on its host call it. Its name needs DNS, and leads a copy to the real member."""
         host, _, port = self.api.listen.rpartition(":")
-        is_everywhere = host == "0.0.0.0"  # noqa: S104 (nothing binds here)
+        is_everywhere = host in ("0.0.0.0", "[::]")  # noqa: S104 (nothing binds here)
         return msgspec.structs.replace(self.member, api=f"127.0.0.1:{port}") if is_everywhere else self.member
 
 

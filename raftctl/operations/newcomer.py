@@ -15,6 +15,7 @@ from raftctl.bootstrap import undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
 from raftctl.bootstrap.checks.preflight import check_cluster, check_server, server_of
+from raftctl.bootstrap.checks.reachability import check_family_of_newcomer
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.credentials import files as own_files
@@ -134,6 +135,7 @@ class Newcomer:
         findings = check_cluster(
             alone, {name: self._with_character_sets(shared)}, secrets, repairs=True, members=members
         )
+        findings += check_family_of_newcomer(cluster, self.found)
         findings += check_receivers(cluster)
         if self.found.mysql is not None:
             backups = BackupSurvey(cluster, {**self.others, name: self.found.mysql}, is_formed=True, repairs=True)

@@ -1,6 +1,6 @@
 """Where the members are, also while the name service is silent or wrong.
 
-A name resolves only to IPv4, because a controller that is configured with a name listens only on IPv4."""
+A name's IPv4 addresses come first, because controllers listen on IPv6 only if a member's name has no others."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from typing import Final
 
 LOOKUP_SECONDS: Final = 30.0  # if the first name server is down, glibc asks the second one after 5 s
 MOVE_SECONDS: Final = 30.0  # a member that is away for less is expected back at its address, whatever DNS says now
+_ANY_PORT: Final = 9
 
 
 class HostAddress:
@@ -25,9 +26,13 @@ class HostAddress:
     `proven`: the name's only address, once a handshake has found the member there. It outranks a later answer, because
     a copy of a machine may register the same name. A name with several addresses has none: mysqld may listen on
     another one than the controller.
-    `copies`: where another machine has called in this member's name beside it. The member never moves there."""
+    `copies`: where another machine has called in this member's name beside it. No wait moves the member there.
+    `former`: the proven address before the name last moved within one machine.
+    `mysqld_lags`: mysqld is still called at `former`, because it may not listen at the new address yet."""
 
     def __init__(self, host: str, proven: str = "") -> None:
+        self.former, self.mysqld_lags = "", False
+        self._is_same_machine = False
         self.host, self.error = host, ""
         self.proven = self._reached = proven
         self.answer: tuple[str, ...] = ()
@@ -42,6 +47,22 @@ class HostAddress:
     def is_usual(self, ip: str) -> bool:
         return ip == self.proven if self.proven else ip in self.answer
 
+    @property
+    def elsewhere(self) -> tuple[str, ...]:
+        """The name's addresses, if the proven one is no longer among them."""
+        answer = self.answer
+        return answer if self.proven and self.proven not in answer else ()
+
+    @property
+    def current(self) -> str:
+        """Where the member's controller is: the proven address, or else the host as it is written."""
+        return self.proven or self.host
+
+    @property
+    def of_mysqld(self) -> str:
+        """Where replication calls the member's mysqld."""
+        return self.former if self.mysqld_lags else self.current
+
     async def candidates(self) -> list[str]:
         """Return the addresses to try, in this order. Waits for the name service only if none is known.
 
@@ -52,13 +73,13 @@ class HostAddress:
                 await asyncio.wrap_future(self._lookup)
         if not self.proven:
             return list(self.answer[:1])
-        may_have_moved = self.proven not in self.answer and time.monotonic() - self._left_at >= MOVE_SECONDS
-        new = [ip for ip in self.answer[:1] if ip not in self.copies]
+        may_have_moved = time.monotonic() - self._left_at >= MOVE_SECONDS
+        new = [ip for ip in self.elsewhere[:1] if ip not in self.copies]
         return [self.proven, *new] if may_have_moved else [self.proven]
 
-    def reached(self, ip: str) -> None:
-        """Record that a handshake has found the member at `ip`."""
-        self._reached = ip
+    def reached(self, ip: str, *, is_same_machine: bool = False) -> None:
+        """Record that a handshake has found the member at `ip`. `is_same_machine`: as at the proven address."""
+        self._reached, self._is_same_machine = ip, is_same_machine
         self._settle()
 
     def left(self) -> None:
@@ -86,18 +107,54 @@ class HostAddress:
 
     def _ask(self, lookup: Future[None]) -> None:
         try:
-            found = socket.getaddrinfo(self.host, None, socket.AF_INET, socket.SOCK_STREAM)
+            found = _resolve(self.host)
         except (OSError, UnicodeError) as error:  # UnicodeError: the name is invalid
             self.error = str(getattr(error, "strerror", None) or error)
         else:
-            self.answer = tuple(dict.fromkeys(str(way[4][0]) for way in found))
+            self.answer = found
             self.error, self._unanswered_since = "", None
             self._settle()
         lookup.set_result(None)
 
     def _settle(self) -> None:
-        if self.is_name and self._reached != self.proven:
-            self.proven = self._reached if self.answer == (self._reached,) else ""
+        if not self.is_name or self._reached == self.proven:
+            return
+        proven = self._reached if self.answer == (self._reached,) else ""
+        if proven == self.proven:
+            return
+        if self._is_same_machine:
+            self.former = self.former if self.mysqld_lags else self.proven
+            self.mysqld_lags = self.former not in ("", proven)
+        else:  # a mysqld that still runs at an earlier address is not the member's
+            self.mysqld_lags, self.former = False, ""
+        self.proven = proven
+
+
+def _resolve(name: str) -> tuple[str, ...]:
+    """Return the name's IPv4 addresses, or its IPv6 addresses if this host can use only those. Raises OSError."""
+    try:
+        ipv4 = _addresses_of(name, socket.AF_INET)
+    except socket.gaierror as error:
+        if error.errno == socket.EAI_AGAIN:  # no name server answers, so the name may well have an IPv4 address
+            raise
+        return _addresses_of(name, socket.AF_INET6)
+    if not _has_route(ipv4[0], socket.AF_INET):
+        with contextlib.suppress(socket.gaierror):
+            ipv6 = _addresses_of(name, socket.AF_INET6)
+            return ipv6 if _has_route(ipv6[0], socket.AF_INET6) else ipv4
+    return ipv4
+
+
+def _addresses_of(name: str, family: socket.AddressFamily) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(str(way[4][0]) for way in socket.getaddrinfo(name, None, family, socket.SOCK_STREAM)))
+
+
+def _has_route(ip: str, family: socket.AddressFamily) -> bool:
+    """Connecting a UDP socket sends nothing."""
+    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+        probe.connect((ip, _ANY_PORT))
+        return True
+    return False
 
 
 class AddressBook:
@@ -114,7 +171,6 @@ class AddressBook:
         self._hosts.pop(host, None)
 
     def locate(self, address: str) -> tuple[str, int]:
-        """Split `host:port`, and replace a name by its proven address."""
+        """Split `host:port`, and replace a name by the proven address that replication uses."""
         host, _, port = address.rpartition(":")
-        found = self.of(host.strip("[]"))
-        return found.proven or found.host, int(port)
+        return self.of(host.strip("[]")).of_mysqld, int(port)

@@ -17,6 +17,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
+from raftctl.listener import unmapped
 from raftctl.raftnode.wire import (
     MAX_FRAME_BYTES,
     MAX_HANDSHAKE_BYTES,
@@ -88,13 +89,18 @@ class PeerConnection(asyncio.BufferedProtocol):
     def host(self) -> str:
         """The other side's address. Only valid once connected."""
         assert self._transport is not None
-        return str(self._transport.get_extra_info("peername")[0])
+        return unmapped(self._transport.get_extra_info("peername")[0])
 
     @property
     def own_host(self) -> str:
         """This side's address. Only valid once connected."""
         assert self._transport is not None
-        return str(self._transport.get_extra_info("sockname")[0])
+        return unmapped(self._transport.get_extra_info("sockname")[0])
+
+    @property
+    def protocol(self) -> int | None:
+        """The protocol that the handshake has agreed on."""
+        return self._handshake.protocol
 
     def send(self, message: bytes) -> bool:
         """Queue a message, and write it at the end of this iteration of the event loop.

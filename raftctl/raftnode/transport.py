@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
-from raftctl.listener import CLOSE_SECONDS, Listener
+from raftctl.listener import CLOSE_SECONDS, Listener, listen_at
 from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.raftnode.connection import EOF, RESET, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
@@ -35,10 +35,12 @@ from raftctl.raftnode.wire import (
     DiallerHandshake,
     Handshake,
     Identity,
+    NonceHandshake,
     PeerMessage,
     PeerRefusal,
     Refused,
     encode_message,
+    knows_nonces,
 )
 from raftctl.tls import FilePath, Subject, client_context, server_context, why_not_accepted
 
@@ -47,6 +49,8 @@ BACKOFF_MIN: Final = 0.020
 BACKOFF_MAX: Final = 1.0
 BACKOFF_MIN_KNOCKING: Final = 0.100  # longer than the dialling node needs to reconnect without a knock
 CALL_BACK_SECONDS: Final = 10.0  # between the attempts to find a connected peer at its address
+FOLLOW_SECONDS: Final = 0.5  # between two looks at whether a peer's name has moved
+FOLLOW_SECONDS_MAX: Final = 10.0  # while the name leads to another machine, or to none
 RENEWAL_SECONDS_MAX: Final = 5.0  # how long `set_tls` waits for one peer to reconnect before it goes to the next
 # Why a connection ended. After RENEWED and REPLACED, the peer's process still runs.
 RENEWED: Final = "certificates-changed"  # this node closed it, to reconnect with the new certificates
@@ -90,7 +94,7 @@ class _Peer:
         self.disconnected.set()
         self.asked = asyncio.Event()  # set after the first connection attempt, whatever its result
         self.knocked = asyncio.Event()
-        self.dialling: asyncio.Task[None] | None = None
+        self.tasks: list[asyncio.Task[None]] = []
 
     def is_connected_to(self, instance: bytes) -> bool:
         """Whether there is a connection to exactly this process of the peer."""
@@ -134,6 +138,7 @@ class PeerTransport:
         self._addresses = addresses or AddressBook()
         self._own_ip = self._addresses.of(peers.get(node_id, listen).host)
         self._called_a_copy: Refusals | None = None
+        self._nonces: dict[str, bytes] = {}
         uids = uids or {}
         self._settled = settled
         self._me = Identity(cluster_id, incarnation, node_id, secrets.token_bytes(8), uids.get(node_id, ""), branch)
@@ -163,8 +168,7 @@ class PeerTransport:
         """Listen, and start connecting to the peers. Raises OSError if it cannot listen."""
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(*self._listen, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        family, *_, address = found[0]
-        listening = socket.create_server(address[:2], family=family)
+        listening = listen_at(str(found[0][4][0]), self._listen.port)
         self._listener = Listener(listening, protocol=self._accepted, tls=self._tls.server, refused=self._not_accepted)
         for peer in self._peers.values():
             self._begin_dialling(peer)
@@ -178,7 +182,7 @@ class PeerTransport:
 
     async def stop(self) -> None:
         """Send what is queued, and close all connections. No callback runs afterwards."""
-        tasks = [self._renewing, *(p.dialling for p in self._peers.values())]
+        tasks = [self._renewing, *(task for peer in self._peers.values() for task in peer.tasks)]
         for task in tasks:
             if task is not None:
                 task.cancel()
@@ -290,7 +294,9 @@ class PeerTransport:
     # --- dialling -------------------------------------------------------------------------------------
 
     def _begin_dialling(self, peer: _Peer) -> None:
-        peer.dialling = asyncio.create_task(self._dial_forever(peer))
+        peer.tasks.append(asyncio.create_task(self._dial_forever(peer)))
+        if peer.ip.is_name:
+            peer.tasks.append(asyncio.create_task(self._follow_name(peer)))
 
     def _dials(self, peer_id: str) -> bool:
         """Whether this node opens the connection to the peer. Otherwise the peer opens it."""
@@ -344,7 +350,12 @@ class PeerTransport:
             self._closed(connection, reason, peer.address.host)
             ended.set()
 
-        connection = self._connection(handshake, opened, closed)
+        await self._connect(self._connection(handshake, opened, closed), peer, host)
+        await ended.wait()
+        return bool(handshake.answered)
+
+    async def _connect(self, connection: PeerConnection, peer: _Peer, host: str) -> None:
+        """Raises OSError."""
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT):
                 await asyncio.get_running_loop().create_connection(
@@ -358,8 +369,6 @@ class PeerTransport:
         except BaseException:
             connection.abort("not-connected")
             raise
-        await ended.wait()
-        return bool(handshake.answered)
 
     def _found(self, peer: _Peer, host: str, instance: bytes) -> None:
         """Record which process answers at the peer's address. A connection to another one ends."""
@@ -368,15 +377,61 @@ class PeerTransport:
         peer.instances.at_address = instance
         peer.ip.reached(host)
 
+    # --- following a name -----------------------------------------------------------------------------
+
+    async def _follow_name(self, peer: _Peer) -> None:
+        """Move to where the peer's name leads, if the process at its proven address answers there too (rule R24).
+
+        This has a task of its own, so that a silent address never delays a reconnection."""
+        backoff = Backoff(FOLLOW_SECONDS, FOLLOW_SECONDS_MAX)
+        while True:
+            await peer.connected.wait()
+            connection, old, new = peer.connection, peer.ip.proven, peer.ip.elsewhere
+            can_confirm = connection is not None and knows_nonces(connection.protocol)
+            if not (new and can_confirm and peer.instances.at_address):
+                backoff.reset()
+            elif all([await self._is_one_process(peer, old, host) for host in new]):
+                is_unchanged = (peer.connection, peer.ip.proven, peer.ip.elsewhere) == (connection, old, new)
+                if is_unchanged:
+                    peer.ip.reached(new[0], is_same_machine=True)
+            await asyncio.sleep(backoff.failed())
+
+    async def _is_one_process(self, peer: _Peer, proven: str, new: str) -> bool:
+        """A copy of a running machine shares the process's id, but not what the process has heard since."""
+        nonce = secrets.token_bytes(16)
+        try:
+            await self._swap_nonce(peer, new, nonce)
+            return await self._swap_nonce(peer, proven, b"") == nonce
+        except OSError:
+            return False
+
+    async def _swap_nonce(self, peer: _Peer, host: str, nonce: bytes) -> bytes:
+        """Return the nonce that the process at `host` had before, empty if it does not tell. Raises OSError."""
+        ended, handshake = asyncio.Event(), NonceHandshake(me=self._me, peer=peer.subject, nonce=nonce)
+        connection = self._connection(handshake, lambda opened: opened.close("nonce"), lambda *_: ended.set())
+        await self._connect(connection, peer, host)
+        await ended.wait()
+        return handshake.previous
+
     # --- accepting ------------------------------------------------------------------------------------
 
     def _accepted(self, host: str) -> PeerConnection:
         def closed(connection: PeerConnection, reason: str) -> None:
             self._closed(connection, reason, host)
 
+        def opened(connection: PeerConnection) -> None:
+            if handshake.nonce is None:
+                self._opened(connection)
+                return
+            if handshake.nonce:  # the caller finds this member's name at this address
+                self._own_ip.reached(connection.own_host, is_same_machine=True)
+            connection.close("nonce")
+
         objection = partial(self._objection, host)
-        handshake = AcceptorHandshake(me=self._me, is_peer=self._is_peer, later=self._later, objection=objection)
-        return self._connection(handshake, self._opened, closed)
+        handshake = AcceptorHandshake(
+            me=self._me, is_peer=self._is_peer, later=self._later, objection=objection, nonces=self._nonces
+        )
+        return self._connection(handshake, opened, closed)
 
     def _objection(self, host: str, identity: Identity) -> PeerRefusal | None:
         peer, now = self._peers[identity.node_id], asyncio.get_running_loop().time()
@@ -431,7 +486,7 @@ class PeerTransport:
             connection.abort("no-longer-a-peer")
             return
         if not connection.dialled:
-            self._own_ip.reached(connection.own_host)
+            self._own_ip.reached(connection.own_host, is_same_machine=True)
         if connection.dialled != self._dials(peer.node_id):
             connection.close("knock")
             if not connection.dialled:
@@ -497,8 +552,8 @@ class PeerTransport:
                 self._lost(peer, "superseded")
 
     def _forget(self, peer: _Peer) -> None:
-        if peer.dialling is not None:
-            peer.dialling.cancel()
+        for task in peer.tasks:
+            task.cancel()
         if peer.connection is not None:
             self._lost(peer, "no-longer-a-peer")
         del self._peers[peer.node_id]

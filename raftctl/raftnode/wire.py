@@ -11,6 +11,9 @@ Mutual TLS keeps all traffic secret and unchanged. The *dialler*, which opens th
 side's certificate belongs to the expected host. It does so before it sends or reads anything, so it can trust a
 refusal. The *acceptor* checks that the dialler's certificate matches the identity in its hello.
 
+From protocol 4 on, a dialler may send a Nonce instead of its hello. The acceptor answers with the previous nonce that
+it got from that member, and hangs up. So a dialler can tell whether two addresses lead to one process (rule R24).
+
 A frame is `length u32 | body`. The length is checked before memory is allocated for the body.
 """
 
@@ -25,7 +28,8 @@ import msgspec
 from raftctl.consensus.types import AnyMessage
 from raftctl.tls import Subject
 
-PROTOCOLS: Final = range(3, 4)  # those that this program speaks; two peers use the highest that both do
+PROTOCOLS: Final = range(3, 5)  # those that this program speaks; two peers use the highest that both do
+_FIRST_WITH_NONCES: Final = 4
 MAX_FRAME_BYTES: Final = 16 << 20
 MAX_HANDSHAKE_BYTES: Final = 4096
 _LENGTH_BYTES: Final = 4
@@ -122,6 +126,15 @@ class _Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     instance: bytes = b""
 
 
+class _Nonce(msgspec.Struct, frozen=True, array_like=True, tag="nonce"):
+    hello: _Hello
+    nonce: bytes  # empty if the dialler only asks for the previous one, or the acceptor has none
+
+
+def knows_nonces(protocol: int | None) -> bool:
+    return protocol is not None and protocol >= _FIRST_WITH_NONCES
+
+
 _encode = msgspec.msgpack.Encoder().encode
 # Errors from decoding untrusted bytes: malformed, wrong type, not UTF-8, or nested thousands of levels deep.
 _UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
@@ -150,7 +163,9 @@ class DiallerHandshake:
         """Check the peer's reply, which ends the handshake. Raises Refused.
 
         Return the bytes to send next (always empty) and the peer's identity."""
-        reply = _decode(body, _Hello | _Refused)
+        return self._check(_decode(body, _Hello | _Refused))
+
+    def _check(self, reply: _Hello | _Refused) -> tuple[bytes, Identity]:
         if isinstance(reply, _Refused):
             self.answered = reply.instance
             raise Refused(
@@ -166,15 +181,39 @@ class DiallerHandshake:
         return b"", reply.identity
 
 
+class NonceHandshake(DiallerHandshake):
+    """Hands `nonce` to the process at one address. `previous`: the one that it got from this member before."""
+
+    previous = b""
+
+    def __init__(self, *, me: Identity, peer: Subject, nonce: bytes) -> None:
+        super().__init__(me=me, peer=peer)
+        self._nonce = nonce
+
+    def begin(self, certified: Subject | None) -> bytes:
+        super().begin(certified)
+        return frame(_encode(_Nonce(_own_hello(self._me), self._nonce)))
+
+    def answer(self, body: bytes) -> tuple[bytes, Identity]:
+        reply = _decode(body, _Nonce | _Refused)
+        if isinstance(reply, _Refused):
+            return self._check(reply)
+        checked = self._check(reply.hello)
+        self.previous = reply.nonce
+        return checked
+
+
 class AcceptorHandshake:
     """The handshake on the side that accepted the connection.
 
     The constructor takes a callback `is_peer`. It says whether a certificate belongs to a member of the cluster.
     `later`: this node's identity in a later incarnation that it has heard of. It tells those who have not.
-    `objection` says why a caller with a member's certificate is not that member."""
+    `objection` says why a caller with a member's certificate is not that member.
+    `nonces`: by member, the last nonce that it has sent to this process. The handshake updates it."""
 
     dialled: Final = False
     protocol: int | None = None  # agreed on in `answer`
+    nonce: bytes | None = None  # what the caller has sent instead of a hello. Such a connection carries no messages
 
     def __init__(
         self,
@@ -183,7 +222,9 @@ class AcceptorHandshake:
         is_peer: Callable[[Subject], bool],
         later: Identity | None = None,
         objection: Callable[[Identity], PeerRefusal | None] = lambda _caller: None,
+        nonces: dict[str, bytes] | None = None,
     ) -> None:
+        self._nonces = {} if nonces is None else nonces
         self._me, self._later = me, later
         self._is_peer, self._objection = is_peer, objection
         self._certified: Subject | None = None
@@ -197,12 +238,15 @@ class AcceptorHandshake:
         """Check the connecting peer's hello. Return our own hello and the peer's identity.
 
         Raises Refused. The caller must then send `Refused.reply` before it closes the connection."""
-        hello = _decode(body, _Hello)
+        hello = _decode(body, _Hello | _Nonce)
+        if isinstance(hello, _Nonce):
+            hello, self.nonce = hello.hello, hello.nonce
         me = self._later if self._later and hello.identity.incarnation < self._later.incarnation else self._me
         reason = _objection(me, hello, self._certified)
         if reason is None and not self._is_peer(hello.identity.subject):
             reason = PeerRefusal.UNKNOWN_PEER
-        reason = reason or self._objection(hello.identity)
+        if reason is None and self.nonce is None:  # a nonce may come from a second address, and grants nothing
+            reason = self._objection(hello.identity)
         if reason is not None:
             reply = frame(_encode(_Refused(reason, me.incarnation, me.branch, me.instance)))
             refused = Refused(reason, _whose(self._certified, hello.identity.subject), reply=reply)
@@ -210,14 +254,22 @@ class AcceptorHandshake:
                 refused.incarnation, refused.branch = hello.identity.incarnation, hello.identity.branch
             raise refused
         self.protocol = hello.protocol
-        return _hello(self._me), hello.identity
+        if self.nonce is None:
+            return _hello(self._me), hello.identity
+        previous = self._nonces.get(hello.identity.node_id, b"")
+        self._nonces[hello.identity.node_id] = self.nonce
+        return frame(_encode(_Nonce(_own_hello(self._me), previous))), hello.identity
 
 
 Handshake = DiallerHandshake | AcceptorHandshake
 
 
+def _own_hello(me: Identity) -> _Hello:
+    return _Hello(PROTOCOLS[0], me, PROTOCOLS[-1])
+
+
 def _hello(me: Identity) -> bytes:
-    return frame(_encode(_Hello(PROTOCOLS[0], me, PROTOCOLS[-1])))
+    return frame(_encode(_own_hello(me)))
 
 
 def _objection(me: Identity, hello: _Hello, certified: Subject | None) -> PeerRefusal | None:

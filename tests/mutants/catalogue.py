@@ -553,12 +553,21 @@ MUTANTS += [
     ),
 ]
 INSTANCES, TRANSPORT = "raftnode/instances.py", "tests/unit/raftnode/test_transport.py"
+ADDRESSES, SOURCE_NAMES = "raftnode/addresses.py", "controller/mysqld/source_names.py"
+MOVED_NAMES, MOVED = "controller/watchers/moved_names.py", "tests/unit/controller/watchers/test_moved_names.py"
 LOGINS, HANGING = "planner/local/logins.py", "tests/unit/planner/local/test_logins.py"
 MUTANTS += [
     Mutant("R24: accept a caller from anywhere", INSTANCES, "return is_from_address and", "return", TRANSPORT),
     Mutant("R24: accept a second process", INSTANCES, "caller.instance == self.at_address and ", "", TRANSPORT),
     Mutant("R24: accept a known copy", INSTANCES, " and not self.is_known_copy(caller, now)", "", TRANSPORT),
-    Mutant("R24: follow DNS at once", "raftnode/addresses.py", ">= MOVE_SECONDS", ">= 0", TRANSPORT),
+    Mutant("R24: follow DNS at once", ADDRESSES, ">= MOVE_SECONDS", ">= 0", TRANSPORT),
+    Mutant("R24: follow a name without the nonce", "raftnode/transport.py", 'b"") == nonce', 'b"") != None', TRANSPORT),
+    Mutant(
+        "R24: ask the new address for the nonce", "raftnode/transport.py", "(peer, proven, ", "(peer, new, ", TRANSPORT
+    ),
+    Mutant("R24: keep calling a replaced machine", ADDRESSES, "if self._is_same_machine:", "if True:", MOVED),
+    Mutant("R24: clone from wherever the name leads", SOURCE_NAMES, "if donor.proven and ", "if False and ", MOVED),
+    Mutant("R24: move a channel without a login", MOVED_NAMES, "return new is Login.WORKS", "return True", MOVED),
     Mutant("R24: replicate as a copy", "planner/local/memory.py", "if known.is_copy and", "if False and", HANGING),
     Mutant("R18: stay busy for ever", VITALS, "self._began + BUSY_SECONDS_MAX", "math.inf", VERDICTS),
     Mutant("R18: take a heartbeat for a large commit", VITALS, ">= BULK_BYTES", "> 0", HANGING),

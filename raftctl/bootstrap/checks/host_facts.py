@@ -21,6 +21,7 @@ from raftctl.bootstrap.install.runtime import PREPARE_SECONDS
 from raftctl.bootstrap.install.system import Platform, read_platform, try_runtime
 from raftctl.client.mysql_login import admin_endpoint, log_in, own_endpoint
 from raftctl.cluster.clocks import ClockOffset
+from raftctl.cluster.names import is_address
 from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.locate import NotLocated, locate
@@ -122,6 +123,7 @@ class HostFacts(msgspec.Struct, kw_only=True):
     measures_error: str = ""
     hooks: tuple[HookProgram, ...] = ()
     addresses: tuple[str, ...] = ()  # the host's IP addresses; only collected if mysqld listens only on loopback
+    ipv6_names: tuple[str, ...] = ()  # the members' host names without an IPv4 address here, unless a controller runs
     mysql: ServerFacts | None = None
     state: RunState | None = None
     startup: Startup | None = None
@@ -212,6 +214,9 @@ def gather_facts(
         if found.platform is not None and is_loopback_only(bound):
             others = [other.address for other in cluster.hosts if other.name != host.name]
             found.addresses = own_addresses(machine, host.address, others)
+        names = [other.address for other in cluster.hosts if not is_address(other.address)]
+        if names and not found.controller_active:
+            found.ipv6_names = run_python(machine, program_source("ipv6_names"), names, tuple[str, ...])
         datadir = [found.mysql.variables["datadir"]] if found.mysql is not None else []
         found.measures = measure(machine, [host.directory, *datadir])
     except HostError as error:

@@ -1,9 +1,9 @@
-"""Check that the hosts of a new cluster reach each other's ports, and measure how long that takes."""
+"""Check that the hosts of a cluster reach each other's ports, and measure how long that takes."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, failure, passed
@@ -13,11 +13,17 @@ from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
+from raftctl.member_files.addresses import FILE, stored_addresses
+from raftctl.member_files.layout import HostLayout
 from raftctl.waiting import COMMAND_SECONDS
 
 _CONNECT: Final = program_source("probe_ports")
 RoundTrips = Mapping[tuple[str, str], float]  # seconds from one host to another and back
 _FIX: Final = "open this port in the firewall, or correct raftctl_address or mysqld's bind_address"
+_FIX_STORED: Final = (
+    "open this port in the firewall, or let that mysqld listen at the address of its host name (bind_address). "
+    "If the name has moved, see `raftctl status`"
+)
 
 
 def check_reachability(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> list[Finding]:
@@ -33,7 +39,44 @@ def check_reachability(cluster: ClusterInventory, facts: Mapping[str, HostFacts]
         ]
         return found or [passed(host.name, "network", "reaches the other members")]
 
-    answers = ask_hosts(cluster.hosts, check, 2 * COMMAND_SECONDS)
+    return _findings_of(cluster.hosts, check)
+
+
+def check_replication_addresses(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> list[Finding]:
+    """Connect from each running server to the others, at the IP addresses that its controller has for their names."""
+    servers = [host for host in cluster.hosts if facts[host.name].state is not None and facts[host.name].config]
+
+    def check(host: InventoryHost) -> list[Finding]:
+        machine = reach(host)
+        book = stored_addresses(machine.read_file(f"{HostLayout(host.directory).state}/{FILE.name}"))
+        found = [(other, book.of(other.address).of_mysqld) for other in servers if other is not host]
+        if not (known := [(other, ip) for other, ip in found if ip != other.address]):
+            return []
+        places = json.dumps([(ip, other.mysql_port, True) for other, ip in known])
+        problems = run_python(machine, _CONNECT, [places], list[str], prefix=in_its_network(host, may_share=True))
+        failed = [
+            f"replication calls {other.name} at {join_address(ip, other.mysql_port)}: {problem}"
+            for (other, ip), problem in zip(known, problems, strict=True)
+            if problem
+        ]
+        findings = [failure(host.name, "network", what, _FIX_STORED) for what in failed]
+        return findings or [passed(host.name, "network", "reaches the addresses that replication uses")]
+
+    return _findings_of(servers, check)
+
+
+def check_family_of_newcomer(cluster: ClusterInventory, found: HostFacts) -> Iterator[Finding]:
+    """Controllers that were set up with IPv4 alone do not listen on IPv6."""
+    own = cluster.host(found.name).address
+    others = [host.address for host in cluster.hosts if host.name != found.name]
+    has_ipv6_member = any(":" in address or address in found.ipv6_names for address in others)
+    if own in found.ipv6_names and not has_ipv6_member:
+        what = f"{own} has only an IPv6 address, but the members' controllers listen only on IPv4"
+        yield failure(found.name, "network", what, "give the host an IPv4 address, and its name an A record")
+
+
+def _findings_of(hosts: Sequence[InventoryHost], check: Callable[[InventoryHost], list[Finding]]) -> list[Finding]:
+    answers = ask_hosts(hosts, check, 2 * COMMAND_SECONDS)
     return [
         finding
         for name, answer in answers.items()

@@ -14,7 +14,7 @@ from raftctl.client.api import split_address
 from raftctl.controller.api.http_server import web
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.errors import RaftctlError
-from raftctl.listener import Listener
+from raftctl.listener import Listener, listen_at
 from raftctl.tls import Subject, peer_subject
 
 logger = logging.getLogger(STRANGERS)
@@ -72,7 +72,7 @@ async def serving(application: web.Application, address: str, tls: ssl.SSLContex
 def bind(address: str) -> socket.socket:
     host, port = split_address(address)
     try:
-        listening = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+        listening = listen_at(host, port)
     except OSError as error:
         raise RaftctlError(
             f"cannot listen on {address}: {error.strerror or error}",

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from raftctl.client.api import split_address
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList
@@ -17,6 +16,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.messages import MemberRequest
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql.connection.client import Endpoint
+from raftctl.raftnode.addresses import AddressBook
 from raftctl.secret import Secret
 
 
@@ -47,6 +47,10 @@ class MysqldContext:
     hears: Callable[[str], bool] = lambda _: False  # whether that member's reports arrive
     leader: Callable[[], str] = str  # the Raft leader, "" if none is known
     cluster_id: str = ""  # never the same for two clusters
-    locate: Callable[[str], tuple[str, int]] = split_address  # a member's host and port, if possible without DNS
+    addresses: AddressBook = field(default_factory=AddressBook)
     is_copy: Callable[[], bool] = lambda: False  # another machine is this member (rule R24)
     clock: Callable[[], float] = time.monotonic
+
+    def locate(self, address: str) -> tuple[str, int]:
+        """Return a member's host and port, if possible without DNS."""
+        return self.addresses.locate(address)

@@ -11,11 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
+from raftctl.controller.mysqld.source_names import host_for_clone
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.rehearsals import local_users
@@ -43,6 +45,7 @@ from raftctl.mysql.sources import channel as source_channel
 from raftctl.mysql.sources.threads import end_channels
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Answer
+from raftctl.raftnode.addresses import HostAddress
 from raftctl.secret import Secret
 
 logger = logging.getLogger(__name__)
@@ -418,11 +421,11 @@ class ActionExecutor:
     def check_clone(self, donor: str) -> None:
         """Raise MySQLError unless MySQL would CLONE `donor` now. It has its own connection, so any thread may ask."""
         with connect(self._context.endpoint, connect_timeout=START_SECONDS, timeout=START_SECONDS) as conn:
-            clone.check_clone(conn, self._source(donor), timeout=CLONE_CHECK_SECONDS)
+            clone.check_clone(conn, self._donor(donor), timeout=CLONE_CHECK_SECONDS)
 
     def rebuild(self, donor: str, clearance: Clearance) -> None:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""
-        conn, source, directory = self._open(), self._source(donor), self._context.directory
+        conn, source, directory = self._open(), self._donor(donor), self._context.directory
         was_complete = clone_mark.load(directory) is None
         self._cloning(clone.last_clone(conn))
         new_uuid = directory / pre_start_protocol.NEW_UUID
@@ -457,20 +460,23 @@ class ActionExecutor:
             authority = _GROUP
         return me is None or authority is None or self._login.is_known(self._own_password(me).reveal(), authority)
 
-    def _source(self, member: str) -> Source:
+    def _source(self, member: str, host_of: Callable[[HostAddress], str] = lambda found: found.of_mysqld) -> Source:
         members = self._context.members()
         if gone := {member, self._context.me} - members.keys():  # removed after the action was decided
             raise MySQLError(f"{', '.join(sorted(gone))} is no longer a member")
         address = members[member].mysql
         assert address is not None, f"{member} runs no MySQL"
-        host, port = self._context.locate(address)
+        host, port = split_address(address)
         return Source(
-            host=host,
+            host=host_of(self._context.addresses.of(host)),
             port=port,
             user=accounts.replication_user(self._context.me),
             password=self._own_password(members[self._context.me]),
             authority=self._authorities.file_for(member),
         )
+
+    def _donor(self, member: str) -> Source:
+        return self._source(member, host_of=host_for_clone)
 
     def _own_password(self, me: Member) -> Secret:
         return self._context.password(accounts.replication_user(me.name), me.uid)

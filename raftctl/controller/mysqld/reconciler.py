@@ -27,7 +27,7 @@ from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.observer import Observer
 from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
-from raftctl.controller.mysqld.source_names import needs_name_service, with_source_name
+from raftctl.controller.mysqld.source_names import must_move, with_source_name
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import in_background, rest, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
@@ -48,6 +48,7 @@ from raftctl.controller.watchers.flow_control import FlowControlWatch
 from raftctl.controller.watchers.gauges import GaugeWatch
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.controller.watchers.logins import LoginWatch
+from raftctl.controller.watchers.moved_names import MovedNameWatch
 from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.relaxed import RelaxedWatch
@@ -104,6 +105,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     ProgressWatch,
     BlockedApplierWatch,
     LoginWatch,
+    MovedNameWatch,
     RehearsalWatch,
     high_water.HighWaterWatch,
     KeptDataWatch,
@@ -397,7 +399,7 @@ class MysqldReconciler:
             incomplete=copy is Copy.INCOMPLETE,
             unverified=copy is Copy.UNVERIFIED,
             reports=self._context.reports(),
-            password_in_use=has_login and not needs_name_service(self._context, probe),
+            password_in_use=has_login and not must_move(self._context, probe),
             is_copy=self._context.is_copy(),
             rebuilding=self._rebuilder.running,
             unanswered_seconds=waited.stalled_seconds if waited else self.observer.unanswered_seconds,

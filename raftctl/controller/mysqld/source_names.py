@@ -8,7 +8,9 @@ from msgspec.structs import replace
 
 from raftctl.client.api import split_address
 from raftctl.controller.mysqld.context import MysqldContext
+from raftctl.errors import MySQLError
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.raftnode.addresses import HostAddress
 
 
 def with_source_name(context: MysqldContext, probe: ProbeResult) -> ProbeResult:
@@ -19,14 +21,27 @@ def with_source_name(context: MysqldContext, probe: ProbeResult) -> ProbeResult:
     addresses = [member.mysql for member in members if member.mysql]
     if channel.source in addresses:
         return probe
-    for address in addresses:
-        if context.locate(address) == (channel.source_host, channel.source_port):
-            named = replace(channel, source_host=split_address(address)[0], source_ip=channel.source_host)
+    places = [(context.addresses.of(host), port) for host, port in map(split_address, addresses)]
+    present = [(found.host, found.of_mysqld, port) for found, port in places]
+    former = [(found.host, found.former, port) for found, port in places]
+    for name, ip, port in (*present, *former):
+        if (ip, port) == (channel.source_host, channel.source_port):
+            named = replace(channel, source_host=name, source_ip=ip)
             return replace(probe, observation=replace(seen, channel=named))
     return probe
 
 
-def needs_name_service(context: MysqldContext, probe: ProbeResult) -> bool:
-    """Whether the channel has a host name, as from an earlier release, although the address is known."""
+def host_for_clone(donor: HostAddress) -> str:
+    """CLONE takes no IPv6 address, so it gets the name. Raises MySQLError while that may lead to a copy (rule R24)."""
+    if ":" not in donor.of_mysqld or not donor.is_name:
+        return donor.of_mysqld
+    if donor.proven and donor.answer != (donor.proven,):
+        given = ", ".join(donor.answer) or "no address"
+        raise MySQLError(f"CLONE needs the name {donor.host}, which has {given}, but the member is at {donor.proven}")
+    return donor.host
+
+
+def must_move(context: MysqldContext, probe: ProbeResult) -> bool:
+    """Whether the channel has its source's former address, or a host name although the address is known."""
     channel = probe.observation.channel if probe.observation else None
-    return channel is not None and not channel.source_ip and context.locate(channel.source)[0] != channel.source_host
+    return channel is not None and context.locate(channel.source)[0] != (channel.source_ip or channel.source_host)

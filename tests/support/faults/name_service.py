@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import socket
 import subprocess
 from pathlib import Path
@@ -24,6 +25,11 @@ class NameService:
         (self.directory / "new").symlink_to(address)
         (self.directory / "new").replace(self.directory / f"{member}.test")
 
+    def move(self, member, address):
+        """Register the address for the test's own process too."""
+        self.addresses[f"{member}.test"] = address
+        self.register(member, address)
+
     @contextlib.contextmanager
     def silent(self):
         (self.directory / "silent").touch()
@@ -34,14 +40,32 @@ class NameService:
 
     def furnish(self, sandbox):
         for member in sandbox.layout.members:
-            self.addresses[f"{member.name}.test"] = member.address
-            self.register(member.name, member.address)
+            self.move(member.name, member.address)
         named = tuple(replace(member, address=f"{member.name}.test") for member in sandbox.layout.members)
         layouts.save(sandbox.directory, replace(sandbox.layout, members=named))
 
+    def furnish_ipv6(self, sandbox):
+        """Take each host's IPv4 address away. A data member gets a name with an AAAA record, and a witness no name."""
+        layout, network = sandbox.layout, sandbox.layout.network()
+        prefix, members = f"fd72:{layout.tag[:3]}:{layout.tag[3:]}:1", []
+        network.ensure()
+        ip("address", "add", f"{prefix}::fe/64", "dev", f"rc{layout.tag}", "nodad")
+        for number, member in enumerate(layout.members, 1):
+            address, space = str(ipaddress.ip_address(f"{prefix}::{number}")), network.namespace(member.name)
+            ip("-n", space, "-4", "address", "flush", "dev", "eth0")
+            ip("-n", space, "address", "add", f"{address}/64", "dev", "eth0", "nodad")
+            if not member.witness:
+                self.move(member.name, address)
+            members.append(replace(member, address=address if member.witness else f"{member.name}.test"))
+        layouts.save(sandbox.directory, replace(layout, members=tuple(members)))
+
+
+def ip(*arguments):
+    subprocess.run(["ip", *arguments], check=True, timeout=30)
+
 
 @contextlib.contextmanager
-def stage_with_names(directory, **shape):
+def stage_with_names(directory, *, only_ipv6=False, **shape):
     names, library, look_up = NameService(directory), directory / "names.so", socket.getaddrinfo
     source = Path(__file__).with_suffix(".c")
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True, timeout=120)
@@ -49,5 +73,5 @@ def stage_with_names(directory, **shape):
         patch.setenv("LD_PRELOAD", str(library))
         patch.setenv("TEST_NAMES", str(directory))
         patch.setattr(socket, "getaddrinfo", lambda host, *a, **k: look_up(names.addresses.get(host, host), *a, **k))
-        with start_stage(furnish=names.furnish, **shape) as stage:
+        with start_stage(furnish=names.furnish_ipv6 if only_ipv6 else names.furnish, **shape) as stage:
             yield stage, names

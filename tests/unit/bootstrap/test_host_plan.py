@@ -96,6 +96,18 @@ def test_the_files_on_the_host_are_private_and_valid(cluster: ClusterInventory, 
     assert c.load_secrets(config.secrets_file) == credentials.secrets
 
 
+def test_a_controller_listens_on_ipv6_once_a_members_name_has_had_no_other_address(cluster, credentials):
+    def planned(**found):
+        files = plan(cluster, credentials, HostFacts(name="w1", **found), name="w1").files
+        return c.parse_config(files[-1].data, name="controller.yaml")
+
+    config = planned(ipv6_names=("db2",))
+    assert (config.raft.listen, config.api.listen) == ("[::]:8007", "[::]:8008")
+    assert config.member_here.api == "127.0.0.1:8008"
+    assert planned(config=config) == config
+    assert planned(config=planned()).raft.listen == "0.0.0.0:8007"
+
+
 def test_the_configuration_follows_the_inventory(cluster: ClusterInventory) -> None:
     config = controller_config(cluster, cluster.host("db1"), cluster_id="id")
     assert (config.cluster, config.node, config.cluster_id) == ("orders", "db1", "id")

@@ -24,7 +24,7 @@ import pytest
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, bundle
 from raftctl.listener import PLACES
 from raftctl.raftnode import addresses as host_addresses
-from raftctl.raftnode import instances
+from raftctl.raftnode import instances, transport
 from raftctl.raftnode.connection import MAX_MESSAGE_BYTES
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.transport import Address, PeerTransport, TLSContexts
@@ -613,6 +613,82 @@ async def test_a_name_leads_to_a_new_address_only_when_the_old_one_has_long_been
     book.of("db2.test").copies.clear()
     await until(lambda: connected(peer, new))
     assert book.locate("db2.test:3306") == ("127.0.0.9", 3306)
+
+
+class MovingName:
+    """db2's name, as db1 sees it. `forward` gives a listening process a further address."""
+
+    OLD, NEW = "127.0.0.3", "127.0.0.9"
+
+    def __init__(self, start, monkeypatch):
+        self._start, self.peers, self.servers = start, apart("db1", "db2"), []
+        self.port, self.answer, look_up = self.peers["db2"].port, self.OLD, socket.getaddrinfo
+        self.book = host_addresses.AddressBook()
+        self.found = self.book.of("db2.test")
+        monkeypatch.setattr(transport, "FOLLOW_SECONDS", 0.01)
+        monkeypatch.setattr(
+            socket, "getaddrinfo", lambda host, *a, **k: look_up(self.answer if host == "db2.test" else host, *a, **k)
+        )
+
+    async def connect(self):
+        self.member = await self._start("db2", self.peers)
+        self.peer = await self._start("db1", self.peers | {"db2": Address("db2.test", self.port)}, addresses=self.book)
+        await until(lambda: connected(self.peer, self.member) and self.found.proven == self.OLD)
+
+    async def forward(self):
+        async def pump(reader, writer):
+            with contextlib.closing(writer), contextlib.suppress(OSError):
+                while data := await reader.read(4096):
+                    writer.write(data)
+
+        async def serve(reader, writer):
+            answers, onward = await asyncio.open_connection(self.OLD, self.port)
+            await asyncio.gather(pump(reader, onward), pump(answers, writer))
+
+        self.servers.append(await asyncio.start_server(serve, self.NEW, self.port))
+
+    async def move(self):
+        self.answer = self.NEW
+        await until(lambda: self.found.look_up() or self.found.answer == (self.NEW,))
+
+
+@pytest.fixture
+async def name(start, monkeypatch):
+    moving = MovingName(start, monkeypatch)
+    yield moving
+    for server in moving.servers:
+        server.close()
+
+
+async def test_a_name_is_followed_at_once_to_another_address_of_the_same_process(name):
+    await name.connect()
+    await name.forward()
+    await name.move()
+    await until(lambda: name.found.proven == name.NEW)
+    assert name.book.locate("db2.test:3306") == (name.OLD, 3306), "no login has found mysqld at the new address"
+    assert (name.peer.history, name.member.history) == (["+db2"], ["+db1"])
+
+
+async def test_a_name_is_not_followed_to_a_copy_of_the_members_memory(name, start):
+    await name.connect()
+    nowhere = {"db1": addresses("db1")["db1"]}
+    copy = await start("db2", name.peers | nowhere, listen=Address(name.NEW, name.port))
+    copy.transport._me = name.member.transport._me
+    await name.move()
+    heard = set()
+    await until(lambda: heard.update(copy.transport._nonces.values()) or len(heard) >= 3 or not name.found.elsewhere)
+    assert (name.found.proven, name.found.of_mysqld, copy.history) == (name.OLD, name.OLD, [])
+
+
+async def test_a_peer_of_an_earlier_release_gets_no_nonce(name, monkeypatch):
+    monkeypatch.setattr("raftctl.raftnode.wire.PROTOCOLS", range(3, 4))
+    asked, knows = [], transport.knows_nonces
+    await name.connect()
+    await name.forward()
+    await name.move()
+    monkeypatch.setattr(transport, "knows_nonces", lambda protocol: asked.append(protocol) or knows(protocol))
+    await until(lambda: len(asked) >= 3)
+    assert (name.found.proven, name.member.transport._nonces, name.peer.history) == (name.OLD, {}, ["+db2"])
 
 
 def test_a_copy_of_the_members_memory_does_not_replace_its_connection():

@@ -17,6 +17,7 @@ from raftctl.raftnode.wire import (
     DiallerHandshake,
     FrameReader,
     Identity,
+    NonceHandshake,
     PeerRefusal,
     ProtocolViolation,
     ReadIndexReply,
@@ -109,6 +110,22 @@ def test_a_mismatch_is_refused_by_the_acceptor(arguments: dict[str, Any], reason
         handshake(**arguments)
     assert caught.value.reason is reason
     assert caught.value.by_peer
+
+
+def test_only_a_member_can_leave_a_nonce_or_learn_one() -> None:
+    nonces = {"db1": b"first"}
+
+    def swap(name: str, certified: Subject) -> bytes:
+        dialler = NonceHandshake(me=identity(name), peer=DB2, nonce=b"second")
+        acceptor = AcceptorHandshake(me=identity("db2"), is_peer=MEMBERS.__contains__, nonces=nonces)
+        acceptor.begin(certified)
+        dialler.answer(*bodies(acceptor.answer(*bodies(dialler.begin(DB2)))[0]))
+        return dialler.previous
+
+    for name in ("db1", "db9"):
+        with pytest.raises(Refused):
+            swap(name, Subject("db9"))
+    assert (swap("db1", DB1), nonces) == (b"first", {"db1": b"second"})
 
 
 def test_a_later_protocol_version_is_refused_by_reason() -> None:
