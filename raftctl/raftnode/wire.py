@@ -238,9 +238,8 @@ class AcceptorHandshake:
         """Check the connecting peer's hello. Return our own hello and the peer's identity.
 
         Raises Refused. The caller must then send `Refused.reply` before it closes the connection."""
-        hello = _decode(body, _Hello | _Nonce)
-        if isinstance(hello, _Nonce):
-            hello, self.nonce = hello.hello, hello.nonce
+        first = _decode(body, _Hello | _Nonce)
+        hello, self.nonce = (first.hello, first.nonce) if isinstance(first, _Nonce) else (first, None)
         me = self._later if self._later and hello.identity.incarnation < self._later.incarnation else self._me
         reason = _objection(me, hello, self._certified)
         if reason is None and not self._is_peer(hello.identity.subject):
