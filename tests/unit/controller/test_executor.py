@@ -111,7 +111,7 @@ def _rebuild(directory: Path, state: ClusterState, monkeypatch: pytest.MonkeyPat
     """Try to replace db1's data."""
     executor = a_new_controller(directory, state, cloning=CloneWatch(directory).sending)
     monkeypatch.setattr(executor, "_open", lambda: None)
-    monkeypatch.setattr(executor, "_source", lambda _: None)
+    monkeypatch.setattr(executor, "_donor", lambda _: None)
     with pytest.raises(MySQLError):
         executor.rebuild("db2", clear(NOTHING))
 
