@@ -35,6 +35,10 @@ HARMLESS = [
     (COMPRESS, "ANALYZE TABLE t"),
     (COMPRESS, f"SET gtid_next = '{OTHER}:1'", "BEGIN", "COMMIT"),
     (STATEMENTS, "CREATE TEMPORARY TABLE tmp (a INT)", "DROP TEMPORARY TABLE tmp"),
+    ("ALTER USER 'packaged'@'localhost' IDENTIFIED WITH 'auth_socket'",),
+    ("alter user packaged@LOCALHOST identified with auth_socket as 'o''d'",),
+    ("ALTER USER 'packaged'@'localhost' IDENTIFIED WITH 'caching_sha2_password' BY 'new'",),
+    ("ALTER USER IF EXISTS packaged@localhost IDENTIFIED BY 'newer'",),
 ]
 WRITES = [
     ("INSERT INTO t (id, v) VALUES (1, 1)",),
@@ -45,12 +49,20 @@ WRITES = [
     ("/*!99999 FLUSH */ CREATE TABLE flushed (a INT PRIMARY KEY)",),
     ("REPAIR TABLE t, isam",),
     ("CREATE USER flush",),
+    ("CREATE USER other@localhost IDENTIFIED WITH auth_socket",),
+    ("ALTER USER packaged@localhost IDENTIFIED BY 'x' ACCOUNT LOCK",),
+    ("ALTER USER packaged@localhost IDENTIFIED BY 'x' WITH MAX_USER_CONNECTIONS 1",),
+    ("ALTER USER packaged@localhost IDENTIFIED BY 'x' REQUIRE SSL",),
+    ("ALTER USER packaged@localhost IDENTIFIED BY 'x', packaged@'%' IDENTIFIED BY 'x'",),
+    ("ALTER USER packaged@'%' IDENTIFIED BY 'x'",),
+    ("GRANT SELECT ON t.* TO packaged@localhost",),
 ]
 
 
 @pytest.fixture(scope="module")
 def server(standing: MySQLMember) -> MySQLMember:
     run(standing, "CREATE TABLE isam (a INT) ENGINE = MyISAM", "CREATE TABLE `me``m` (a INT) ENGINE = MEMORY")
+    run(standing, "INSTALL PLUGIN auth_socket SONAME 'auth_socket.so'", "CREATE USER packaged@localhost, packaged@'%'")
     return standing
 
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.gtid import Interval
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, replication_user
 from raftctl.mysql.binlog.row_changes import kind_without_row_changes
 from raftctl.mysql.binlog.search import LoggedEvent, LoggedTransaction
 
-BY_PACKAGE = "ALTER USER 'debian-sys-maint'@'localhost' IDENTIFIED WITH 'auth_socket' AS 'root'"
+BY_DEBIAN = "ALTER USER 'debian-sys-maint'@'localhost' IDENTIFIED WITH 'auth_socket' AS 'root'"
+BY_UBUNTU = "ALTER USER 'root'@'localhost' IDENTIFIED WITH 'auth_socket'"
 ENGINES = {("a`b", "m"): "MEMORY", ("app", "t"): "InnoDB"}
 
 
@@ -36,14 +38,43 @@ def is_harmless(*statements: str, is_whole: bool = True) -> bool:
         ("-- FLUSH\nDROP TABLE t", False),
         ("CREATE TEMPORARY TABLE x SELECT writes()", False),
         ("", False),
-        (f"use `mysql`; {BY_PACKAGE} /* xid=1052 */", True),
-        (f"{BY_PACKAGE}, 'app'@'%' IDENTIFIED WITH 'auth_socket' AS 'root'", False),
-        (f"{BY_PACKAGE} ACCOUNT LOCK", False),
-        (BY_PACKAGE.replace("debian-sys-maint", "app"), False),
     ],
 )
 def test_a_statement(statement: str, harmless: bool) -> None:
     assert is_harmless(statement) == harmless
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        f"use `mysql`; {BY_DEBIAN} /* xid=1052 */",
+        f"use `mysql`; {BY_UBUNTU} /* xid=7 */",
+        "ALTER USER IF EXISTS 'raftctlish'@'localhost' IDENTIFIED WITH 'caching_sha2_password' AS '$A$\t\\' LOCK\\\\'",
+    ],
+)
+def test_the_authentication_of_any_account_at_localhost_is_harmless(statement: str) -> None:
+    assert is_harmless(statement)
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        *(BY_UBUNTU.replace("localhost", host) for host in ("%", "127.0.0.1", "localhost.example.com", "localhos_")),
+        *(BY_UBUNTU.replace("root", user) for user in (ADMIN_USER, FENCER_USER, READER_USER, replication_user("db2"))),
+        *(f"{BY_DEBIAN} {more}" for more in ("ACCOUNT LOCK", "ACCOUNT UNLOCK", "PASSWORD EXPIRE", "COMMENT 'x'")),
+        f"{BY_DEBIAN},'app'@'%' IDENTIFIED WITH 'auth_socket' AS 'root'",
+        f"{BY_UBUNTU} AS 'x\\' ACCOUNT LOCK COMMENT ''",  # as logged with NO_BACKSLASH_ESCAPES
+        f"{BY_UBUNTU} /*!80000 ACCOUNT LOCK */",
+        BY_UBUNTU.replace("auth_socket", "mysql_no_login"),
+        BY_UBUNTU.replace("ALTER", "CREATE"),
+        "ALTER USER 'root'@'localhost' DEFAULT ROLE ALL",
+        "DROP USER 'root'@'localhost'",
+        "RENAME USER 'root'@'localhost' TO 'admin'@'localhost'",
+        "GRANT ALL PRIVILEGES ON *.* TO 'debian-sys-maint'@'localhost'",
+    ],
+)
+def test_no_other_change_of_an_account_is_harmless(statement: str) -> None:
+    assert not is_harmless(statement)
 
 
 def test_a_transaction_must_be_whole_and_hold_nothing_else() -> None:
