@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.errors import MySQLError
-from raftctl.mysql.accounts import changing_accounts
+from raftctl.mysql.accounts import changing_accounts, stored_form
 from raftctl.mysql.connection.client import Connection, Row, connect
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, NotVerified
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
@@ -260,7 +260,8 @@ def is_cloning(conn: Connection) -> bool:
 def restore_debian_password(conn: Connection) -> None:
     """Give DEBIAN_USER this host's password again, if a CLONE has brought the donor's. Raises MySQLError.
 
-    Debian's and Ubuntu's packages rotate logs and upgrade MySQL with that account. Each host has another password."""
+    Debian's and Ubuntu's packages rotate logs and upgrade MySQL with that account. Each host has another password.
+    This sets its hash, because validate_password or the password history may refuse the password itself."""
     try:
         data = _DEBIAN_FILE.read_bytes()
     except OSError:
@@ -275,8 +276,11 @@ def restore_debian_password(conn: Connection) -> None:
     try:
         connect(replace(conn.endpoint, user=DEBIAN_USER, password=password, program="")).close()
     except AccessDenied:
+        hashed = stored_form(password)
         with changing_accounts(conn) as change:
-            change.execute("ALTER USER %s@'localhost' IDENTIFIED BY %s", (DEBIAN_USER, password))
+            change.execute(
+                "ALTER USER %s@'localhost' IDENTIFIED WITH caching_sha2_password AS %s", (DEBIAN_USER, hashed)
+            )
 
 
 def is_donor_busy(error: Exception) -> bool:

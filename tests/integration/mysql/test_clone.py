@@ -12,16 +12,19 @@ from raftctl.controller import kept_files
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck
 from raftctl.errors import MySQLError
+from raftctl.mysql.connection.client import connect
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe.files import server_files
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication.clone import (
+    DEBIAN_USER,
     AfterClone,
     Mismatch,
     check_clone,
     clone_from,
     clone_progress,
     is_cloning,
+    restore_debian_password,
     was_refused,
 )
 from raftctl.secret import Secret
@@ -195,3 +198,27 @@ def test_a_clone_that_fails_later_was_not_refused(mysqld_factory: MySQLFactory) 
         with pytest.raises(MySQLError):
             copying.result()
         assert not was_refused(watching)
+
+
+def test_the_packages_account_gets_this_hosts_password_whatever_the_policy(mysqld_factory, tmp_path, monkeypatch):
+    db1, db2 = start_members(mysqld_factory, "db1", "db2")
+    debian_cnf = tmp_path / "debian.cnf"
+    debian_cnf.write_text(f"[client]\nuser     = {DEBIAN_USER}\npassword = ofdb2\n")
+    monkeypatch.setattr("raftctl.mysql.replication.clone._DEBIAN_FILE", debian_cnf)
+    with db1.root() as root:
+        root.execute("CREATE USER %s@localhost IDENTIFIED BY 'ofdb2' PASSWORD HISTORY 5", (DEBIAN_USER,))
+        root.execute("ALTER USER %s@localhost IDENTIFIED BY 'ofdb1'", (DEBIAN_USER,))
+        root.execute("INSTALL COMPONENT 'file://component_validate_password'")
+    with db2.admin() as recipient:
+        clone_from(recipient, db1.as_source_of(db2), clear(NOTHING), timeout=DEADLINE_S)
+    db2.server.wait_exit()
+    db2.server.start()
+    before = executed(db2)
+    with db2.admin() as admin:
+        assert admin.scalar("SELECT @@GLOBAL.validate_password.length") > len("ofdb2")
+        restore_debian_password(admin)
+        assert admin.scalar("SELECT @@GLOBAL.super_read_only")
+        login = dataclasses.replace(admin.endpoint, user=DEBIAN_USER, password=Secret("ofdb2"))
+    with connect(login, connect_timeout=DEADLINE_S) as conn:
+        assert conn.scalar("SELECT CURRENT_USER()") == f"{DEBIAN_USER}@localhost"
+    assert executed(db2) == before
