@@ -15,6 +15,7 @@ from raftctl.bootstrap.checks.hook_programs import HookProgram, inspect_hooks
 from raftctl.bootstrap.checks.script import ask_hosts, error_text, run_python
 from raftctl.bootstrap.checks.service import ServiceFacts, read_service
 from raftctl.bootstrap.checks.startup import Startup, read_startup
+from raftctl.bootstrap.checks.updates import AutomaticUpdates, read_updates
 from raftctl.bootstrap.credentials.cluster_ca import days_left, without_chain
 from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.runtime import PREPARE_SECONDS
@@ -63,14 +64,12 @@ class Measures(msgspec.Struct, frozen=True):
     clock: ClockOffset  # against this machine's
     spaces: tuple[FreeSpace, ...]
     has_tcp_diag: bool = True
-    updates_mysql: bool = False
 
 
 class _Answer(msgspec.Struct):
     time: float
     spaces: tuple[FreeSpace, ...]
     has_tcp_diag: bool = True
-    updates_mysql: bool = False
 
 
 def measure(machine: Host, paths: Sequence[str]) -> Measures:
@@ -78,9 +77,7 @@ def measure(machine: Host, paths: Sequence[str]) -> Measures:
     began = time.time()
     answer = run_python(machine, _MEASURE, paths, _Answer)
     ended = time.time()
-    return Measures(
-        ClockOffset(answer.time - ended, answer.time - began), answer.spaces, answer.has_tcp_diag, answer.updates_mysql
-    )
+    return Measures(ClockOffset(answer.time - ended, answer.time - began), answer.spaces, answer.has_tcp_diag)
 
 
 def own_addresses(machine: Host, member: str, others: Sequence[str]) -> tuple[str, ...]:
@@ -121,6 +118,7 @@ class HostFacts(msgspec.Struct, kw_only=True):
     authority_days_left: float | None = None
     measures: Measures | None = None
     measures_error: str = ""
+    updates: AutomaticUpdates = AutomaticUpdates()
     hooks: tuple[HookProgram, ...] = ()
     addresses: tuple[str, ...] = ()  # the host's IP addresses; only collected if mysqld listens only on loopback
     ipv6_names: tuple[str, ...] = ()  # the members' host names without an IPv4 address here, unless a controller runs
@@ -219,6 +217,8 @@ def gather_facts(
             found.ipv6_names = run_python(machine, program_source("ipv6_names"), names, tuple[str, ...])
         datadir = [found.mysql.variables["datadir"]] if found.mysql is not None else []
         found.measures = measure(machine, [host.directory, *datadir])
+        if host.has_mysql:
+            found.updates = read_updates(machine, found.service.unit if found.service else host.mysql_service)
     except HostError as error:
         found.measures_error = error_text(error, host)
     return found

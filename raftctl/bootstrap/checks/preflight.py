@@ -10,6 +10,7 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed,
 from raftctl.bootstrap.checks.hook_programs import check_hooks
 from raftctl.bootstrap.checks.host_facts import FreeSpace, HostFacts, as_found
 from raftctl.bootstrap.checks.service import check_service
+from raftctl.bootstrap.checks.updates import check_updates
 from raftctl.bootstrap.install import system
 from raftctl.bootstrap.primary import find_group
 from raftctl.cluster.clocks import CLOCK_FIX, ClockOffset
@@ -32,7 +33,6 @@ CLOCK_BEHIND_SECONDS_MAX: Final = 12 * 3600.0
 FREE_BYTES_MIN: Final = 64 << 20  # for raftctl, its log, and mysqld's own files at the start
 FREE_BYTES_ADVISED: Final = 1 << 30
 FREE_SHARE_ADVISED: Final = 0.05
-_CONTROLLERS_STAY: Final = 3  # voters enough for a majority: an update of MySQL stops no controller
 _DISK_FIX: Final = "free some space there, or use a larger disk"
 
 # Bootstrap itself cannot work on a server that violates one of these rows. The others must not keep it from repairing
@@ -67,7 +67,7 @@ def check_cluster(
     if rules_for(cluster.engine).needs_lease:
         findings += [one for host in cluster.hosts if host.has_mysql for one in check_failsafe(facts[host.name])]
     if members is None:  # else `cluster` has only the hosts that join
-        findings += check_updates(cluster, facts)
+        findings += check_updates(cluster, {name: found.updates for name, found in facts.items()})
     findings += [warning(cluster.name, "inventory", text, "see `raftctl inventory`") for text in cluster.warnings]
     if even := even_number(len(cluster.voters)):
         fix = "add a host (raftctl_role: witness needs no MySQL) or remove one"
@@ -224,19 +224,6 @@ def check_failsafe(found: HostFacts) -> Iterator[Finding]:
     if found.measures is not None and not found.measures.has_tcp_diag:
         what = "its kernel does not list TCP connections, so a primary here stops writes when most controllers are down"
         yield warning(found.name, "kernel", what, "run `modprobe tcp_diag`, or use a kernel with CONFIG_INET_TCP_DIAG")
-
-
-def check_updates(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
-    """An unattended update restarts mysqld. That is unwise where writes cannot go on without that member."""
-    layout = ClusterState(cluster.name, cluster.engine, members=cluster.members(), settings=cluster.settings)
-    for name in layout.data_members:
-        measures = facts[name].measures if name in facts else None
-        is_needed = not rules_for(cluster.engine).should_survive(layout, name, voters=_CONTROLLERS_STAY)
-        if measures is not None and measures.updates_mysql and is_needed:
-            what = "unattended-upgrades restarts its MySQL for each security update, and writes stop meanwhile"
-            yield warning(
-                name, "updates", what, "run `apt-mark hold 'mysql-server*'`, and update at a time of your choice"
-            )
 
 
 def _clock(host: str, clock: ClockOffset, median: ClockOffset) -> Finding:

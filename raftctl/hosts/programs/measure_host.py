@@ -1,14 +1,11 @@
-"""Print the time, the space in the given directories, whether the kernel lists TCP sockets, and who updates MySQL.
+"""Print the time, the space in the given directories, and whether the kernel lists TCP sockets.
 
 If a directory does not exist yet, its parent is measured. The request to sock_diag(7) lists no socket."""
 
 import json
 import os
-import re
-import shutil
 import socket
 import struct
-import subprocess
 import sys
 import time
 from typing import Dict
@@ -32,29 +29,9 @@ def has_tcp_diag() -> bool:
         return False
 
 
-def updates_mysql_unattended() -> bool:
-    """Whether unattended-upgrades is on, and a package of MySQL's server is neither held nor on its blacklist."""
-    if not shutil.which("unattended-upgrade"):
-        return False
-    try:
-        settings = printed("apt-config", "dump")
-        packages = re.findall(
-            r"^(\S*(?:mysql|percona)\S*-server\S*)\s+install$", printed("dpkg", "--get-selections"), re.M
-        )
-        spared = re.findall(r'^Unattended-Upgrade::Package-Blacklist:: "(.+)";$', settings, re.M)
-        is_on = re.search(r'^APT::Periodic::Unattended-Upgrade "(?!0?")', settings, re.M) is not None
-        return is_on and any(not any(re.match(pattern, name) for pattern in spared) for name in packages)
-    except (OSError, subprocess.SubprocessError, re.error):
-        return False
-
-
-def printed(*command: str) -> str:
-    return subprocess.check_output(command, timeout=30, stderr=subprocess.DEVNULL).decode(errors="replace")
-
-
 def main() -> None:
     spaces = [space(path) for path in sys.argv[1:]]
-    found = {"has_tcp_diag": has_tcp_diag(), "updates_mysql": updates_mysql_unattended(), "spaces": spaces}
+    found = {"has_tcp_diag": has_tcp_diag(), "spaces": spaces}
     print(json.dumps(dict(found, time=time.time())))
 
 
