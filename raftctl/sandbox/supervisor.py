@@ -84,6 +84,10 @@ class SupervisedUnit:
         self.restart_at = None
         if self._process is None or self._stopper is not None:
             return
+        if self._in_pre_start:  # as under systemd, the check may finish its work, and there is no stop command
+            self.signal(signal.SIGTERM)
+            self.signal(signal.SIGCONT)
+            return
         if "stop" not in self._spec or not _exists(self._spec, "stop_condition"):
             self.signal(signal.SIGTERM)
             return
@@ -109,7 +113,7 @@ class SupervisedUnit:
             "active": running,
             "pid": self._process.pid if self._process and running else None,
             "configured": self.may_start(),
-            "stopping": self._stopper is not None,
+            "stopping": self._stopper is not None or (self._in_pre_start and not self._wanted),
         }
 
     def _begin(self) -> None:

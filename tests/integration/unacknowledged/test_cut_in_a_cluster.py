@@ -15,12 +15,14 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import HistoryEntry
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
-from raftctl.errors import MySQLError
+from raftctl.errors import HostError, MySQLError
+from raftctl.hosts.services import Unit
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus
+from tests.support.faults.packages import run_own_mysqld
 from tests.support.sandboxes import mysqld_pid, query, wait_for_mysqld
 from tests.support.stage import Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until
@@ -206,6 +208,29 @@ def test_running_ddl_is_cut(cluster: Stage) -> None:
         assert query(cluster.sandbox, name, f"SHOW TABLES FROM `{cluster.database}` LIKE 'dropped'") == "dropped"
         assert query(cluster.sandbox, name, f"SHOW COLUMNS FROM `{cluster.database}`.altered LIKE 'v'") == ""
         assert query(cluster.sandbox, name, "SELECT user FROM mysql.user WHERE user = 'somebody'") == ""
+
+
+def test_a_package_that_stops_the_unit_finds_the_tail_cut(cluster: Stage) -> None:
+    """The stop comes while the check waits for its controller. The package's own mysqld then has nothing to commit."""
+    with connect_soon(cluster) as conn:
+        conn.execute("CREATE TABLE IF NOT EXISTS rows_ (id BIGINT AUTO_INCREMENT PRIMARY KEY, v INT)")
+    old, before = crash(cluster, waiting=lambda old: let_commits_wait(cluster, old), restart=False)
+    sandbox, saved = cluster.sandbox, saved_files(cluster, old)
+    cluster.wait_new_primary(old)
+    sandbox.freeze(old, Target.WATCHDOG)
+    sandbox.freeze(old, Target.CONTROLLER)
+    sandbox.start(old, Target.MYSQLD)
+    locked = f":{(cluster.data_directory(old) / 'ibdata1').stat().st_ino} "
+    wait_until(lambda: locked in Path("/proc/locks").read_text(), what="the check to hold mysqld down")
+    with pytest.raises(HostError):
+        sandbox.host(old).services.stop(Unit.MYSQLD, timeout=0.5)  # it goes on, as a job of systemd does
+    sandbox.thaw(old, Target.CONTROLLER)
+    sandbox.thaw(old, Target.WATCHDOG)
+    wait_until(lambda: locked not in Path("/proc/locks").read_text(), what="the check to end")
+    run_own_mysqld(cluster, old, "ALTER USER 'root'@'localhost' IDENTIFIED WITH 'caching_sha2_password' BY ''")
+    sandbox.start(old, Target.MYSQLD)
+    assert cluster.wait_for_entries("errant-repaired", old)
+    check_cut(cluster, old, before, saved, at_least=1)
 
 
 def skip_pre_start_check(cluster: Stage, name: str) -> None:

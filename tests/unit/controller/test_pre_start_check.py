@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import os
+import signal
+import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import Record
@@ -24,11 +28,13 @@ from raftctl.controller.mysqld_unit.pre_start import PreStartCheck, run
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.mysqld_unit.start_limit import LOST_CONTROLLERS_MAX, StartLimit
 from raftctl.errors import MySQLError
+from raftctl.member_files import config
 from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.view import ClusterView
 from raftctl.untrusted_files import UnexpectedFile
 from tests.support.builders import binlog_files as made
+from tests.support.builders.bootstrap_builders import configuration
 from tests.support.builders.member_facts import cluster_state
 from tests.support.waiting import until
 
@@ -392,3 +398,44 @@ def test_an_empty_data_directory_is_no_crash(tmp_path: Path, capsys: pytest.Capt
     PreStartCheck(tmp_path, seconds=LONG).pass_through()
     (only_line,) = capsys.readouterr().err.splitlines()
     assert "starts: it has no binary log" in only_line
+
+
+# --- a package stops the unit, to start a mysqld of its own ---
+
+PROGRAM = """
+import pathlib, sys
+from raftctl.controller import programs
+programs._FINISH_SECONDS = int(sys.argv[2])
+programs.PROGRAMS["pre-start"](pathlib.Path(sys.argv[1]))
+"""
+
+
+@contextlib.asynccontextmanager
+async def stopped_while_waiting(crashed: Host, *, finish_seconds: int) -> AsyncIterator[asyncio.subprocess.Process]:
+    settings, path = configuration(), crashed.directory / "controller.yaml"
+    mysql = replace(settings.mysql, pre_start_seconds=10 * LONG)
+    path.write_bytes(config.dump(replace(settings, directory=str(crashed.directory), mysql=mysql)))
+    crashed.was_primary()
+    crashed.quorum = False
+    check = await asyncio.create_subprocess_exec(sys.executable, "-c", PROGRAM, str(path), str(finish_seconds))
+    try:
+        await until(lambda: crashed.notes)
+        check.terminate()
+        yield check
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            check.kill()
+        await check.wait()
+
+
+async def test_a_stopped_check_still_cuts_when_the_new_primary_becomes_known(host: Host) -> None:
+    async with stopped_while_waiting(host, finish_seconds=int(LONG)) as check:
+        host.quorum = True
+        assert await asyncio.wait_for(check.wait(), LONG) == 0
+    assert host.held == GTIDSet.parse(f"{A}:1-7")
+
+
+async def test_a_stopped_check_without_an_answer_ends_and_cuts_nothing(host: Host) -> None:
+    async with stopped_while_waiting(host, finish_seconds=1) as check:
+        assert await asyncio.wait_for(check.wait(), LONG) == -signal.SIGALRM
+    assert host.held == GTIDSet.parse(f"{A}:1-9")

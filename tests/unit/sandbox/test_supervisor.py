@@ -120,6 +120,14 @@ def test_the_pre_start_check_runs_before_each_start_and_can_delay_it(make_host: 
     )
 
 
+def test_a_stop_lets_the_pre_start_check_finish_and_starts_nothing(make_host: HostMaker) -> None:
+    check = shell("trap 'sleep 0.3; echo finished; exit 0' TERM; echo pre_start; while :; do sleep 0.02 & wait; done")
+    host = make_host(mysqld={"argv": shell("echo main"), "pre_start": check, "stop": shell("echo stop")})
+    wait_until(lambda: "pre_start" in output(host, "mysqld"), what="the pre-start check to run")
+    host.services.stop(Unit.MYSQLD, timeout=T)
+    assert output(host, "mysqld").split() == ["pre_start", "finished"]
+
+
 def test_the_pre_start_check_is_skipped_without_its_condition_file(make_host: HostMaker, tmp_path: Path) -> None:
     config = tmp_path / "controller.yaml"
     spec = {
