@@ -527,6 +527,20 @@ MUTANTS += [
     Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: count as fenced beside an applier", "cluster/observation.py", "any(one.applies ", "any(0 ", SOURCES),
 ]
+HARMLESS, STATEMENTS = "mysql/binlog/row_changes.py", "tests/unit/mysql/test_row_changes.py"
+MUTANTS += [
+    Mutant("R15: ignore a login at any host", HARMLESS, "'@'localhost'", "'@'[^']+'", STATEMENTS),
+    Mutant("R15: ignore a login of raftctl", HARMLESS, "not is_raftctls and ", "", STATEMENTS),
+    Mutant("R15: ignore a plugin that locks", HARMLESS, " != _LOCKING_PLUGIN", " != ''", STATEMENTS),
+    Mutant("R15: ignore what follows a login", HARMLESS, "CATION.fullmatch(", "CATION.match(", STATEMENTS),
+    Mutant(
+        "R9: let a package's stop end the check",
+        "controller/programs.py",
+        "lambda *_: signal.alarm(_FINISH_SECONDS)",
+        "signal.SIG_DFL",
+        "tests/unit/controller/test_pre_start_check.py",
+    ),
+]
 NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
 AS_REPLICA = "planner/semi_sync/replica.py"
 MUTANTS += [
@@ -541,6 +555,13 @@ MUTANTS += [
     Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),
     Mutant("R23: keep a former primary's tail", AS_REPLICA, "me in (entry.before, entry.after) or ", "", NO_HARM),
     Mutant("R23: keep what force-members gave up", AS_REPLICA, " or entry.kind == Event.FORCE_MEMBERS", "", NO_HARM),
+    Mutant("R23: rebuild an errant replica that applies", AS_REPLICA, " or not has_diverged", "", NO_HARM),
+    Mutant("R23: rebuild one that acknowledges", AS_REPLICA, "diverged or me in state.sync_set", "diverged", NO_HARM),
+    Mutant("R23: rebuild for harmless transactions", AS_REPLICA, "errant <= context.harmless", "False", NO_HARM),
+    Mutant("R23: rebuild an errant async member", AS_REPLICA, "me not in state.data_members or ", "", NO_HARM),
+    Mutant("R23: rebuild an errant member that leaves", AS_REPLICA, " or state.is_to_go(me)", "", NO_HARM),
+    Mutant("R23: rebuild a drained errant replica", AS_REPLICA, "me in state.drains or state.", "state.", NO_HARM),
+    Mutant("R23: rebuild an errant replica in a pause", AS_REPLICA, " or state.paused is not None:", ":", NO_HARM),
     Mutant("R23: rebuild between two series", REBUILDS, "own == donors", "True", NO_HARM),
     Mutant("R23: cancel after erasing", REBUILDS, "mysql.incomplete and not", "False and not", NO_HARM),
     Mutant("R23: retry a history that does not fit", FOLLOWING, " and not is_refused", "", SOURCES),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from pathlib import Path
 
 import pytest
 
@@ -85,3 +86,33 @@ def test_a_replica_that_returns_with_errant_transactions_waits_for_a_person(eith
     assert not {"rebuild-started", "data-kept", "grow-sync-set"} & kinds(either, count)
     assert either.raftctl("member", "rebuild", member, "--yes").returncode == 0
     either.wait_healthy()
+
+
+@pytest.mark.only_engine("semi-sync")
+@pytest.mark.parametrize("is_known", [True, False], ids=["spared before", "the conflict comes first"])
+def test_an_errant_replica_that_stops_on_a_conflict_is_rebuilt_with_its_rows_kept(either, is_known):
+    (primary, member, _), count, table = roles(either), len(either.history()), f"conflict_{is_known:d}.t"
+    create = f"CREATE TABLE {table} (id INT PRIMARY KEY, v TEXT)"
+    query(either.sandbox, primary, f"CREATE DATABASE conflict_{is_known:d}", create)
+    either.wait_equal(primary)
+    with either.writing() as writer:
+        for target in (Target.WATCHDOG, Target.CONTROLLER):
+            either.sandbox.freeze(member, target)
+        opening, closing = "SET GLOBAL super_read_only = OFF", "SET GLOBAL super_read_only = ON"
+        query(either.sandbox, member, opening, f"INSERT INTO {table} VALUES (1, 'only on the replica')", closing)
+        conflict = f"INSERT INTO {table} VALUES (1, 'on the primary')"
+        if not is_known:
+            query(either.sandbox, primary, conflict)
+        for target in (Target.CONTROLLER, Target.WATCHDOG):
+            either.sandbox.thaw(member, target)
+        if is_known:
+            either.wait(lambda _: {"errant-transactions", "shrink-sync-set"} <= kinds(either, count), "it is spared")
+            assert "rebuild-started" not in kinds(either, count)
+            query(either.sandbox, primary, conflict)
+        either.wait(lambda _: "rebuilt" in kinds(either, count), "it is rebuilt", 150)
+        assert either.healthy_primary() == primary
+    either.verify(writer)
+    assert query(either.sandbox, member, f"SELECT v FROM {table}") == "on the primary"
+    (saved,) = {Path(entry.detail["saved"]) for entry in either.history()[count:] if entry.kind == "errant-saved"}
+    files = [saved] if saved.is_file() else saved.iterdir()
+    assert any(b"only on the replica" in file.read_bytes() for file in files)

@@ -11,10 +11,11 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Quorum, Terms
 from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
-from raftctl.cluster.state import HistoryEntry, Settings
+from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase, Settings
 from raftctl.planner.backup_duties import last_rebuild
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.errant_repair import Findings
 from raftctl.planner.local.failsafe import Agreement
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.step import LocalStep
@@ -29,6 +30,7 @@ from tests.support.builders.planner_builders import (
     UUIDS,
     a_channel,
     a_context,
+    a_member,
     a_replica,
     a_report,
     a_semi_sync,
@@ -114,12 +116,49 @@ def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(history, erran
     assert do.StartReceiver() not in plan.actions, "it could join the sync set before anybody knows"
 
 
-@pytest.mark.parametrize(("sync_set", "is_rebuilt"), [(("db1", "db3"), False), (("db1",), True)])
-def test_an_errant_replica_that_cannot_apply_is_rebuilt_if_writes_wait_for_it(sync_set, is_rebuilt):
-    off = a_semi_sync(replica_enabled=False, replica_status=False)
-    channel = a_channel(receiver="OFF", applier_running=False, applier_error_code=1062)
-    seen = a_replica(executed="A:1-100,B:1", channel=channel, semi_sync=off)
-    assert decide_local(a_state(sync_set=sync_set), "db2", seen, a_context(errant=gtids("B:1"))).rebuilds == is_rebuilt
+OUTSIDE = a_state(sync_set=("db1", "db3"))
+PAUSED, DRAINED = {"paused": Pause("work", "ann", 0)}, {"drains": {"db2": Drain("work", "ann", 0)}}
+WITH_A_READER = [a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")]
+
+
+def errant_replica_is_rebuilt(state, *, error=1062, errant="B:1", harmless=""):
+    """Ask db2's memory, which has executed B:1. It is in line with its role in all else."""
+    acknowledges = "db2" in state.sync_set
+    semi_sync = a_semi_sync(replica_enabled=acknowledges, replica_status=False)
+    channel = a_channel(receiver="OFF", applier_running=False, applier_error_code=error)
+    seen = a_replica(executed="A:1-100,B:1", channel=channel, semi_sync=semi_sync, relay_log_synced=acknowledges)
+    known = Circumstances(confirmed=True, errant=gtids(errant), findings=Findings(harmless=gtids(harmless)))
+    plan = Memory("db2", 0.0).observed(state, ProbeResult(1, seen), known, 0.0)
+    return plan.rebuilds or bool(plan.needs_rebuild)
+
+
+def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it():
+    assert errant_replica_is_rebuilt(OUTSIDE)
+
+
+@pytest.mark.parametrize(
+    ("state", "facts"),
+    [
+        pytest.param(OUTSIDE, {"error": 0}, id="no conflict"),
+        pytest.param(OUTSIDE, {"error": 1205}, id="an error that a retry ends"),
+        pytest.param(OUTSIDE, {"errant": ""}, id="nothing errant"),
+        pytest.param(OUTSIDE, {"errant": "B:2"}, id="errant before its last rebuild"),
+        pytest.param(OUTSIDE, {"errant": "", "harmless": "B:1"}, id="only harmless ones"),
+        pytest.param(a_state(), {}, id="it still acknowledges"),
+        pytest.param(replace(OUTSIDE, **PAUSED), {}, id="paused"),
+        pytest.param(replace(OUTSIDE, **DRAINED), {}, id="drained"),
+        pytest.param(replace(OUTSIDE, leaving="db2"), {}, id="being removed"),
+        pytest.param(replace(OUTSIDE, phase=Phase.PREPARING, target="db3"), {}, id="in a switchover"),
+        pytest.param(a_state(members=WITH_A_READER), {}, id="async"),
+    ],
+)
+def test_an_errant_replica_is_spared_otherwise(state, facts):
+    assert not errant_replica_is_rebuilt(state, **facts)
+
+
+@pytest.mark.parametrize("changes", [{}, PAUSED, DRAINED])
+def test_an_errant_replica_that_cannot_apply_is_rebuilt_if_writes_wait_for_it(changes):
+    assert errant_replica_is_rebuilt(a_state(sync_set=("db1",), **changes))
 
 
 # --- the watchdog's proof (R14) ---
