@@ -24,6 +24,9 @@ DROP_IN_DIRECTORY: Final = "/etc/systemd/system"
 STOP_SECONDS: Final = 300
 _LOCAL_PROGRAMS: Final = ("/usr/local/bin", "/usr/local/sbin", "/usr/local/lib", "/usr/local/etc")
 NICE: Final = -10  # CPU priority of the controller, the watchdog and the pre-stop command
+# Sets `born` to the start time of the main process, field 22 in proc_pid_stat(5). It forks nothing, and keeps the last
+# value if the file is unreadable: only the proof that the pid belongs to another process may prevent the kill.
+_LOOK: Final = 'look() { read -r stat <"/proc/$$MAINPID/stat"; set -- $${stat##*) }; born=$${20}; }'
 
 _HARDENING: Final = """\
 # CAP_KILL and CAP_DAC_OVERRIDE: mysqld and its files belong to the user mysql
@@ -176,7 +179,8 @@ def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> s
     run = f"{program} controller"
     pre_stop = f'nice -n {NICE} timeout {STOP_SECONDS} {run} pre-stop --config "$$0" --timeout 20'
     restart = "" if needs.restarts_always else "Restart=on-failure\n"
-    stop = f'test -z "$$MAINPID" || {pre_stop} || kill -KILL "$$MAINPID"'
+    kill = 'look; test "$$born" != "$$first" || kill -KILL "$$MAINPID"'
+    stop = f'test -n "$$MAINPID" || exit 0; {_LOOK}; look; first=$$born; {pre_stop} || {{ {kill}; }}'
     return f"""\
 [Unit]
 After=raftctl-controller.service network-online.target
@@ -201,6 +205,7 @@ Environment=MYSQLD_PARENT_PID=1
 ExecStartPre=-+{run} pre-start --config {_argument(layout.config)}
 # SIGTERM would confirm commits that nobody acknowledged: switch over first, or else use SIGKILL (rule R8).
 # Without MAINPID, mysqld has already ended. Without the priority, a busy mysqld could starve the command.
+# systemd sets MAINPID when the command begins. Minutes later, a process with another start time may have that pid.
 # The unit's own ExecStop would run first, and shut the primary down.
 ExecStop=
 ExecStop=+/bin/sh -c '{stop}' {_argument(layout.config)}

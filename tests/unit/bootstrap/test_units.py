@@ -7,6 +7,7 @@ import re
 import shlex
 import signal
 import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -83,14 +84,20 @@ def test_nothing_ends_mysqld_before_the_switchover_or_during_its_shutdown() -> N
     assert (stop[0], stop[2]) == ("ExecStop=", "TimeoutStopSec=2h")
 
 
-def stop_through_the_unit(tmp_path, pre_stop: str) -> int:
-    """Run ExecStop with this script as raftctl, and then send SIGTERM as systemd does. Return the fatal signal."""
+def stop_through_the_unit(tmp_path, pre_stop: str, *, copies_proc: bool = False) -> int:
+    """Run ExecStop with this script as raftctl, and then send SIGTERM as systemd does. Return the fatal signal.
+
+    `copies_proc`: the command reads a copy of mysqld's entry in /proc, which the script can change."""
     program = tmp_path / "raftctl"
     program.write_text(f"#!/bin/sh\n{pre_stop}\n")
     program.chmod(0o700)
     (line,) = re.findall(r"(?m)^ExecStop=\+(.*)", units.mysqld_drop_in(LAYOUT, str(program)))
     with subprocess.Popen(["sleep", "120"]) as mysqld:
         try:
+            if copies_proc:
+                (tmp_path / str(mysqld.pid)).mkdir()
+                (tmp_path / f"{mysqld.pid}/stat").write_text(Path(f"/proc/{mysqld.pid}/stat").read_text())
+                line = line.replace("/proc/", f"{tmp_path}/")
             environment = os.environ | {"MAINPID": str(mysqld.pid)}
             subprocess.run(shlex.split(line.replace("$$", "$")), env=environment, cwd=tmp_path, check=True, timeout=60)
         finally:
@@ -108,6 +115,23 @@ def test_the_pre_stop_command_gets_the_controllers_priority_as_far_as_the_host_a
 def test_mysqld_gets_no_sigterm_if_the_pre_stop_command_fails_or_hangs(tmp_path, monkeypatch, pre_stop) -> None:
     monkeypatch.setattr(units, "STOP_SECONDS", 1)
     assert stop_through_the_unit(tmp_path, pre_stop) == signal.SIGKILL
+
+
+@pytest.mark.parametrize(
+    ("change", "fatal"),
+    [
+        pytest.param("$22 += 1", signal.SIGTERM, id="another process has the pid"),
+        pytest.param("$14 += 9; $20 += 1; $21 += 1; $23 += 1", signal.SIGKILL, id="mysqld has worked on"),
+        pytest.param('$2 = "(my) sqld)"', signal.SIGKILL, id="mysqld has another name"),
+    ],
+)
+def test_the_last_kill_hits_only_the_process_that_had_the_pid_at_first(tmp_path, change, fatal) -> None:
+    script = f"awk '{{ {change}; print }}' $MAINPID/stat > changed && mv changed $MAINPID/stat; exit 1"
+    assert stop_through_the_unit(tmp_path, script, copies_proc=True) == fatal
+
+
+def test_mysqld_is_killed_if_its_start_time_cannot_be_read_again(tmp_path) -> None:
+    assert stop_through_the_unit(tmp_path, "rm $MAINPID/stat; exit 1", copies_proc=True) == signal.SIGKILL
 
 
 def test_a_unit_that_always_restarts_keeps_doing_so() -> None:
