@@ -542,6 +542,7 @@ MUTANTS += [
     ),
 ]
 NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
+NOTICE, RETRIES = "controller/mysqld_unit/pre_start_protocol.py", "tests/unit/controller/test_fencing_retries.py"
 AS_REPLICA = "planner/semi_sync/replica.py"
 MUTANTS += [
     Mutant("R14: ignore the watchdog's proof", STEP, "if takes_its_word else", "if False else", STEP_MODEL),
@@ -550,6 +551,10 @@ MUTANTS += [
     Mutant("R7: spare a silent primary with a lease", STEP, " and self.lease.left(now) == 0", "", NO_HARM),
     Mutant("R7: spare a silent primary with a source", STEP, "any(source.applies", "any(False", NO_HARM),
     Mutant("R7: spare a silent primary once opened", STEP, "closed = self.started_read_only = False", "x = 0", NO_HARM),
+    Mutant("R7: trust a read-only start after its end", STEP, " or (is_down and self._has_run)", "", NO_HARM),
+    Mutant("R23: let a late probe end a read-only start", STEP, "if is_late:", "if False:", NO_HARM),
+    Mutant("R7: trust a read-only start of another boot", NOTICE, " == boot_id().encode()", ' != b""', RETRIES),
+    Mutant("R7: trust a notice after a rollback", NOTICE, " and is_remembered(directory, files)", "", RETRIES),
     Mutant("R23: kill a read-only primary without a lease", STEP, " and not stays_closed)", ")", NO_HARM),
     Mutant("R14: await a restart without a failsafe", FAILOVER, " and _failsafe_can_hold(state, hearers)", "", NO_HARM),
     Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),

@@ -153,6 +153,7 @@ class MysqldReconciler:
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
         was_primary = WatchdogFiles(context.directory).failsafe.exists()
         self.step = LocalStep(self.memory, lease, context.clock(), was_primary=was_primary, returns=returns)
+        self._read_notice()
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
         self._fencer = Fencer(self._escalation, context.history, ended=self._fencing_ended)
@@ -300,6 +301,7 @@ class MysqldReconciler:
             self._wake.clear()
             state = self._log.state
             known = Circumstances(confirmed=self.confirmed, killed=self._executor.was_killed(state))
+            self.step.probes()
             probe, clone = await self._probe()
             copy = await self._rebuilder.watch(probe, clone, state, confirmed=known.confirmed)
             plan = self._decide(probe, state, self._add_facts(known, probe, copy, clone))
@@ -353,8 +355,13 @@ class MysqldReconciler:
     def mysqld_starts(self, read_only: bool) -> None:
         """Record that mysqld is about to start, so that probes become frequent again."""
         if read_only != self.step.started_read_only:  # a waiting pre-start check calls this many times a second
-            self.step.started_read_only = read_only
             self.poke()
+        self.step.mysqld_starts(read_only=read_only)
+
+    def _read_notice(self) -> None:
+        """Learn of a read-only start that the pre-start check could not announce to this process."""
+        if not self.step.started_read_only and pre_start_protocol.has_notice(self._context.directory):
+            self.step.mysqld_starts(read_only=True)
 
     # --- probe and decide ------------------------------------------------------------------------------
 
@@ -410,10 +417,16 @@ class MysqldReconciler:
 
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:
         """Decide what to do after a probe of mysqld. The caller must get `state` before the probe."""
-        if probe.session != self.last_probe.session and self.observer.files is not None:
-            self._remember_files(self.observer.files)
-        before = self.memory.report
+        if probe.session != self.last_probe.session:
+            pre_start_protocol.withdraw_notice(self._context.directory)
+            if self.observer.files is not None:
+                self._remember_files(self.observer.files)
+        elif probe.observation is None:
+            self._read_notice()
+        before, was_starting = self.memory.report, self.step.started_read_only
         plan = self.step.observed(state, probe, known, self._log.state, self._context.clock())
+        if was_starting and not self.step.started_read_only:
+            pre_start_protocol.withdraw_notice(self._context.directory)
         report = self.memory.report
         if self.memory.went_backwards:
             logger.warning("%s", self.memory.went_backwards)
@@ -472,6 +485,8 @@ class MysqldReconciler:
     async def _do(self, action: do.Action, state: ClusterState) -> bool:
         memory, clock, loop = self.memory, self._context.clock, asyncio.get_running_loop()
         self.step.begins(action, clock())
+        if isinstance(action, do.EnableWrites | do.FollowSource):  # mysqld may have restarted since the probe
+            pre_start_protocol.withdraw_notice(self._context.directory)
         try:
             if isinstance(action, do.AskPrimary):
                 answer: Answer = await self._context.held_by(action.primary)

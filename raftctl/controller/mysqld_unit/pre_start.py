@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import re
 import socket
 import sys
 import time
@@ -78,6 +79,7 @@ class PreStartCheck:
 
         Raises HostError if another mysqld is using the data files.
         Raises OSError if a file is damaged or somebody has tampered with it."""
+        protocol.withdraw_notice(self._directory)
         files = protocol.remembered(self._directory)
         if files is None:
             self._start("no controller has managed it yet")
@@ -88,6 +90,8 @@ class PreStartCheck:
             with contextlib.suppress(*_UNANSWERED), _controller(self._directory) as ask:
                 ask(AddHistory(Event.START_CHECK_FAILED, str(error)))
             raise
+        if _starts_read_only(files):
+            protocol.leave_notice(self._directory)
 
     def _check(self, files: ServerFiles) -> None:
         with unacknowledged.held_down(files):
@@ -296,16 +300,15 @@ def _nothing_to_remove(files: ServerFiles) -> str:
 
 
 def _starts_read_only(files: ServerFiles) -> bool:
-    """Whether mysqld will start read-only. False if SET PERSIST may have changed that setting."""
+    """Whether mysqld will start read-only. False if SET PERSIST may have changed that setting.
+
+    The file may belong to anybody, as after an edit by root: mysqld does not ask for its owner either."""
+    path = Path(files.datadir, data_directory.PERSISTED_FILE)
     try:
-        content = untrusted_files.read(
-            Path(files.datadir, data_directory.PERSISTED_FILE),
-            owner=files.owner,
-            limit=data_directory.PERSISTED_BYTES_MAX,
-        )
+        content = untrusted_files.read(path, owner=None, limit=data_directory.PERSISTED_BYTES_MAX)
     except OSError as error:
         return isinstance(error, FileNotFoundError)
-    return b"read_only" not in content
+    return not re.search(rb"(?<!transaction_)read_only", content)
 
 
 def run(config_path: Path) -> None:

@@ -1,10 +1,11 @@
 """The protocol between mysqld's pre-start check and the controller on its host.
 
 The check asks and the controller answers, with one JSON object per line, on a unix socket in the controller's
-directory."""
+directory. For a controller that does not answer, or that starts later, the check leaves a notice in a file."""
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.formats import to_stored
+from raftctl.hosts.boot import boot_id
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles
@@ -21,6 +23,7 @@ SOCKET = "pre-start.sock"
 OPEN = "skip-pre-start"  # a person creates this file to skip the wait once
 NEW_UUID = "new-server-uuid"  # if this file exists, the next check only gives the server a new UUID
 SAVED = "saved-transactions"  # where removed transactions are saved
+NOTICE = "starts-read-only"  # holds the boot id, from a read-only start until mysqld answers or ends
 LINE_BYTES_MAX = 16 << 20  # GTID sets of very old clusters are long
 
 
@@ -95,6 +98,29 @@ def is_remembered(directory: Path, files: ServerFiles) -> bool:
 def remembered(directory: Path) -> ServerFiles | None:
     """Return the saved paths of mysqld's files, or None if they are missing or damaged. Any format will do."""
     return StateFile(FILES, ServerFiles, must_be_readable=True, names_format=False).load(directory)
+
+
+def leave_notice(directory: Path) -> None:
+    """Record that mysqld starts read-only. Without the file, as on a full disk, a new controller assumes the worst."""
+    with contextlib.suppress(OSError):
+        (directory / NOTICE).write_text(boot_id())
+
+
+def withdraw_notice(directory: Path) -> None:
+    """In a directory in which this fails, no later controller can start: it must replace its sockets there."""
+    with contextlib.suppress(OSError):
+        (directory / NOTICE).unlink()
+
+
+def has_notice(directory: Path) -> bool:
+    """Whether mysqld has started read-only since the host's boot, and no controller has reached it yet.
+
+    A controller of an earlier release leaves the notice in place. It shows by its name in `mysqld.json`."""
+    try:
+        is_there = (directory / NOTICE).read_bytes() == boot_id().encode()
+        return is_there and (files := remembered(directory)) is not None and is_remembered(directory, files)
+    except OSError:
+        return False
 
 
 Question = Starts | MayStart | MayCut | AddHistory

@@ -1,8 +1,9 @@
 """All that a controller decides about its own mysqld. The reconciler and the simulation both drive this class.
 
-One round: probe mysqld and call `observed`; ask `turn` before each action of the plan; report the action with `begins`,
-and then with `done` or `failed`. At any time, also during a round: call `state_changed` for each new state, and
-`overdue` several times in a lease. What these two return is carried out at once. Times are monotonic seconds."""
+One round: call `probes`, probe mysqld and call `observed`; ask `turn` before each action of the plan; report the action
+with `begins`, and then with `done` or `failed`. At any time, also during a round: call `mysqld_starts` for each notice
+of the pre-start check, `state_changed` for each new state, and `overdue` several times in a lease. What the last two
+return is carried out at once. Times are monotonic seconds."""
 
 from __future__ import annotations
 
@@ -63,8 +64,14 @@ class LocalStep:
         self._may_have_opened = False  # since the last observation
         self._was_seen_closed = False  # to clients and to sources, and no action has tried to open it since
         self._running: do.Action | None = None
+        self._is_probing = False
+        self._is_probe_late = False  # it began before the last notice, so its result is about the previous process
+        self._has_run = False  # a probe has found a process since the last notice
 
     # --- a round ---------------------------------------------------------------------------------------
+
+    def probes(self) -> None:
+        self._is_probing = True
 
     def observed(
         self, planned: ClusterState, probe: ProbeResult, known: Circumstances, state: ClusterState, now: float
@@ -81,7 +88,8 @@ class LocalStep:
             known = replace(known, note="still accepts writes: the switchover waits for the controllers' quorum")
         has_ended = probe.state is MySQLState.DOWN and self.last_probe.state is not MySQLState.DOWN
         if probe.observation is not None or has_ended:
-            self.started_read_only = self._may_have_opened = False
+            self._may_have_opened = False
+        self._revise_notice(probe)
         if probe.observation is not None or probe.state is not None:  # a late answer says nothing
             self.opened_epoch = None
         if (seen := probe.observation) is not None:
@@ -90,6 +98,16 @@ class LocalStep:
             self._was_seen_closed = False
         self.last_probe = probe
         return self.memory.observed(planned, probe, known, now)
+
+    def _revise_notice(self, probe: ProbeResult) -> None:
+        """The notice of a read-only start holds until the new process has answered or ended."""
+        is_late, self._is_probe_late, self._is_probing = self._is_probe_late, False, False
+        if is_late:
+            return
+        is_down = probe.state is MySQLState.DOWN
+        if probe.observation is not None or (is_down and self._has_run):
+            self.started_read_only = False
+        self._has_run = not is_down
 
     def turn(self, action: do.Action, planned: ClusterState, state: ClusterState, heard: Heard, now: float) -> Turn:
         """The gate. An action that closes runs whatever has happened since `planned`; one that opens does not."""
@@ -134,6 +152,11 @@ class LocalStep:
             self._running = None
 
     # --- without waiting for a probe -------------------------------------------------------------------
+
+    def mysqld_starts(self, *, read_only: bool) -> None:
+        """The previous process has ended, whether or not a probe has noticed that."""
+        self.started_read_only, self._is_probe_late = read_only, self._is_probing
+        self._has_run = self._was_seen_closed = False
 
     def state_changed(self, before: ClusterState, after: ClusterState, now: float) -> LocalPlan:
         """When a failover begins, the old primary is fenced. In a MySQL group, an action that hangs ends mysqld."""

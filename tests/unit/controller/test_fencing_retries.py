@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import signal
 import time
 from pathlib import Path
@@ -22,13 +23,17 @@ from raftctl.controller.fencing import belongs_in_history
 from raftctl.controller.mysqld import reconciler as reconciler_module
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
+from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import HostError
+from raftctl.hosts.boot import SANDBOX_BOOT
 from raftctl.hosts.services import SupervisorServices, Unit
+from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.actions import EnableWrites
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.secret import Secret
+from tests.support.builders.binlog_files import data_directory
 from tests.support.builders.member_facts import replica_mysqld
 from tests.support.builders.planner_builders import a_source, a_state
 
@@ -202,3 +207,64 @@ def test_an_excluded_secondary_is_killed_before_its_old_group_can_elect_it(tmp_p
         return cast(Stubborn, reconciler._context.services).kills
 
     assert [asyncio.run(kills(group)) for group in (None, SimpleNamespace(has_majority=True))] == [0, 1]
+
+
+# --- a read-only start that only the pre-start check's file tells of ---
+
+DOWN, SILENT = ProbeResult(0, state=MySQLState.DOWN), ProbeResult(0, state=MySQLState.UNRESPONSIVE)
+
+
+def start_read_only(directory: Path) -> None:
+    pre_start_protocol.remember(directory, data_directory(directory / "data", b""))
+    pre_start_protocol.leave_notice(directory)
+
+
+def a_new_controller(directory: Path, *probes: ProbeResult) -> MysqldReconciler:
+    log = ClusterLog()
+    log.state = a_state()
+    reconciler = reconciler_of(directory, History("db1", log), log, Lease(time.monotonic() - 100))
+    for probe in probes:
+        reconciler._decide(probe, log.state, Circumstances(confirmed=True))
+    return reconciler
+
+
+@pytest.mark.parametrize("probes", [(), (SILENT,), (DOWN, SILENT)])
+async def test_a_new_controller_spares_a_slow_start(tmp_path: Path, probes: tuple[ProbeResult, ...]) -> None:
+    start_read_only(tmp_path)
+    for _ in range(2):
+        assert not a_new_controller(tmp_path, *probes).may_be_writable
+
+
+async def test_so_does_one_that_did_not_listen_yet_when_mysqld_started(tmp_path: Path) -> None:
+    reconciler = a_new_controller(tmp_path, DOWN)
+    start_read_only(tmp_path)
+    assert reconciler._decide(SILENT, a_state(), Circumstances(confirmed=True)).actions == ()
+    assert not reconciler.may_be_writable
+
+
+@pytest.mark.parametrize("probes", [(ProbeResult(1, a_source()),), (SILENT, DOWN)], ids=["answered", "ended"])
+async def test_it_does_not_spare_a_mysqld_that_has_answered_or_ended_since(
+    tmp_path: Path, probes: tuple[ProbeResult, ...]
+) -> None:
+    start_read_only(tmp_path)
+    a_new_controller(tmp_path, *probes)
+    assert a_new_controller(tmp_path, SILENT).may_be_writable
+
+
+async def test_nor_one_that_the_last_controller_has_tried_to_make_writable(tmp_path: Path) -> None:
+    start_read_only(tmp_path)
+    await a_new_controller(tmp_path)._do(EnableWrites(1), a_state())
+    assert a_new_controller(tmp_path, SILENT).may_be_writable
+
+
+async def test_nor_after_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    start_read_only(tmp_path)
+    monkeypatch.setenv(SANDBOX_BOOT, "the next one")
+    assert a_new_controller(tmp_path, SILENT).may_be_writable
+
+
+async def test_nor_if_a_controller_of_an_earlier_release_has_reached_it(tmp_path: Path) -> None:
+    start_read_only(tmp_path)
+    files = tmp_path / FILES
+    files.write_text(json.dumps(json.loads(files.read_text()) | {"written_by": "1.3.0"}, separators=(",", ":")))
+    assert a_new_controller(tmp_path, SILENT).may_be_writable

@@ -154,6 +154,37 @@ async def test_a_persisted_setting_that_cannot_be_removed_may_start_mysqld_writa
         assert host.starts == [starts_read_only]
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
+@pytest.mark.parametrize(("name", "starts_read_only"), [("autocommit", True), ("super_read_only", False)])
+async def test_persisted_settings_of_another_owner_count_by_their_content(
+    host: Host, name: str, starts_read_only: bool
+) -> None:
+    persisted = Path(host.files.datadir) / "mysqld-auto.cnf"
+    persisted.write_text(f'{{"Version": 2, "mysql_dynamic_variables": {{"{name}": {{"Value": "OFF"}}}}}}')
+    os.chown(persisted, host.files.owner + 1, -1)
+    await host.run_pre_start_check()
+    assert (host.starts, protocol.has_notice(host.directory)) == ([starts_read_only], starts_read_only)
+
+
+async def test_a_persisted_default_for_transactions_does_not_make_mysqld_writable(host: Host) -> None:
+    content = '{"Version": 2, "mysql_dynamic_variables": {"transaction_read_only": {"Value": "OFF"}}}'
+    (Path(host.files.datadir) / "mysqld-auto.cnf").write_text(content)
+    await host.run_pre_start_check()
+    assert host.starts == [True]
+
+
+@pytest.mark.parametrize("has_crashed", [True, False])
+async def test_a_notice_of_a_read_only_start_stays_until_a_start_that_may_be_writable(
+    host: Host, has_crashed: bool
+) -> None:
+    host.crash(in_use=has_crashed)
+    await host.run_pre_start_check()
+    assert protocol.has_notice(host.directory)
+    (Path(host.files.datadir) / "mysqld-auto.cnf").symlink_to("elsewhere")
+    await host.run_pre_start_check()
+    assert not protocol.has_notice(host.directory)
+
+
 async def test_required_transactions_are_never_removed(host: Host) -> None:
     """During a promotion, the primary has not applied all of its required GTIDs."""
     host.holdings["db2"] = ""

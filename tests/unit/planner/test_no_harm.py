@@ -236,6 +236,47 @@ def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_start_a_sou
     assert step.may_be_or_become_writable(STEADY, 101.0)
 
 
+def probe(step, result, now=101.0):
+    step.probes()
+    return step.observed(STEADY, result, Circumstances(confirmed=True), STEADY, now)
+
+
+DOWN, SILENT = ProbeResult(1, state=MySQLState.DOWN), ProbeResult(1, state=MySQLState.UNRESPONSIVE)
+OPEN = ProbeResult(1, observation=a_report("db1", state=STEADY).observation)
+
+
+def is_fenced_when_silent(step):
+    """By the plan, at the end of the lease, and by the watchdog."""
+    plan = probe(step, SILENT, 110.0)
+    return bool(plan.actions), bool(step.overdue(STEADY, 110.0)), step.may_be_or_become_writable(STEADY, 110.0)
+
+
+@pytest.mark.parametrize("late", [OPEN, DOWN, SILENT], ids=["answer", "down", "silent"])
+def test_a_probe_from_before_a_read_only_start_does_not_get_the_new_mysqld_killed(step, late):
+    step.watchdog_until = 0.0
+    probe(step, OPEN)
+    step.probes()
+    step.mysqld_starts(read_only=True)
+    step.observed(STEADY, late, Circumstances(confirmed=True), STEADY, 101.0)
+    probe(step, DOWN)
+    assert is_fenced_when_silent(step) == (False, False, False)
+
+
+def test_nor_does_an_end_that_is_noticed_only_after_the_next_start(step):
+    probe(step, OPEN)
+    step.mysqld_starts(read_only=True)
+    probe(step, DOWN)
+    assert is_fenced_when_silent(step) == (False, False, False)
+
+
+@pytest.mark.parametrize("since", [[OPEN], [SILENT, DOWN]], ids=["answered", "ended"])
+def test_a_read_only_start_vouches_only_for_that_process_and_only_until_it_answers(step, since):
+    step.mysqld_starts(read_only=True)
+    for result in since:
+        probe(step, result)
+    assert is_fenced_when_silent(step) == (True, True, True)
+
+
 # --- planned restarts ---
 
 ASYNC = a_state(required_acks=0, settings=Settings(durability="async"))
