@@ -61,7 +61,7 @@ from raftctl.controller.watchers.unsynced import RelayLogWatch
 from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest
-from raftctl.mysql.connection.errors import LockWaitTimeout
+from raftctl.mysql.connection.errors import LockWaitTimeout, StatementTimeout
 from raftctl.mysql.group.plugin import prove_commit
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication.clone import CloneProgress
@@ -499,7 +499,8 @@ class MysqldReconciler:
         except (MySQLError, HostError, OSError) as error:
             before = memory.failure
             code = error.code if isinstance(error, MySQLError) else 0
-            self.step.failed(action, str(error), lock_wait=isinstance(error, LockWaitTimeout), code=code)
+            lock_wait, is_unanswered = isinstance(error, LockWaitTimeout), isinstance(error, StatementTimeout)
+            self.step.failed(action, str(error), lock_wait=lock_wait, code=code, is_unanswered=is_unanswered)
             if memory.failure != before:  # log a failure only once: the action is retried five times a second
                 logger.warning("%s", memory.failure)
             return False

@@ -138,6 +138,7 @@ class Watch:
         self._next_restart = now
         self._next_fencing = now
         self._next_look = now
+        self._back_at: float | None = None  # the end of a pause, until the controller has spoken since
         self.failsafe_until = float("-inf")
 
     def heard(self, renewal: Renewal, now: float) -> None:
@@ -145,6 +146,8 @@ class Watch:
         sent = min(renewal.sent, now)
         self.pid, self.writable, self._leaving = renewal.pid, renewal.writable, renewal.leaving
         self._heard, self._holds = max(self._heard, sent), False
+        if renewal.leaving or (self._back_at is not None and sent >= self._back_at):
+            self._back_at = None
         if renewal.ttl:
             if renewal.ttl < self.ttl:  # the election timeout was lowered
                 self._until = min(self._until, sent + renewal.ttl)
@@ -166,9 +169,18 @@ class Watch:
         grace = OWN_ESCALATION_SECONDS if now - self._heard < SPEAKS_SECONDS else 0.0
         return bool(self.ttl) and now >= max(self._until + grace, self.failsafe_until, self._next_fencing)
 
+    def may_be_writable(self, now: float) -> bool:
+        """Whether a mysqld that does not answer counts as writable.
+
+        While the watchdog is paused, its socket's queue fills, and the renewal that announces a lease can get lost.
+        If the controller stays silent until such a lease has ended, its last known word no longer counts."""
+        may_have_missed_a_lease = self._back_at is not None and now >= self._back_at + self.ttl
+        return self.writable or may_have_missed_a_lease
+
     def look_is_due(self, now: float) -> bool:
         """Whether the lease runs low, so that the failsafe should gather its proof."""
-        return bool(self.ttl) and self.writable and now >= max(self._until - self.ttl / 2, self._next_look)
+        may_serve = self.writable or self._back_at is not None
+        return bool(self.ttl) and may_serve and now >= max(self._until - self.ttl / 2, self._next_look)
 
     def looked(self, now: float) -> None:
         self._next_look = now + look_seconds(self.ttl)
@@ -195,13 +207,15 @@ class Watch:
         The watchdog then assumes that mysqld is read-only, even if mysqld does not answer. Exception: a message that
         the controller sent after `since` overrides this assumption."""
         if self._heard < since:
-            self.writable = False
+            self.writable, self._back_at = False, None
 
     def was_away(self, now: float) -> None:
         """Record that the watchdog was paused, perhaps together with the whole host.
 
         This delays a restart of the controller. It does not delay fencing, because the lease may have expired."""
         self._next_restart = max(self._next_restart, now + SILENT_SECONDS_MIN)
+        if self._back_at is None and not self._leaving:
+            self._back_at = now
 
     def why(self, now: float) -> str:
         return f"the permission to accept writes expired; the controller last reported {now - self._heard:.1f} s ago"
@@ -256,7 +270,7 @@ class Watchdog:
             if watch.fencing_is_due(now):
                 watch.fencing_tried(now)
                 self._busy["escalation"] = self.escalation.executor.submit(
-                    self._fence, now, watch.why(now), watch.writable
+                    self._fence, now, watch.why(now), watch.may_be_writable(now)
                 )
             elif watch.ttl and now >= self._next_preparation:
                 self._next_preparation = now + PREPARE_SECONDS

@@ -24,6 +24,7 @@ from raftctl.planner.local.drain import Drain
 from raftctl.planner.local.failsafe import Agreement, TermsKeeper
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.proofs import Answer
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.reports import is_outdated_primary
 from raftctl.planner.view import UP_STATES
@@ -63,6 +64,8 @@ class LocalStep:
         self.opened_epoch: int | None = None  # until a probe has a result
         self._may_have_opened = False  # since the last observation
         self._was_seen_closed = False  # to clients and to sources, and no action has tried to open it since
+        self._seen_at = now
+        self._may_yet_open = False  # mysqld has not answered an attempt to open it, and may still carry that out
         self._running: do.Action | None = None
         self._is_probing = False
         self._is_probe_late = False  # it began before the last notice, so its result is about the previous process
@@ -93,9 +96,10 @@ class LocalStep:
         if probe.observation is not None or probe.state is not None:  # a late answer says nothing
             self.opened_epoch = None
         if (seen := probe.observation) is not None:
+            self._seen_at = now
             self._was_seen_closed = seen.is_read_only and not any(source.applies for source in seen.sources)
         elif has_ended:  # the next process may start writable
-            self._was_seen_closed = False
+            self._was_seen_closed = self._may_yet_open = False
         self.last_probe = probe
         return self.memory.observed(planned, probe, known, now)
 
@@ -142,9 +146,15 @@ class LocalStep:
         self.memory.done(action, epoch, now, answer)
         if isinstance(action, do.EnableWrites):
             self.opened_epoch = epoch
+        if isinstance(action, do.StopWriting):  # it ends the sessions that the controller has abandoned
+            self._may_yet_open = False
 
-    def failed(self, action: do.Action, error: str, *, lock_wait: bool = False, code: int = 0) -> None:
+    def failed(
+        self, action: do.Action, error: str, *, lock_wait: bool = False, code: int = 0, is_unanswered: bool = False
+    ) -> None:
+        """`is_unanswered`: the deadline of a statement has passed, and mysqld may still run it."""
         self._ended(action)
+        self._may_yet_open |= is_unanswered and isinstance(action, do.EnableWrites | do.FollowSource)
         self.memory.failed(action, error, lock_wait=lock_wait, code=code)
 
     def _ended(self, action: do.Action) -> None:
@@ -156,7 +166,7 @@ class LocalStep:
     def mysqld_starts(self, *, read_only: bool) -> None:
         """The previous process has ended, whether or not a probe has noticed that."""
         self.started_read_only, self._is_probe_late = read_only, self._is_probing
-        self._has_run = self._was_seen_closed = False
+        self._has_run = self._was_seen_closed = self._may_yet_open = False
 
     def state_changed(self, before: ClusterState, after: ClusterState, now: float) -> LocalPlan:
         """When a failover begins, the old primary is fenced. In a MySQL group, an action that hangs ends mysqld."""
@@ -231,9 +241,12 @@ class LocalStep:
         """Whether the watchdog must take a silent mysqld for writable, and so kill it when no permission is left.
 
         A primary with a lease may be opened at any moment. Without a lease it cannot be, so a read-only one stays up:
-        else every slow start would end in a kill, and `force-members` would never reach it."""
-        stays_closed = (self.started_read_only or self._was_seen_closed) and self.lease.left(now) == 0
-        return self.may_be_writable or (state.primary == self._me and not stays_closed)
+        else every slow start would end in a kill, and `force-members` would never reach it.
+
+        A person can open it too, so an observation counts only for as long as a mysqld may hang."""
+        is_seen_closed = self._was_seen_closed and now - self._seen_at < HANGING_SECONDS
+        stays_closed = (self.started_read_only or is_seen_closed) and self.lease.left(now) == 0
+        return self.may_be_writable or self._may_yet_open or (state.primary == self._me and not stays_closed)
 
     def is_open_primary(self, state: ClusterState, now: float) -> bool:
         """Whether mysqld serves as primary, with a lease or the failsafe if needed (`GET /primary`).

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -29,6 +30,7 @@ from raftctl.hosts.boot import SANDBOX_BOOT
 from raftctl.hosts.services import SupervisorServices, Unit
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.connection.client import Endpoint
+from raftctl.mysql.connection.errors import LockWaitTimeout, StatementTimeout
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.actions import EnableWrites
 from raftctl.planner.local.memory import Circumstances, ProbeResult
@@ -268,3 +270,15 @@ async def test_nor_if_a_controller_of_an_earlier_release_has_reached_it(tmp_path
     files = tmp_path / FILES
     files.write_text(json.dumps(json.loads(files.read_text()) | {"written_by": "1.3.0"}, separators=(",", ":")))
     assert a_new_controller(tmp_path, SILENT).may_be_writable
+
+
+@pytest.mark.parametrize(("error", "may_open"), [(StatementTimeout, True), (LockWaitTimeout, False)])
+async def test_the_watchdog_is_told_of_an_opening_that_mysqld_has_not_answered(
+    tmp_path: Path, error: type[Exception], may_open: bool
+) -> None:
+    reconciler, state = a_new_controller(tmp_path), a_state()
+    with mock.patch.object(reconciler._executor, "carry_out", side_effect=error("it has failed")):
+        await reconciler._do(EnableWrites(1), state)
+    closed = replace(a_source(), read_only=True, super_read_only=True)
+    reconciler._decide(ProbeResult(1, closed), state, Circumstances(confirmed=True))
+    assert reconciler.step.may_be_or_become_writable(state, reconciler._context.clock()) == may_open

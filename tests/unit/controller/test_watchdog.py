@@ -128,6 +128,35 @@ def test_a_fenced_mysqld_is_read_only_until_the_next_renewal() -> None:
     assert watch.writable, "the controller may have enabled writes since"
 
 
+def paused_beside_a_closed_primary(*, leaving: bool = False) -> Watch:
+    """The watchdog wakes at 20.0, and reads what its queue could hold."""
+    watch = watch_after(renewal(sent=10.0, seconds=0.0, writable=False, leaving=leaving))
+    watch.was_away(20.0)
+    watch.heard(renewal(sent=12.0, seconds=0.0, writable=False, leaving=leaving), 20.0)
+    return watch
+
+
+def test_a_silent_mysqld_counts_as_writable_once_a_lease_whose_renewal_was_dropped_would_have_ended() -> None:
+    watch = paused_beside_a_closed_primary()
+    assert [watch.may_be_writable(now) for now in (23.9, 24.0)] == [False, True]
+    watch.fenced(24.0)
+    assert not watch.may_be_writable(30.0), "the next mysqld starts read-only"
+
+
+def test_the_failsafe_looks_before_such_a_mysqld_is_fenced() -> None:
+    assert paused_beside_a_closed_primary().look_is_due(20.0)
+
+
+def test_it_stays_read_only_if_the_controller_says_so_after_the_pause() -> None:
+    watch = paused_beside_a_closed_primary()
+    watch.heard(renewal(sent=20.1, seconds=0.0, writable=False), 20.1)
+    assert not watch.may_be_writable(100.0)
+
+
+def test_nothing_was_dropped_after_the_last_word_of_a_controller() -> None:
+    assert not paused_beside_a_closed_primary(leaving=True).may_be_writable(100.0)
+
+
 def test_a_renewal_is_encoded_and_decoded() -> None:
     said = renewal(sent=1.5, seconds=0.25, leaving=True)
     assert decode(encode(said), Renewal) == said

@@ -18,6 +18,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings
 from raftctl.planner.local.failsafe import Agreement
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.local.step import LocalStep
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
@@ -234,6 +235,37 @@ def test_it_does_not_spare_one_that_was_not_seen_since_an_attempt_to_start_a_sou
     assert not step.may_be_or_become_writable(STEADY, 100.0)
     step.begins(do.FollowSource("old"), 100.0)
     assert step.may_be_or_become_writable(STEADY, 101.0)
+
+
+@pytest.mark.parametrize("probed", [MySQLState.UNKNOWN, None], ids=["refuses the login", "busy"])
+def test_it_spares_one_that_a_person_may_have_opened_only_for_as_long_as_a_mysqld_may_hang(step, probed):
+    see_read_only(step)
+    step.observed(STEADY, ProbeResult(1, state=probed), Circumstances(confirmed=False), STEADY, 101.0)
+    times = (99.0 + HANGING_SECONDS, 100.0 + HANGING_SECONDS)
+    assert [step.may_be_or_become_writable(STEADY, now) for now in times] == [False, True]
+
+
+def fail_to_open(step, *, is_unanswered):
+    step.begins(do.EnableWrites(1), 100.0)
+    step.failed(do.EnableWrites(1), "it has failed", is_unanswered=is_unanswered)
+    see_read_only(step)
+
+
+@pytest.mark.parametrize("is_unanswered", [True, False])
+def test_it_does_not_spare_one_that_may_yet_carry_out_an_attempt_to_open_it(step, is_unanswered):
+    fail_to_open(step, is_unanswered=is_unanswered)
+    assert step.may_be_or_become_writable(STEADY, 101.0) == is_unanswered
+
+
+@pytest.mark.parametrize(
+    "end",
+    [lambda step: step.done(do.StopWriting(), STEADY.epoch, 100.0), lambda step: step.mysqld_starts(read_only=True)],
+    ids=["session", "process"],
+)
+def test_that_attempt_ends_with_its_session_or_its_process(step, end):
+    fail_to_open(step, is_unanswered=True)
+    end(step)
+    assert not step.may_be_or_become_writable(STEADY, 101.0)
 
 
 def probe(step, result, now=101.0):
