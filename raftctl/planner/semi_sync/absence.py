@@ -29,7 +29,7 @@ def excused(state: ClusterState, view: ClusterView) -> list[str]:
     waits = report.mysql.commits_wait_seconds >= WAITING_TIMEOUTS * settings.election_timeout
 
     def is_missed(member: str) -> bool:
-        has_left = has_too_few and not _is_connected(state, view, member)
+        has_left = has_too_few and not is_connected(state, view, member)
         # A host that closes connections is neither frozen nor cut off. If mysqld had ended too, the primary would know.
         return is_absent(state, view, member) and (has_left or (waits and not _has_hung_up(view, member)))
 
@@ -71,10 +71,10 @@ def _is_cut_off(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 def acknowledging(state: ClusterState, view: ClusterView) -> list[str]:
     """Return the replicas that are present, and that the primary sees connected with semi-sync."""
-    return [m for m in state.unlocked_acknowledgers if _is_connected(state, view, m) and not is_absent(state, view, m)]
+    return [m for m in state.unlocked_acknowledgers if is_connected(state, view, m) and not is_absent(state, view, m)]
 
 
-def _is_connected(state: ClusterState, view: ClusterView, member: str) -> bool:
+def is_connected(state: ClusterState, view: ClusterView, member: str) -> bool:
     source = view.observation(state, state.primary)
     return source is not None and any(
         reader.acknowledges and reader.user == replication_user(member) for reader in source.readers

@@ -21,12 +21,13 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.stored_results import IN_ONE_ZONE, STOPS_ACKNOWLEDGING
 from raftctl.cluster.zones import is_too_near, is_zoned, zones_of
-from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent
+from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
 from raftctl.planner.view import ClusterView, receives
 
 Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
 
 GRACE_SECONDS = 5.0  # a replica that reconnects or restarts within this time stays in the sync set
+ATTACHED_SECONDS = 30.0  # the same for one that the primary sees connected, while its own report is outdated
 GONE_SECONDS = 120.0  # a host that lost power usually starts again within this time
 BLOCKED_SECONDS = 10.0  # a replica that works acknowledges a commit within this time
 
@@ -132,6 +133,8 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     waited = min(receiving_age, view.listening_seconds if is_next else view.waited_seconds)
     if waited < GRACE_SECONDS and not _is_replaced(state, view, member):
         return None
+    if waited < ATTACHED_SECONDS and _has_attached_unobserved(state, view, member):
+        return None
     if len(able_without(state, view, member)) < state.required_acks and not _may_lower(state, view):
         # Writes wait for this member already, so removing it helps only if a rebuild can then begin.
         why = _given_up(state, view, member)
@@ -139,6 +142,18 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     if _may_acknowledge(state, view, member):
         return None
     return Lockout(based_on=state.version, member=member, why=f"{member} does not receive from {state.primary}")
+
+
+def _has_attached_unobserved(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the replica receives, although its report does not show that: no probe runs during a slow action.
+
+    The primary may list a connection that is dead. So any sign of trouble on either side counts for more."""
+    replica, primary = view.up(state, member), view.up(state, state.primary)
+    if replica is None or primary is None or primary.mysql is None or primary.mysql.commits_wait_seconds:
+        return False
+    channel = replica.observation.channel if replica.observation else None
+    has_failed = channel and channel.source == state.members[state.primary].mysql and channel.receiver_error_code
+    return is_connected(state, view, member) and not (has_failed or replica.needs_rebuild)
 
 
 def _is_replaced(state: ClusterState, view: ClusterView, member: str) -> bool:

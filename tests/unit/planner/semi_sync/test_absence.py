@@ -14,7 +14,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import request_switchover
-from raftctl.planner.semi_sync.sync_set import maintain
+from raftctl.planner.semi_sync.sync_set import ATTACHED_SECONDS, GRACE_SECONDS, maintain
 from tests.support.builders.planner_builders import (
     a_channel,
     a_context,
@@ -102,6 +102,34 @@ def test_the_replica_keeps_its_place(case):
 )
 def test_nothing_is_lowered(state, case):
     assert settled(state, **GONE[case]) == state
+
+
+def outdated(channel):
+    """The report of a replica whose controller has been busy with an action since before its receiver started."""
+    return {"db2": {"seen": a_replica(channel=channel), "mysql": MySQLState.JOINING}, "waits": 0.0}
+
+
+STOPPED = outdated(a_channel(receiver="OFF")) | {"receiving_ages": {"db2": GRACE_SECONDS + 1}}
+OF_THE_OLD_SOURCE = a_channel(receiver="CONNECTING", receiver_error_code=2003, source="elsewhere:3306")
+DOES_NOT_RECEIVE = {
+    "the primary does not see it": {"clients": 1},
+    "commits wait": {"waits": 0.1},
+    "its receiver fails": outdated(a_channel(receiver="CONNECTING", receiver_error_code=2003)),
+    "its mysqld is down": {"db2": {"mysql": MySQLState.DOWN}},
+    "for too long": {"receiving_ages": {"db2": ATTACHED_SECONDS}},
+}
+
+
+@pytest.mark.parametrize("state", [TWO, a_state()], ids=["two", "three"])
+@pytest.mark.parametrize("facts", [{}, outdated(OF_THE_OLD_SOURCE)], ids=["stopped", "after a failover"])
+def test_a_replica_that_the_primary_sees_is_not_locked_out_during_a_slow_action(state, facts):
+    assert maintain(state, view_of(state, **STOPPED | facts)) is None
+
+
+@pytest.mark.parametrize("case", DOES_NOT_RECEIVE)
+def test_any_sign_that_it_does_not_receive_locks_it_out(case):
+    command = maintain(a_state(), view_of(a_state(), **STOPPED | DOES_NOT_RECEIVE[case]))
+    assert (type(command), command.member) == (c.Lockout, "db2")
 
 
 def test_a_replica_connects_with_semi_sync_before_commits_wait_for_it():
