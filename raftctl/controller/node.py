@@ -438,7 +438,9 @@ class Node:
         return await result_of(self._switchover_hook.carry_out(request, dry_run=dry_run, is_wanted=is_wanted))
 
     async def _refuse_clone(self, request: RebuildRequest) -> Refusal | None:
-        """Let the member's MySQL check its rebuild while it still replicates (rule R23). Silence is no refusal."""
+        """Let the member's MySQL check its rebuild while it still replicates (rule R23).
+
+        A silent controller is no reason to refuse: the member checks again before it erases anything."""
         name, primary, why = request.name, self.state.primary, ""
         if request.cancel or name == primary or name not in self.state.members:
             return None
@@ -447,7 +449,7 @@ class Node:
         elif self.reconciler is not None:
             with contextlib.suppress(TimeoutError):
                 why = await asyncio.wait_for(self.reconciler.clone_mismatch(), ANSWER_SECONDS)
-        hint = "remove that difference between the two servers; `raftctl doctor` lists others"
+        hint = "remove that cause, and try again; `raftctl doctor` lists the differences between the two servers"
         return (
             Refusal(Reason.CANNOT_CLONE, f"MySQL cannot copy {primary} to {name}: {why}", name, hint) if why else None
         )

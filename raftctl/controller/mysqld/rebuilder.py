@@ -54,7 +54,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.rebuilds import is_cancelled, may_cancel_itself
-from raftctl.waiting import POLL_SECONDS, Deadline
+from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
 
@@ -71,6 +71,7 @@ BLOCKED_SECONDS: Final = 1.0  # how long a CLONE may wait for locks on this serv
 REFUSALS_MAX: Final = 4  # so many attempts that erase nothing end a requested rebuild
 BRIEF_SECONDS: Final = 15.0  # a refused attempt ends within this time, and a queued one is repeated
 NEIGHBOUR_SECONDS: Final = 5.0  # for a replica in this zone to report that it has applied what the primary has
+MISMATCH_SECONDS: Final = ANSWER_SECONDS - 5.0  # the leader takes a later answer for consent
 RESET_SECONDS: Final = 30.0
 _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
 _WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
@@ -338,13 +339,18 @@ class Rebuilder:
             self.ended(failure)
 
     async def mismatch(self) -> str:
-        """Return why MySQL would never CLONE the primary into this server, "" if nothing shows that."""
+        """Return why MySQL would never CLONE the primary into this server, "" if nothing shows that.
+
+        A member that replicates must not give that up for a CLONE whose check hangs (rule R23)."""
         if self.running or self.clone_watch.is_marked:
             return ""
         try:
-            await asyncio.to_thread(self.executor.check_clone, self.context.log.state.primary)
+            async with asyncio.timeout(MISMATCH_SECONDS):
+                await asyncio.to_thread(self.executor.check_clone, self.context.log.state.primary)
         except Mismatch as error:
             return str(error)
+        except TimeoutError:
+            return f"MySQL's own check has not ended within {MISMATCH_SECONDS:g} s" if self._replicates() else ""
         except (MySQLError, OSError) as error:  # for example, this member's account is locked until it is admitted
             logger.info("cannot check a CLONE yet: %s", error)
         return ""

@@ -17,6 +17,7 @@ from unittest import mock
 import pytest
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.facts import MySQLState
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -41,6 +42,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.secret import Secret
+from raftctl.waiting import ANSWER_SECONDS
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
 from tests.unit.controller.test_executor import a_new_controller
 from tests.unit.controller.test_fencing_retries import reconciler_of
@@ -122,6 +124,18 @@ async def test_the_wait_for_a_near_donor_ends_with_the_epoch(rebuilder, monkeypa
     monkeypatch.setattr(rebuilding, "near_donor", none_is_ready)
     assert await attempt(rebuilder)
     assert not rebuilder.executor.cloned
+
+
+@pytest.mark.parametrize(("mysql", "is_refused"), [(MySQLState.REPLICA, True), (MySQLState.JOINING, False)])
+async def test_a_member_that_replicates_refuses_a_rebuild_whose_check_hangs(rebuilder, monkeypatch, mysql, is_refused):
+    assert rebuilding.MISMATCH_SECONDS < ANSWER_SECONDS, "the leader must still be waiting"
+    monkeypatch.setattr(rebuilding, "MISMATCH_SECONDS", 0.01)
+    may_end = threading.Event()
+    rebuilder.executor.check_clone = lambda _: may_end.wait(30)
+    rebuilder.context.reports = lambda: {"db2": a_report("db2", state=a_state(), mysql=mysql)}
+    why = await rebuilder.mismatch()
+    may_end.set()
+    assert bool(why) == is_refused
 
 
 async def test_a_change_of_primary_kills_no_mysqld_whose_clone_is_only_being_checked(rebuilder):
