@@ -57,6 +57,15 @@ def test_a_primary_with_a_slow_disk_hands_over(engine, data, seconds, record_pro
         if engine == "group":
             wait_until(lambda: sql(stage, old, FLOW_CONTROL) == (("QUOTA", 50),), what="as before", timeout=60)
         assert switchovers(stage) == ["failover.when_slow"]
+        if data == 2:
+            assert first_change_of_durability_after_the_promotion(stage) == Event.CHANGE_ACKS, stage.story()
+
+
+def first_change_of_durability_after_the_promotion(stage):
+    """k falls without a lockout only if commits have not waited for the former primary."""
+    kinds = [entry.kind for entry in stage.history()]
+    later = kinds[kinds.index(Event.BEGIN_SWITCHOVER) :]
+    return next((kind for kind in later if kind in (Event.CHANGE_ACKS, Event.LOCKOUT)), None)
 
 
 def test_a_primary_that_loses_packets_hands_over_and_a_slow_successor_stays():

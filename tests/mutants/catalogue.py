@@ -543,7 +543,7 @@ MUTANTS += [
 ]
 NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
 NOTICE, RETRIES = "controller/mysqld_unit/pre_start_protocol.py", "tests/unit/controller/test_fencing_retries.py"
-ABSENCE = "tests/unit/planner/semi_sync/test_absence.py"
+ABSENT, ABSENCE = "planner/semi_sync/absence.py", "tests/unit/planner/semi_sync/test_absence.py"
 AS_REPLICA = "planner/semi_sync/replica.py"
 MUTANTS += [
     Mutant("R14: ignore the watchdog's proof", STEP, "if takes_its_word else", "if False else", STEP_MODEL),
@@ -567,6 +567,8 @@ MUTANTS += [
     ),
     Mutant("R23: lock out during a slow action", SYNC_SET, "if waited < ATTACHED_SECONDS and", "if False and", ABSENCE),
     Mutant("R23: trust a dead connection for ever", SYNC_SET, "if waited < ATTACHED_SECONDS and", "if", ABSENCE),
+    Mutant("R6: do without a former primary that is well", ABSENT, " and is_slow(state, view, member)", "", ABSENCE),
+    Mutant("R6: do without a former primary that acknowledges", ABSENT, "if has_left and member", "if member", ABSENCE),
     Mutant("R23: kill a read-only primary without a lease", STEP, " and not stays_closed)", ")", NO_HARM),
     Mutant("R14: await a restart without a failsafe", FAILOVER, " and _failsafe_can_hold(state, hearers)", "", NO_HARM),
     Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),

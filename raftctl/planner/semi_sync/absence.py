@@ -1,7 +1,8 @@
 """With `durability_policy: available`: for which replicas should commits stop waiting now? (rule R6)
 
 That takes two signs: the replica seems to be absent, and the primary shows that its commits get no answer. So a
-replica that is only slow or still attaching keeps its place, and a primary that fails can still be replaced."""
+replica that is only slow or still attaching keeps its place, and a primary that fails can still be replaced.
+The one exception is a slow former primary that has yet to attach: its disk would delay the writes that fled from it."""
 
 from __future__ import annotations
 
@@ -11,7 +12,7 @@ from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, judge
+from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, is_slow, judge
 from raftctl.planner.view import ClusterView
 
 WAITING_TIMEOUTS: Final = 0.4  # of the election timeout: two probes in a row have found the same commits waiting
@@ -30,6 +31,8 @@ def excused(state: ClusterState, view: ClusterView) -> list[str]:
 
     def is_missed(member: str) -> bool:
         has_left = has_too_few and not is_connected(state, view, member)
+        if has_left and member == state.previous_primary and is_slow(state, view, member):
+            return True
         # A host that closes connections is neither frozen nor cut off. If mysqld had ended too, the primary would know.
         return is_absent(state, view, member) and (has_left or (waits and not _has_hung_up(view, member)))
 

@@ -1,4 +1,4 @@
-"""With `available`, commits soon do without a replica that is gone, and never without one that is only slow (R6)."""
+"""With `available`, commits soon do without a replica that is gone, and keep waiting for one that is only slow (R6)."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.vitals import Gauge, Part
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.local import decide_local
@@ -102,6 +103,37 @@ def test_the_replica_keeps_its_place(case):
 )
 def test_nothing_is_lowered(state, case):
     assert settled(state, **GONE[case]) == state
+
+
+HANDED_OVER = replace(TWO, previous_primary="db2")
+FAST, SLOW = Gauge(Part.DISK, 0.001, 0.001), Gauge(Part.DISK, 0.3, 0.001, raised_seconds=25)
+
+
+def attaching(disk, **more):
+    facts = STAYS["attaching"]
+    return facts | {"db1": {"gauges": (FAST,)}, "db2": facts["db2"] | {"gauges": (disk,)}, "waits": 0.1} | more
+
+
+def test_writes_do_not_wait_for_a_slow_former_primary_to_attach():
+    lowered = settled(HANDED_OVER, **attaching(SLOW))
+    assert (lowered.source_acks, lowered.locked, lowered.version) == (0, (), TWO.version + 1)
+    assert settled(lowered, waits=0.0, db1={"gauges": (FAST,)}, db2={"gauges": (SLOW,)}).required_acks == 1
+
+
+@pytest.mark.parametrize(
+    ("state", "facts"),
+    [
+        pytest.param(HANDED_OVER, attaching(FAST), id="it is well"),
+        pytest.param(HANDED_OVER, attaching(SLOW, clients=2, waits=4.0), id="it has attached"),
+        pytest.param(HANDED_OVER, attaching(SLOW, waits=0.0), id="nobody writes"),
+        pytest.param(HANDED_OVER, attaching(SLOW, ages={"db1": 0.5}), id="the new primary is silent"),
+        pytest.param(TWO, attaching(SLOW), id="it was not the primary"),
+        pytest.param(replace(HANDED_OVER, phase=Phase.PROMOTING), attaching(SLOW), id="in a promotion"),
+        pytest.param(replace(HANDED_OVER, settings=Settings(acknowledge_from="memory")), attaching(SLOW), id="strict"),
+    ],
+)
+def test_in_any_other_case_they_wait_for_it(state, facts):
+    assert settled(state, **facts) == state
 
 
 def outdated(channel):
