@@ -44,12 +44,14 @@ _ROUNDS = 3  # a status takes up to 3 rounds of requests: inventory members, mem
 MEMBER_SECONDS = 1.0  # for each round, unless --timeout says otherwise
 PATIENT_SECONDS = 12.0  # total time for the second attempt, before raftctl refuses a change because there is no quorum
 SLOW_MEMBER_SECONDS = 5.0  # for each round of the second attempt, if only a controller that others hear was missing
+_ROUND_SHARE = 0.8  # of the rest of --timeout, for each round of a second attempt: the later rounds are usually brief
 ELECTION_SECONDS = 2.0  # for a leader to appear while a majority answers; a transfer of leadership takes far less
 SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _CLUSTERS_AT_ONCE = 16  # with more, this machine's own TLS work takes longer than MEMBER_SECONDS
 _REJECTS_BY_ITS_CLOCK = "it rejects this machine's certificate, because the two clocks are far apart"
 
 T = TypeVar("T")
+_RoundSeconds = Callable[[ApiClient], float]  # the limit of a round of requests that begins now, on that way
 
 
 class Cluster:
@@ -94,11 +96,14 @@ class Cluster:
 
         Takes at most `timeout` seconds, even if members are down. If no controller answers directly, `--via auto` tries
         again through SSH, except if `timeout` is below 6 s. Default time limits: 3 s directly, 45 s through SSH."""
-        members = with_known_ports(self.inventory).members()
         ways = self._ways(timeout)
+        return self._snapshot(ways, lambda way: self._round_seconds(way, timeout, len(ways)))
+
+    def _snapshot(self, ways: list[ApiClient], seconds: _RoundSeconds) -> ClusterStatus:
+        members = with_known_ports(self.inventory).members()
         found = []
         for way in ways:
-            answers = self._ask(way, members, self._round_seconds(way, timeout, len(ways)))
+            answers = self._ask(way, members, seconds)
             via = dict.fromkeys(answers, "ssh") if way is self._tunnelled else {}
             found.append(build_status(members=members, answers=answers, now_via=via, cluster=self.name))
             if any(isinstance(answer, MemberFacts) for answer in answers.values()):
@@ -177,18 +182,28 @@ class Cluster:
     def patient_status(self, timeout: float | None = None, *, is_urgent: bool = False) -> ClusterStatus:
         """Return a status on which a command may act: silence within the usual limit may only mean a slow host.
 
-        Without a `timeout`, asks once more with a longer limit if there is no quorum, or if a controller is silent
-        that the leader still hears. `is_urgent`: a quorum is enough, because the leader decides by what it knows."""
-        now = self.status(timeout)
+        Asks once more with a longer limit if there is no quorum, or if a controller is silent that the leader still
+        hears. `is_urgent`: a quorum is enough, because the leader decides by what it knows."""
         if timeout is not None:
-            return now
+            return self._patient_status_within(timeout, is_urgent=is_urgent)
+        now = self.status()
         if not now.quorum.ok:
             now = self.status(PATIENT_SECONDS)
-        is_one_slow = now.quorum.ok and any(row.raft.state is None and row.leader_contact for row in now.members)
         has_had_time = self.api is self._tunnelled  # its limit is the longer one already
-        if is_one_slow and not has_had_time and not is_urgent:
+        if _is_one_slow(now) and not has_had_time and not is_urgent:
             return self.status(SLOW_MEMBER_SECONDS * _ROUNDS * len(self._ways(None)))
         return now
+
+    def _patient_status_within(self, timeout: float, *, is_urgent: bool) -> ClusterStatus:
+        """The first attempt gives the controllers only a share of `timeout`. The second one gets most of the rest."""
+        deadline, now = Deadline(timeout), self.status(timeout)
+
+        def seconds(_: ApiClient) -> float:
+            return min(SLOW_MEMBER_SECONDS, _ROUND_SHARE * deadline.left)
+
+        lacks_answers = now.quorum.reachable < now.quorum.required or (_is_one_slow(now) and not is_urgent)
+        has_more_time = seconds(self.api) > self._round_seconds(self.api, timeout, len(self._ways(timeout)))
+        return self._snapshot([self.api], seconds) if lacks_answers and has_more_time else now
 
     def require_quorum(self, timeout: float | None = None, *, is_urgent: bool = False) -> ClusterStatus:
         """Like `patient_status`, but raises NoQuorumError if the cluster has no quorum."""
@@ -241,22 +256,19 @@ class Cluster:
         """Ask one controller for its status (`GET /v1/member`). Raises CallError."""
         return self.api.get(member, "/v1/member", timeout, MemberFacts)
 
-    def _ask(self, way: ApiClient, members: Mapping[str, Member], timeout: float) -> dict[str, Answer]:
-        """Ask the controllers, then the MySQL servers whose controllers did not answer.
-
-        Each batch of parallel requests may take `timeout` seconds."""
-        answers = {} if self.via is Via.DIRECT else self._ask_api(way, members, timeout)
+    def _ask(self, way: ApiClient, members: Mapping[str, Member], seconds: _RoundSeconds) -> dict[str, Answer]:
+        """Ask the controllers, then the MySQL servers whose controllers did not answer."""
+        answers = {} if self.via is Via.DIRECT else self._ask_api(way, members, seconds)
         known = known_servers(self.inventory.credentials, answers.values())
         members = with_known_ports(self.inventory, answers.values()).members()
         if self.via is Via.API:
             return answers
-        return answers | self._ask_mysql(members, answers, timeout, known=None if way is self._tunnelled else known)
+        certificates = None if way is self._tunnelled else known
+        return answers | self._ask_mysql(members, answers, seconds(way), known=certificates)
 
-    def _ask_api(self, api: ApiClient, members: Mapping[str, Member], timeout: float) -> dict[str, Answer]:
-        """Ask the controllers of `members`. If the answers name more members, ask those too.
-
-        Each of the two rounds may take `timeout` seconds."""
-        answers, errors = _ask_each(api, members, timeout)
+    def _ask_api(self, api: ApiClient, members: Mapping[str, Member], seconds: _RoundSeconds) -> dict[str, Answer]:
+        """Ask the controllers of `members`. If the answers name more members, ask those too."""
+        answers, errors = _ask_each(api, members, seconds(api))
         if api is self._direct:
             self._errors = errors
         added = {
@@ -266,7 +278,7 @@ class Cluster:
             for name, member in answer.state.members.items()
             if name not in members
         }
-        return answers | _ask_each(api, added, timeout)[0]
+        return answers | _ask_each(api, added, seconds(api))[0]
 
     def _ask_mysql(
         self,
@@ -311,22 +323,22 @@ class _ByCredential(Cluster):
         super().__init__(inventory, Via.API, direct=client, tunnelled=None)
         self._grant, self._members = inventory.grant, inventory.members()
 
-    def snapshot(self, timeout: float | None = None) -> ClusterStatus:
-        """Like `Cluster.snapshot`. The log says who the members are: nobody keeps a credential's list current."""
+    def _snapshot(self, ways: list[ApiClient], seconds: _RoundSeconds) -> ClusterStatus:
+        """The log says who the members are: nobody keeps a credential's list current."""
         self._grant.require_unexpired()
-        seconds, members = self._round_seconds(self.api, timeout, 1), self._members
-        answers, errors = _ask_each(self.api, members, seconds)
+        (way,), members = ways, self._members
+        answers, errors = _ask_each(way, members, seconds(way))
         if (newest := _newest(answers)) and newest.state.members:
             asked = {name: one.api for name, one in members.items()}
             members = newest.state.members | (self.inventory.members() if has_inventory(self.inventory) else {})
             others = {name: one for name, one in members.items() if asked.get(name) != one.api}
-            more_answers, more_errors = _ask_each(self.api, others, seconds)
+            more_answers, more_errors = _ask_each(way, others, seconds(way))
             answers = {name: answer for name, answer in (answers | more_answers).items() if name in members}
             errors = {name: error for name, error in errors.items() if name not in others} | more_errors
         if why := refusals.by_the_log(errors, _newest(answers)):
             raise CredentialError(why, hint=ASK_AGAIN)
         now = build_status(members=members, answers=answers, cluster=self.name)
-        self._require_tls(now, errors, seconds, ASK_AGAIN)
+        self._require_tls(now, errors, seconds(way), ASK_AGAIN)
         if now.quorum.ok and members != self._members:
             self._members = members
             if not has_inventory(self.inventory):
@@ -372,6 +384,11 @@ def _ask_each(
     found: dict[str, MemberFacts | DirectAnswer | CallError | str] = in_parallel(members, ask, timeout)
     errors = {name: one for name, one in found.items() if isinstance(one, CallError)}
     return {name: answer(one) if isinstance(one, CallError) else one for name, one in found.items()}, errors
+
+
+def _is_one_slow(now: ClusterStatus) -> bool:
+    """Whether a controller has not answered although the leader hears it."""
+    return now.quorum.ok and any(row.raft.state is None and row.leader_contact for row in now.members)
 
 
 def _newest(answers: Mapping[str, Answer]) -> MemberFacts | None:

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from raftctl.cli.commands.config_mysqld import VariableChange
 from raftctl.cli.commands.restart import _add_way_on
 from raftctl.cli.main import app
-from raftctl.client.cluster import MEMBER_SECONDS, open_cluster
+from raftctl.client.cluster import MEMBER_SECONDS, SLOW_MEMBER_SECONDS, open_cluster
 from raftctl.client.selection import Selection, Via
 from raftctl.client.variables import wait_for_reports
 from raftctl.cluster.request_bodies import FailoverRequest
@@ -209,3 +209,23 @@ def test_a_member_that_the_leader_has_lost_is_not_waited_for(orders):
     slow_down(orders.controllers["db1"])
     now = open_cluster(selection(orders)).require_quorum()
     assert [row.name for row in now.members if row.raft.state] == ["db2", "db3"]
+
+
+@pytest.mark.parametrize("slow", [("db1",), ("db1", "db2", "db3")], ids=["one", "all"])
+def test_a_timeout_leaves_slow_controllers_a_longer_second_attempt(orders, slow):
+    serve(orders, DONE)
+    for name in slow:
+        answer_in_turn(orders.controllers[name], [(500, b"")], orders.controllers[name].replies[MEMBER])
+    cluster = open_cluster(selection(orders))
+    with mock.patch.object(cluster.api, "get", wraps=cluster.api.get) as get:
+        now = cluster.require_quorum(12.0)
+    assert [row.name for row in now.members if row.raft.state] == ["db1", "db2", "db3"]
+    assert [call.args[2] for call in get.call_args_list if call.args[0].name == "db1"] == [4.0, SLOW_MEMBER_SECONDS]
+
+
+@pytest.mark.parametrize(("timeout", "is_urgent", "attempts"), [(12.0, False, 2), (12.0, True, 1), (30.0, False, 1)])
+def test_no_second_attempt_is_made_for_a_failover_or_after_a_long_first_one(orders, timeout, is_urgent, attempts):
+    serve(orders, DONE)
+    orders.controllers["db1"].replies[MEMBER] = (500, b"")
+    open_cluster(selection(orders)).require_quorum(timeout, is_urgent=is_urgent)
+    assert [key for key, _ in orders.controllers["db1"].requests].count(MEMBER) == attempts
