@@ -255,3 +255,28 @@ def test_a_saturated_thread_pool_causes_no_failover(distribution):
             stays(stage, before, without=["mysqld-unresponsive"])
             with pytest.raises(StatementTimeout):  # as a probe at this port would
                 client.execute("DO 1", timeout=PROBE_SECONDS)
+
+
+def test_commits_that_fill_a_thread_pool_go_on_when_the_only_replica_dies(distribution, record_property):
+    """The pool admits one more statement every 6 s. So an action that queues behind the clients would wait minutes."""
+    if distribution.version < (9, 7):
+        pytest.skip("this MySQL has no thread pool")
+    pool = "plugin_load_add = thread_pool.so\nthread_pool_size = 1\nthread_pool_max_transactions_limit = 0\n"
+    options = (OptionFile(f"[mysqld]\n{pool}"),)
+    with start_stage(nodes=2, witnesses=1, settings=CALM, mysql_options=options) as stage:
+        before = stage.wait_healthy()
+        primary, replica = before.primary, "db2" if before.primary == "db1" else "db1"
+        table = f"`{stage.database}`.pooled"
+        with contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(connect(stage.endpoint(primary), connect_timeout=30)) for _ in range(40)]
+            clients[0].execute(f"CREATE TABLE {table} (id INT PRIMARY KEY)", timeout=60)
+            limits = "thread_pool_query_threads_per_group = 1, GLOBAL thread_pool_max_active_query_threads = 1"
+            sql(stage, primary, f"SET GLOBAL thread_pool_stall_limit = 600, GLOBAL {limits}")
+            stage.sandbox.kill(replica, Target.HOST)
+            began, insert = time.monotonic(), f"INSERT INTO {table} VALUES (%s)"
+            with ThreadPoolExecutor(len(clients)) as threads:
+                written = threads.map(lambda one: one.execute(insert, (one.thread_id,), timeout=60), clients)
+                assert sum(written) == len(clients)
+            record_property("pause_seconds", time.monotonic() - began)
+        after = stage.cluster.status(PATIENT_SECONDS)
+        assert (after.primary, after.epoch, after.durability.required_acks) == (primary, before.epoch, 0)

@@ -32,8 +32,8 @@ from raftctl.mysql import accounts, blockers, fencing, kept_settings
 from raftctl.mysql.binlog.row_changes import commit_empty
 from raftctl.mysql.binlog.saved import Saved, save_transactions, saved_in
 from raftctl.mysql.connection import variables
-from raftctl.mysql.connection.client import Connection, at_admin_port, connect
-from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, StatementTimeout
+from raftctl.mysql.connection.client import Connection, at_admin_port, connect, connect_aside
+from raftctl.mysql.connection.errors import ConnectTimeout, LockWaitTimeout, NotVerified, StatementTimeout
 from raftctl.mysql.connection.sessions import WATCHER, end_own_sessions, kill
 from raftctl.mysql.erasing import Clearance
 from raftctl.mysql.observe.probe import observe
@@ -103,6 +103,7 @@ class ActionExecutor:
         self._kill_mysqld = kill
         self._source_password = source_password
         self._conn: Connection | None = None
+        self._may_have_pool = False
         self._locking_epoch = 0
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
@@ -259,9 +260,27 @@ class ActionExecutor:
 
     def _open(self) -> Connection:
         if self._conn is None or self._conn.has_hung_up():
-            self._conn = connect(self._context.endpoint, connect_timeout=CONNECT_SECONDS, timeout=STATEMENT_SECONDS)
+            self._conn = self._connect()
             self._profile.prepare_session(self._conn)
         return self._conn
+
+    def _connect(self) -> Connection:
+        """Use the administrative port of a server with a thread pool, and the unix socket of any other.
+
+        In a pool, the action that releases waiting commits would queue behind their clients. A login that times out
+        tells nothing of the server, so the next one takes the other way."""
+        is_aside = self._may_have_pool
+        dial = connect_aside if is_aside else connect
+        try:
+            conn = dial(self._context.endpoint, connect_timeout=CONNECT_SECONDS, timeout=STATEMENT_SECONDS)
+        except ConnectTimeout:
+            self._may_have_pool = not is_aside
+            raise
+        self._may_have_pool = variables.read(conn, "thread_handling") != "one-thread-per-connection"
+        if self._may_have_pool and not is_aside:
+            conn.close()
+            return self._connect()
+        return conn
 
     def _kill(self, epoch: int) -> None:
         """Kill mysqld. Record that only if it got SIGKILL: one member may restart the group alone on this record."""
@@ -312,7 +331,7 @@ class ActionExecutor:
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
         try:
-            clone.restore_debian_password(conn)
+            self._restore_debian_password(conn)
         except MySQLError as error:  # replication must not wait for this
             if not conn.is_open:
                 raise
@@ -327,6 +346,15 @@ class ActionExecutor:
         privileges = self._profile.replication_privileges
         accounts.keep_accounts(conn, passwords, locked=action.locked, privileges=privileges, timeout=STATEMENT_SECONDS)
         self._accounts.remember(*made)
+
+    def _restore_debian_password(self, conn: Connection) -> None:
+        """Only a login at the unix socket can test that account."""
+        if conn.endpoint.unix_socket:
+            clone.restore_debian_password(conn)
+            return
+        with connect(self._context.endpoint, connect_timeout=CONNECT_SECONDS, timeout=STATEMENT_SECONDS) as local:
+            self._profile.prepare_session(local)
+            clone.restore_debian_password(local)
 
     def _repair_accounts(self, action: do.RepairAccounts) -> tuple[str, ...]:
         """Return the accounts that did not exist."""

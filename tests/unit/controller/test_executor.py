@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, cast
+from unittest import mock
 
 import pytest
 
@@ -20,7 +22,7 @@ from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.mysql.connection.errors import NotVerified, StatementTimeout
+from raftctl.mysql.connection.errors import ConnectTimeout, NotVerified, StatementTimeout
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.replication import clone
 from raftctl.planner.local import actions as do
@@ -134,3 +136,39 @@ def test_a_failed_kill_is_not_remembered(tmp_path: Path) -> None:
         executor.carry_out(do.LeaveGroup(kill=True), EPOCH.epoch)
     assert not executor.was_killed(EPOCH)
     assert not a_new_controller(tmp_path, EPOCH).was_killed(EPOCH)
+
+
+POOL, NO_POOL = "pool-of-threads", "one-thread-per-connection"
+
+
+def ways_taken(directory: Path, monkeypatch: pytest.MonkeyPatch, *logins: str | None) -> list[str]:
+    """Return where the executor logs in. Each login finds this `thread_handling`; None: it times out."""
+    ways: list[str] = []
+
+    def dial(way: str, *_: object, **__: object) -> mock.Mock:
+        ways.append(way)
+        if (handling := logins[len(ways) - 1]) is None:
+            raise ConnectTimeout("the connection attempt timed out")
+        return mock.Mock(**{"scalar.return_value": handling, "has_hung_up.return_value": True})
+
+    monkeypatch.setattr("raftctl.controller.mysqld.executor.connect", partial(dial, "socket"))
+    monkeypatch.setattr("raftctl.controller.mysqld.executor.connect_aside", partial(dial, "port"))
+    executor = a_new_controller(directory, a_state())
+    while len(ways) < len(logins):
+        with contextlib.suppress(ConnectTimeout):
+            executor._open()
+    return ways
+
+
+@pytest.mark.parametrize(
+    ("logins", "ways"),
+    [
+        pytest.param((NO_POOL, NO_POOL), ["socket", "socket"], id="no pool"),
+        pytest.param((POOL, POOL, POOL), ["socket", "port", "port"], id="a pool"),
+        pytest.param((None, POOL, POOL), ["socket", "port", "port"], id="a full pool"),
+        pytest.param((None, None, NO_POOL), ["socket", "port", "socket"], id="a server that hangs"),
+        pytest.param((None, NO_POOL, NO_POOL), ["socket", "port", "socket"], id="one late login"),
+    ],
+)
+def test_actions_bypass_a_thread_pool(tmp_path, monkeypatch, logins, ways) -> None:
+    assert ways_taken(tmp_path, monkeypatch, *logins) == ways
