@@ -28,7 +28,7 @@ _ANNOUNCEMENT: Final = "announcement"  # in the details of its end: the index of
 _UPTIME_ERROR_SECONDS: Final = 1.0  # MySQL counts whole seconds
 
 
-class Why(enum.Enum):
+class Kind(enum.Enum):
     """Why a member is away, or is about to be."""
 
     RESTART = "is being restarted"
@@ -41,11 +41,11 @@ class Why(enum.Enum):
 
 class Absence(NamedTuple):
     member: str
-    why: Why
+    kind: Kind
     by: str = ""  # who has asked for a restart
 
     def __str__(self) -> str:
-        return f"{self.member} {self.why.value}" + (f" by {self.by}" if self.by else "")
+        return f"{self.member} {self.kind.value}" + (f" by {self.by}" if self.by else "")
 
 
 def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
@@ -55,17 +55,17 @@ def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
         if name in (state.leaving, *state.retiring) and name not in state.sync_set:
             continue  # it has gone, and the cluster is smaller
         if name == state.leaving:
-            found.append(Absence(name, Why.REMOVAL))
+            found.append(Absence(name, Kind.REMOVAL))
         elif name in state.retiring:
-            found.append(Absence(name, Why.RETIREMENT))
+            found.append(Absence(name, Kind.RETIREMENT))
         elif name in state.rebuilds:
-            found.append(Absence(name, Why.REBUILD))
+            found.append(Absence(name, Kind.REBUILD))
         elif name in stops and stops[name].detail.get(_IS_RESTART):
-            found.append(Absence(name, Why.RESTART, stops[name].by))
+            found.append(Absence(name, Kind.RESTART, stops[name].by))
         elif _is_returning(state, view, name):
-            found.append(Absence(name, Why.RETURN))
+            found.append(Absence(name, Kind.RETURN))
         elif name in stops:
-            found.append(Absence(name, Why.STOP))
+            found.append(Absence(name, Kind.STOP))
     return found
 
 
@@ -86,7 +86,7 @@ def refuse_absence(
     first = awaited[0]
     text = f"{' and '.join(map(str, awaited))}, and the cluster cannot spare {name} at the same time"
     hint = "try again when that is over; `raftctl status` shows how far it is"
-    if first.why is Why.STOP:
+    if first.kind is Kind.STOP:
         hint = f"start mysqld on {first.member}. If it stays away, run `raftctl member remove {first.member}` first"
     return Refusal(Reason.ANOTHER_ABSENCE, text, first.member, hint)
 
@@ -101,8 +101,8 @@ def _suffice(state: ClusterState, members: list[str]) -> bool:
 
 def _may_end_soon(state: ClusterState, view: ClusterView, absence: Absence) -> bool:
     """A member that has been out of order for a minute is not merely restarting."""
-    if absence.why not in (Why.RESTART, Why.RETURN):
-        return absence.why is Why.REBUILD
+    if absence.kind not in (Kind.RESTART, Kind.RETURN):
+        return absence.kind is Kind.REBUILD
     name = absence.member
     seconds = view.members[name].steady_seconds if view.report(state, name) else view.silence_seconds(name)
     return _works(state, view, name) or seconds < ANNOUNCED_SECONDS

@@ -63,7 +63,7 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
 def _unless_target_restarts(state: ClusterState, plan: RequestPlan) -> RequestPlan | list[Refusal]:
     if not absences.is_being_restarted(state, plan.target):
         return plan
-    text = f"{plan.target} {absences.Why.RESTART.value}"
+    text = f"{plan.target} {absences.Kind.RESTART.value}"
     return [Refusal(Reason.ANOTHER_ABSENCE, text, plan.target, "try again when it is back")]
 
 

@@ -22,7 +22,8 @@ my ($file, $unit) = @ARGV;
 our %nrconf = (blacklist_rc => [], override_rc => {});
 do $file;
 my @spared = (@{$nrconf{blacklist_rc}}, grep { !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}});
-print((grep { $unit =~ /$_/ } @spared) ? "l" : $nrconf{restart});
+my $is_spared = grep { $unit =~ /$_/ } @spared;
+print $is_spared ? "l" : $nrconf{restart};
 """
 
 

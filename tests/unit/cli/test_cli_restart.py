@@ -15,9 +15,11 @@ from raftctl import waiting
 from raftctl.cli.commands import restart as command
 from raftctl.cli.main import app
 from raftctl.cli.options import Options
+from raftctl.client.api import ApiClient
 from raftctl.client.cluster import Cluster
 from raftctl.client.selection import Via
-from raftctl.cluster.state import Drain
+from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.state import Drain, ServerCertificate
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.operations import restart as operation
@@ -37,6 +39,9 @@ class Model:
         self.drains: dict[str, Drain] = {}
         self.mysqlds: dict[str, dict[str, Any]] = {}  # what differs from a healthy member's row
         self.warnings: dict[str, str] = {}
+        self.unproven: set[str] = set()  # no rehearsal with these has passed
+        self.absent_until = 0.0  # of another member, for which the leader holds a restart back
+        self.switchover_refusal = ""
         self.installed: ServerVersion | None = None
         self._inventory = inventory
         self._issues: dict[Issue, float] = {}
@@ -50,6 +55,19 @@ class Model:
         rows = tuple(replace(row, mysql=replace(row.mysql, **self.mysqlds.get(row.name, {}))) for row in found.members)
         issues = tuple(issue for issue, end in self._issues.items() if self.now < end)
         return replace(found, members=rows, issues=issues)
+
+    def answers(self) -> dict[str, MemberFacts]:
+        state = cluster_state(primary=self.primary)
+        found = healthy(state=replace(state, certificates=dict.fromkeys(state.members, ServerCertificate(b""))))
+        rehearsed = {name: -1.0 for name in found if name not in self.unproven}
+        return {name: replace(facts, rehearsed=rehearsed) for name, facts in found.items()}
+
+    def post(self, _: ClusterStatus, path: str, *__: Any) -> dict[str, str]:
+        if path == "/v1/members/restart" and self.now < self.absent_until:
+            raise RefusedError("another member is being rebuilt", reason="another-absence")
+        if path.startswith("/v1/switchover") and self.switchover_refusal:
+            raise RefusedError("no other data member can take over", reason=self.switchover_refusal)
+        return {"target": "db2"}
 
     def sleep(self, seconds: float) -> None:
         self.now += 4 * seconds  # fewer rounds
@@ -70,7 +88,10 @@ class Model:
             return self.warnings.get(host.name)
 
         return SimpleNamespace(
-            check=check, installed=lambda: self.installed, restart=lambda **_: self.step(f"restart {host.name}")
+            check=check,
+            installed=lambda: self.installed,
+            restart=lambda **_: self.step(f"restart {host.name}"),
+            changes=lambda: ["port: 3306 to 3307"],
         )
 
     def run(self, *arguments: str) -> str:
@@ -91,7 +112,9 @@ def model(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Model:
     made = Model(orders.inventory)
     monkeypatch.setattr(Cluster, "status", lambda *_: made.status())
     monkeypatch.setattr(Cluster, "ask", lambda _, member, __: healthy()[member.name])
-    monkeypatch.setattr(Cluster, "post", lambda *_: {"target": "db2"})
+    monkeypatch.setattr(Cluster, "post", made.post)
+    monkeypatch.setattr(ApiClient, "fetch", lambda *_: made.answers()["db1"])
+    monkeypatch.setattr(ApiClient, "fetch_all", lambda _, __, path, *___: made.answers() if "member" in path else {})
     monkeypatch.setattr(operation, "Mysqld", made.mysqld)
     monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: made.now, sleep=made.sleep))
     monkeypatch.setattr(operation.PrimaryChange, "carry_out", made.switch_over)
@@ -115,11 +138,8 @@ def test_nothing_restarts_without_confirmation_or_with_a_bad_name(model, argumen
     assert (model.fails(*arguments).exit_code, model.steps) == (2, [])
 
 
-def test_a_switchover_that_the_leader_would_refuse_is_found_first(model, monkeypatch):
-    def refuse(*_):
-        raise RefusedError("no other data member can take over", reason="no-target")
-
-    monkeypatch.setattr(Cluster, "post", refuse)
+def test_a_switchover_that_the_leader_would_refuse_is_found_first(model):
+    model.switchover_refusal = "no-target"
     assert (model.fails("--yes").reason, model.steps) == ("no-target", [])
 
 
@@ -138,6 +158,25 @@ def test_a_cluster_that_stays_unhealthy_stops_the_run(model, code, arguments):
     error = model.fails("--yes", *arguments)
     assert (error.reason, model.steps) == ("not-healthy", ["restart db2"])
     assert error.hint.endswith(" restart db3 db1`")
+
+
+def test_a_member_that_no_rehearsal_proves_stops_the_run_and_is_left_to_do(model):
+    model.unproven = {"db2"}
+    error = model.fails("--yes")
+    assert (error.reason, model.steps) == ("not-proven", ["restart db2"])
+    assert any("port: 3306 to 3307" in note for note in error.__notes__)
+    assert error.hint.endswith(" restart db2 db3 db1`")
+
+
+def test_a_restart_waits_for_its_turn(model):
+    model.absent_until = 40.0
+    model.run("--yes", "db2")
+    assert (model.steps, model.times[0] >= 40) == (["restart db2"], True)
+
+
+def test_a_turn_that_does_not_come_stops_nothing(model):
+    model.absent_until = float("inf")
+    assert (model.fails("--yes", "db2").reason, model.steps) == ("another-absence", [])
 
 
 def test_a_failover_meanwhile_stops_the_run(model):
@@ -195,11 +234,8 @@ def test_no_switchover_to_a_member_that_its_restart_has_upgraded_to_a_later_seri
         ("8.4.2", [], "older-replica"),
     ],
 )
-def test_the_last_old_member_leaves_its_group_only_if_it_can_return(model, monkeypatch, installed, names, reason):
-    def refuse(*_):
-        raise RefusedError("the others are newer", reason="last-old-member")
-
-    monkeypatch.setattr(Cluster, "post", refuse)
+def test_the_last_old_member_leaves_its_group_only_if_it_can_return(model, installed, names, reason):
+    model.switchover_refusal = "last-old-member"
     model.mysqlds = {"db1": {"version": "8.0.40"}, "db2": {"version": "8.4.2"}, "db3": {"version": "8.4.2"}}
     model.installed = ServerVersion.parse(installed) if installed else None
     model.after["restart db1"] = lambda: setattr(model, "primary", "db3")

@@ -135,10 +135,10 @@ def test_a_change_must_keep_durability_zone(change, is_refused):
     assert reasons(plan) == [Reason.WOULD_LOSE_DURABILITY] if is_refused else plan.command
 
 
-@pytest.mark.parametrize("change", [{"joining": ("db4",)}, {"retiring": ("db4",)}])
-def test_a_member_that_comes_or_goes_is_no_second_copy(change):
-    state = replace(zoned(db1="a", db2="a", db3="b", db4="b", w1="c"), **change)
-    assert reasons(ask(state, RemoveRequest(name="db3"))) == [Reason.WOULD_LOSE_DURABILITY]
+@pytest.mark.parametrize(("change", "also"), [("joining", []), ("retiring", [Reason.ANOTHER_ABSENCE])])
+def test_a_member_that_comes_or_goes_is_no_second_copy(change, also):
+    state = replace(zoned(db1="a", db2="a", db3="b", db4="b", w1="c"), **{change: ("db4",)})
+    assert reasons(ask(state, RemoveRequest(name="db3"))) == [Reason.WOULD_LOSE_DURABILITY, *also]
 
 
 def test_a_layout_in_one_zone_can_be_repaired():
