@@ -119,6 +119,8 @@ class HostAddress:
     def _settle(self) -> None:
         if not self.is_name or self._reached == self.proven:
             return
+        if self._is_same_machine and self.answer == (self.proven,):
+            return  # a caller's name server is ahead of this host's, or behind it
         proven = self._reached if self.answer == (self._reached,) else ""
         if proven == self.proven:
             return

@@ -90,6 +90,23 @@ def test_a_second_move_keeps_the_address_at_which_mysqld_last_worked(third, lags
     assert (found.proven, found.of_mysqld, found.mysqld_lags) == (third, OLD, lags)
 
 
+def test_a_member_that_learns_late_of_its_own_move_still_waits_for_its_mysqld():
+    own = HostAddress("db2.test", OLD)
+    own.answer = (OLD,)
+    own.reached(NEW, is_same_machine=True)
+    assert (own.proven, own.mysqld_lags) == (OLD, False), "a login by name would find mysqld at the old address"
+    own.answer = (NEW,)
+    own._settle()
+    assert (own.proven, own.of_mysqld) == (NEW, OLD)
+
+
+def test_a_late_caller_at_the_former_address_does_not_cost_a_member_its_own_address():
+    own = moved().of("db2.test")
+    own.mysqld_lags = False
+    own.reached(OLD, is_same_machine=True)
+    assert (own.proven, own.of_mysqld, own.mysqld_lags) == (NEW, NEW, False)
+
+
 async def test_both_addresses_outlast_a_restart(tmp_path, monkeypatch):
     monkeypatch.setattr(HostAddress, "look_up", lambda _: None)
     await NameWatch(tmp_path, moved(), lambda: MEMBERS).check()
