@@ -98,7 +98,7 @@ class Node:
         self.log = ClusterLog(config.engine, clock=clock.now, wall=ClusterClock(self.name, lambda: self.members))
         self.certificates = Certificates(self.name, config.api, self.log.wall.now)
         self.known = KnownMembers(self._directory, config.peers, self._current.incarnation, self.log)
-        self._addresses = load_addresses(self._directory)
+        self._addresses = load_addresses(self._directory, with_ipv6=config.listens_on_ipv6)
         self._names = NameWatch(self._directory, self._addresses, lambda: self.members)
         self._own_disk = OwnDiskWatch(self._directory)
         self._distant_clocks = DistantClocks(config.api.ca, self._unconnected, self.log.wall.now)

@@ -23,8 +23,8 @@ class ProvenAddresses(msgspec.Struct, frozen=True):
 FILE: Final = StateFile("addresses.json", ProvenAddresses, names_format=False)
 
 
-def load_addresses(directory: str | Path) -> AddressBook:
-    return _book_of(FILE.load(Path(directory)) or ProvenAddresses())
+def load_addresses(directory: str | Path, *, with_ipv6: bool = False) -> AddressBook:
+    return _book_of(FILE.load(Path(directory)) or ProvenAddresses(), with_ipv6=with_ipv6)
 
 
 def stored_addresses(data: bytes | None) -> AddressBook:
@@ -35,8 +35,8 @@ def stored_addresses(data: bytes | None) -> AddressBook:
         return AddressBook()
 
 
-def _book_of(saved: ProvenAddresses) -> AddressBook:
-    book = AddressBook(saved.by_name)
+def _book_of(saved: ProvenAddresses, *, with_ipv6: bool = False) -> AddressBook:
+    book = AddressBook(saved.by_name, with_ipv6=with_ipv6)
     for host, copies in saved.copies.items():
         book.of(host).copies.update(copies)
     for host, former in saved.of_mysqld.items():

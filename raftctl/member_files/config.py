@@ -93,6 +93,10 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
         return self.peers[self.node]
 
     @property
+    def listens_on_ipv6(self) -> bool:
+        return self.raft.listen.startswith("[")
+
+    @property
     def listens_on_both_families(self) -> bool:
         return self.raft.listen.startswith("[::]:")
 

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Mapping
 from concurrent.futures import Future
+from functools import partial
 from typing import Final
 
 LOOKUP_SECONDS: Final = 30.0  # if the first name server is down, glibc asks the second one after 5 s
@@ -28,9 +29,11 @@ class HostAddress:
     another one than the controller.
     `copies`: where another machine has called in this member's name beside it. No wait moves the member there.
     `former`: the proven address before the name last moved within one machine.
-    `mysqld_lags`: mysqld is still called at `former`, because it may not listen at the new address yet."""
+    `mysqld_lags`: mysqld is still called at `former`, because it may not listen at the new address yet.
+    `with_ipv6`: this controller listens on IPv6, so names without an IPv4 address are to be expected."""
 
-    def __init__(self, host: str, proven: str = "") -> None:
+    def __init__(self, host: str, proven: str = "", *, with_ipv6: bool = False) -> None:
+        self._with_ipv6 = with_ipv6
         self.former, self.mysqld_lags = "", False
         self._is_same_machine = False
         self.host, self.error = host, ""
@@ -107,7 +110,7 @@ class HostAddress:
 
     def _ask(self, lookup: Future[None]) -> None:
         try:
-            found = _resolve(self.host)
+            found = _resolve(self.host, with_ipv6=self._with_ipv6)
         except (OSError, UnicodeError) as error:  # UnicodeError: the name is invalid
             self.error = str(getattr(error, "strerror", None) or error)
         else:
@@ -132,8 +135,12 @@ class HostAddress:
         self.proven = proven
 
 
-def _resolve(name: str) -> tuple[str, ...]:
+def _resolve(name: str, *, with_ipv6: bool) -> tuple[str, ...]:
     """Return the name's IPv4 addresses, or its IPv6 addresses if this host can use only those. Raises OSError."""
+    if with_ipv6:  # asked for IPv4 alone, glibc skips an IPv6 line of /etc/hosts and depends on a name server
+        found = _addresses_of(name, socket.AF_UNSPEC)
+        if all(":" in ip for ip in found):
+            return found
     try:
         ipv4 = _addresses_of(name, socket.AF_INET)
     except socket.gaierror as error:
@@ -162,11 +169,12 @@ def _has_route(ip: str, family: socket.AddressFamily) -> bool:
 class AddressBook:
     """A HostAddress for each host. `proven`: what an earlier process knew. Any thread may read."""
 
-    def __init__(self, proven: Mapping[str, str] | None = None) -> None:
-        self._hosts = {host: HostAddress(host, ip) for host, ip in (proven or {}).items()}
+    def __init__(self, proven: Mapping[str, str] | None = None, *, with_ipv6: bool = False) -> None:
+        self._new = partial(HostAddress, with_ipv6=with_ipv6)
+        self._hosts = {host: self._new(host, ip) for host, ip in (proven or {}).items()}
 
     def of(self, host: str) -> HostAddress:
-        return self._hosts.get(host) or self._hosts.setdefault(host, HostAddress(host))
+        return self._hosts.get(host) or self._hosts.setdefault(host, self._new(host))
 
     def forget(self, host: str) -> None:
         """Drop the address of a member that is gone. Its successor may have the same name."""

@@ -161,6 +161,21 @@ async def test_a_name_resolves_to_ipv6_only_if_ipv4_is_of_no_use(monkeypatch, ip
     assert await HostAddress("db2.test").candidates() == expected
 
 
+@pytest.mark.parametrize(("in_hosts_file", "expected"), [([IPV6], IPV6), ([IPV6, OLD], OLD)])
+async def test_a_controller_on_ipv6_finds_names_in_the_hosts_file_without_a_name_server(
+    tmp_path, monkeypatch, in_hosts_file, expected
+):
+    def getaddrinfo(_name, _port, family, _kind):
+        lines = [(socket.AF_INET6 if ":" in ip else socket.AF_INET, ip) for ip in in_hosts_file]
+        if found := [(its, 0, 0, "", (ip, 0)) for its, ip in lines if family in (its, socket.AF_UNSPEC)]:
+            return found
+        raise socket.gaierror(socket.EAI_AGAIN, "no answer")
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(addresses, "_has_route", lambda *_: True)
+    assert await load_addresses(tmp_path, with_ipv6=True).of("db2.test").candidates() == [expected]
+
+
 @pytest.mark.parametrize("ip", ["127.0.0.1", "::1"])
 def test_a_port_for_both_families_shows_each_caller_by_its_own_address(ip):
     with listen_at("::", 0) as server, socket.create_connection((ip, server.getsockname()[1]), 10):
