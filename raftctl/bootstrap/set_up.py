@@ -91,7 +91,7 @@ def plan_host(
         members=members,
         settings=settings,
         joins=found.config.joins if found.config else joins,
-        with_ipv6=bool(found.ipv6_names) or (found.config is not None and found.config.listens_on_both_families),
+        with_ipv6=_needs_ipv6(cluster, found),
     )
     if found.config:  # the controller writes this key
         config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
@@ -193,6 +193,13 @@ def _certificate(host: InventoryHost, uid: str, authority: KeyPair, *, now: dt.d
     if cluster_ca.is_current(pair, authority.certificate, now=now, member=host.name, address=host.address, uid=uid):
         return pair
     return cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid)
+
+
+def _needs_ipv6(cluster: ClusterInventory, found: HostFacts) -> bool:
+    """Whether a member may call over IPv6. A working host keeps its choice: 1.4.0 takes `::` for IPv6 alone."""
+    if found.config is not None:
+        return bool(found.ipv6_names) or found.config.listens_on_both_families
+    return bool(found.ipv6_names) or any(":" in host.address for host in cluster.hosts)
 
 
 def _listen(address: str, port: int, *, with_ipv6: bool) -> str:

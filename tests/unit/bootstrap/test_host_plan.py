@@ -108,6 +108,17 @@ def test_a_controller_listens_on_ipv6_once_a_members_name_has_had_no_other_addre
     assert planned(config=planned()).raft.listen == "0.0.0.0:8007"
 
 
+def test_a_new_controller_listens_on_ipv6_beside_a_member_with_an_ipv6_address(cluster, credentials):
+    def planned(cluster, **found):
+        files = plan(cluster, credentials, HostFacts(name="w1", **found), name="w1").files
+        return c.parse_config(files[-1].data, name="controller.yaml")
+
+    first, *others = cluster.hosts
+    mixed = msgspec.structs.replace(cluster, hosts=(msgspec.structs.replace(first, address="2001:db8::1"), *others))
+    assert planned(mixed).raft.listen == "[::]:8007"
+    assert planned(mixed, config=planned(cluster)).raft.listen == "0.0.0.0:8007"
+
+
 def test_the_configuration_follows_the_inventory(cluster: ClusterInventory) -> None:
     config = controller_config(cluster, cluster.host("db1"), cluster_id="id")
     assert (config.cluster, config.node, config.cluster_id) == ("orders", "db1", "id")
