@@ -117,8 +117,9 @@ def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the cluster does without the member already. One that only changes its source is not away."""
     if state.is_to_go(name) or not _is_in_service(state, view, name):
         return True
-    mysql = view.members[name].report.mysql
-    return name != state.primary and mysql is not None and bool(mysql.error)
+    report = view.members[name].report
+    has_error = report.mysql is not None and bool(report.mysql.error)
+    return name != state.primary and has_error and not receives(state, report)  # a failed applier still acknowledges
 
 
 def _works(state: ClusterState, view: ClusterView, name: str) -> bool:

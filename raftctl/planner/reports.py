@@ -53,7 +53,7 @@ class _Kept:
             self.started = now
         elif now - self.started >= deadline:
             self.brief_lives = 0
-        if state.settings.failover_prefer_zone and is_well(state, report) != is_well(state, last):
+        if is_well(state, report) != is_well(state, last):
             self.steady_since = now
         self._note_primary(report, state, now)
         self.report, self.at = report, now

@@ -184,3 +184,8 @@ class AddressBook:
         """Split `host:port`, and replace a name by the proven address that replication uses."""
         host, _, port = address.rpartition(":")
         return self.of(host.strip("[]")).of_mysqld, int(port)
+
+    def locate_controller(self, address: str) -> tuple[str, int]:
+        """Like `locate`, for a controller. It follows a name earlier than replication does."""
+        host, _, port = address.rpartition(":")
+        return self.of(host.strip("[]")).current, int(port)

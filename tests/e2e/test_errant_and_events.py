@@ -196,7 +196,9 @@ def test_a_memory_table_after_a_restart_and_then_a_real_write(stage: Stage) -> N
         errant = write_errant(stage, member)
         stage.wait(lambda s: any(i.code == IssueCode.ERRANT_TRANSACTIONS for i in s.issues), "the write is found")
         assert not errant & stage.executed(primary)
-    follow(stage, IssueCode.ERRANT_TRANSACTIONS, "member rebuild *", member=member)
+        follow(stage, IssueCode.ERRANT_TRANSACTIONS, "member rebuild *", member=member)
+    else:
+        assert stage.raftctl("member", "rebuild", member, "--yes").returncode == 0
     wait_for_events(stage, "late")
     assert not own(stage, member), "the copy of the event has not run"
 

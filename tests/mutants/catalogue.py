@@ -606,6 +606,8 @@ MUTANTS += [
         "R24: ask the new address for the nonce", "raftnode/transport.py", "(peer, proven, ", "(peer, new, ", TRANSPORT
     ),
     Mutant("R24: keep calling a replaced machine", ADDRESSES, "if self._is_same_machine:", "if True:", MOVED),
+    Mutant("R24: forget the own address", ADDRESSES, "if self._is_same_machine and self.answer ==", "if 0 ==", MOVED),
+    Mutant("R24: need DNS for IPv6 names", ADDRESSES, "if with_ipv6:", "if False:", MOVED),
     Mutant("R24: clone from wherever the name leads", SOURCE_NAMES, "if donor.proven and ", "if False and ", MOVED),
     Mutant("R24: move a channel without a login", MOVED_NAMES, "return new is Login.WORKS", "return True", MOVED),
     Mutant("R24: replicate as a copy", "planner/local/memory.py", "if known.is_copy and", "if False and", HANGING),

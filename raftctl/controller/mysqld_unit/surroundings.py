@@ -26,7 +26,7 @@ class Surroundings:
     def __init__(self, config: ControllerConfig) -> None:
         self._config = config
         self._services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
-        self._locate = load_addresses(config.directory).locate
+        self._addresses = load_addresses(config.directory)
         self._up: set[str] = set()
         self._first_controller: tuple[int, Deadline] | None = None
 
@@ -53,10 +53,10 @@ class Surroundings:
 
     def _is_up(self, member: Member) -> bool:
         """Whether the member's controller or mysqld accepts a connection. A refusal may come from a firewall."""
-        refusal = _connect(self._locate(member.raft))
+        refusal = _connect(self._addresses.locate_controller(member.raft))
         if isinstance(refusal, ConnectionRefusedError) and member.mysql:
             # Ask mysqld only once: it blocks a host after max_connect_errors connections without a login.
-            return member.name in self._up or _connect(self._locate(member.mysql)) is None
+            return member.name in self._up or _connect(self._addresses.locate(member.mysql)) is None
         return refusal is None
 
     def _controller_starts(self) -> bool:

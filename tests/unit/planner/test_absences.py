@@ -24,6 +24,7 @@ from raftctl.cluster.state import Engine, MemberRole, Phase, Settings
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.absences import announced, announcement, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
+from raftctl.planner.reports import ReportBook
 from raftctl.planner.requests import plan_request, plan_stop, plan_turn
 from raftctl.planner.view import ANNOUNCED_SECONDS
 from tests.support.builders.instant_log import InstantLog
@@ -94,6 +95,9 @@ def test_work_on_a_member_that_is_away_already_is_not_held_back():
     broken = a_report("db3", state=state, mysql=MySQLState.JOINING)
     assert refuse_absence(state, view_of(state, reports=[broken]), "db3"), "it only changes its source"
     broken = replace(broken, mysql=replace(broken.mysql, error="a row is missing"))
+    assert refuse_absence(state, view_of(state, reports=[broken]), "db3"), "it still acknowledges"
+    unconnected = replace(broken.observation, channel=None)
+    broken = replace(broken, mysql=replace(broken.mysql, observation=unconnected))
     assert refuse_absence(state, view_of(state, reports=[broken]), "db3") is None
     assert refuse_absence(state, view_of(state), "db2") is None
 
@@ -122,8 +126,11 @@ def test_a_stop_by_the_service_manager_waits_only_for_a_member_that_will_return(
 @pytest.mark.parametrize(("seconds", "waits"), [(5.0, True), (ANNOUNCED_SECONDS, False)])
 def test_a_stop_does_not_wait_for_a_restart_that_has_failed(seconds, waits):
     state = stopping(cluster(), "db2")
-    view = view_of(state, reports=[a_report("db2", state=state, mysql=MySQLState.DOWN)])
-    view.members["db2"] = replace(view.members["db2"], steady_seconds=seconds)
+    book, now = ReportBook(0.0), 600 + int(seconds)
+    for second in range(2 * now + 1):
+        book.add(a_report("db2", state=state, mysql=MySQLState.DOWN if second >= 1200 else None), state, second / 2)
+    view = view_of(state)
+    view.members["db2"] = book.view(now=now, version_since=0.0, failover_since=0.0, hung_up={}).members["db2"]
     assert isinstance(plan_turn(state, view, "db3"), list) is waits
 
 
