@@ -139,6 +139,7 @@ class Watch:
         self._next_fencing = now
         self._next_look = now
         self._back_at: float | None = None  # the end of a pause, until the controller has spoken since
+        self._was_queued = False  # the last renewal had to wait, so later ones may have found the queue full
         self.failsafe_until = float("-inf")
 
     def heard(self, renewal: Renewal, now: float) -> None:
@@ -146,6 +147,7 @@ class Watch:
         sent = min(renewal.sent, now)
         self.pid, self.writable, self._leaving = renewal.pid, renewal.writable, renewal.leaving
         self._heard, self._holds = max(self._heard, sent), False
+        self._was_queued = now - sent >= TICK_SECONDS
         if renewal.leaving or (self._back_at is not None and sent >= self._back_at):
             self._back_at = None
         if renewal.ttl:
@@ -173,8 +175,9 @@ class Watch:
         """Whether a mysqld that does not answer counts as writable.
 
         While the watchdog is paused, its socket's queue fills, and the renewal that announces a lease can get lost.
-        If the controller stays silent until such a lease has ended, its last known word no longer counts."""
-        may_have_missed_a_lease = self._back_at is not None and now >= self._back_at + self.ttl
+        If the controller stays silent until such a lease has ended, its last known word no longer counts.
+        Nothing gets lost if the controller was paused too, as on a frozen host."""
+        may_have_missed_a_lease = self._was_queued and self._back_at is not None and now >= self._back_at + self.ttl
         return self.writable or may_have_missed_a_lease
 
     def look_is_due(self, now: float) -> bool:

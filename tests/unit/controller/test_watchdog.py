@@ -153,6 +153,12 @@ def test_it_stays_read_only_if_the_controller_says_so_after_the_pause() -> None:
     assert not watch.may_be_writable(100.0)
 
 
+def test_nothing_was_dropped_if_the_controller_was_paused_too() -> None:
+    watch = watch_after(renewal(sent=10.0, writable=False))
+    watch.was_away(20.0)
+    assert not watch.may_be_writable(100.0)
+
+
 def test_nothing_was_dropped_after_the_last_word_of_a_controller() -> None:
     assert not paused_beside_a_closed_primary(leaving=True).may_be_writable(100.0)
 
