@@ -153,6 +153,7 @@ class MysqldReconciler:
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
         was_primary = WatchdogFiles(context.directory).failsafe.exists()
         self.step = LocalStep(self.memory, lease, context.clock(), was_primary=was_primary, returns=returns)
+        self._is_notice_stale = False  # its file could not be removed
         self._read_notice()
 
         self._escalation = FencingEscalation(endpoint=context.endpoint, services=context.services)
@@ -363,6 +364,9 @@ class MysqldReconciler:
         if not self.step.started_read_only and pre_start_protocol.has_notice(self._context.directory):
             self.step.mysqld_starts(read_only=True)
 
+    def _withdraw_notice(self) -> None:
+        self._is_notice_stale = not pre_start_protocol.withdraw_notice(self._context.directory)
+
     # --- probe and decide ------------------------------------------------------------------------------
 
     async def _probe(self) -> tuple[ProbeResult, CloneProgress | None]:
@@ -418,15 +422,17 @@ class MysqldReconciler:
     def _decide(self, probe: ProbeResult, state: ClusterState, known: Circumstances) -> LocalPlan:
         """Decide what to do after a probe of mysqld. The caller must get `state` before the probe."""
         if probe.session != self.last_probe.session:
-            pre_start_protocol.withdraw_notice(self._context.directory)
+            self._withdraw_notice()
             if self.observer.files is not None:
                 self._remember_files(self.observer.files)
+        elif self._is_notice_stale:
+            self._withdraw_notice()
         elif probe.observation is None:
             self._read_notice()
         before, was_starting = self.memory.report, self.step.started_read_only
         plan = self.step.observed(state, probe, known, self._log.state, self._context.clock())
         if was_starting and not self.step.started_read_only:
-            pre_start_protocol.withdraw_notice(self._context.directory)
+            self._withdraw_notice()
         report = self.memory.report
         if self.memory.went_backwards:
             logger.warning("%s", self.memory.went_backwards)
@@ -486,7 +492,7 @@ class MysqldReconciler:
         memory, clock, loop = self.memory, self._context.clock, asyncio.get_running_loop()
         self.step.begins(action, clock())
         if isinstance(action, do.EnableWrites | do.FollowSource):  # mysqld may have restarted since the probe
-            pre_start_protocol.withdraw_notice(self._context.directory)
+            self._withdraw_notice()
         try:
             if isinstance(action, do.AskPrimary):
                 answer: Answer = await self._context.held_by(action.primary)

@@ -106,10 +106,14 @@ def leave_notice(directory: Path) -> None:
         (directory / NOTICE).write_text(boot_id())
 
 
-def withdraw_notice(directory: Path) -> None:
-    """In a directory in which this fails, no later controller can start: it must replace its sockets there."""
-    with contextlib.suppress(OSError):
-        (directory / NOTICE).unlink()
+def withdraw_notice(directory: Path) -> bool:
+    """Return whether the notice is gone. While that fails, no controller can start: it must replace its sockets."""
+    try:
+        if (directory / NOTICE).exists():  # on a frozen file system, unlink(2) blocks even without the file
+            (directory / NOTICE).unlink(missing_ok=True)
+    except OSError:
+        return False
+    return True
 
 
 def has_notice(directory: Path) -> bool:

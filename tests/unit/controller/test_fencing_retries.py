@@ -259,6 +259,15 @@ async def test_nor_one_that_the_last_controller_has_tried_to_make_writable(tmp_p
     assert a_new_controller(tmp_path, SILENT).may_be_writable
 
 
+async def test_nor_one_whose_notice_could_not_be_removed(tmp_path: Path) -> None:
+    start_read_only(tmp_path)
+    with mock.patch.object(Path, "unlink", side_effect=OSError("the file system is read-only")):
+        reconciler = a_new_controller(tmp_path, ProbeResult(1, a_source()), replace(SILENT, session=1))
+    assert reconciler.may_be_writable
+    reconciler._decide(ProbeResult(1, a_source()), a_state(), Circumstances(confirmed=True))
+    assert a_new_controller(tmp_path, SILENT).may_be_writable
+
+
 async def test_nor_after_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     start_read_only(tmp_path)
     monkeypatch.setenv(SANDBOX_BOOT, "the next one")
@@ -270,6 +279,13 @@ async def test_nor_if_a_controller_of_an_earlier_release_has_reached_it(tmp_path
     files = tmp_path / FILES
     files.write_text(json.dumps(json.loads(files.read_text()) | {"written_by": "1.3.0"}, separators=(",", ":")))
     assert a_new_controller(tmp_path, SILENT).may_be_writable
+
+
+def test_withdrawing_an_absent_notice_does_not_wait_for_a_frozen_file_system(tmp_path: Path) -> None:
+    """There, unlink(2) blocks even if the file does not exist."""
+    with mock.patch.object(Path, "unlink") as unlink:
+        assert pre_start_protocol.withdraw_notice(tmp_path)
+    unlink.assert_not_called()
 
 
 @pytest.mark.parametrize(("error", "may_open"), [(StatementTimeout, True), (LockWaitTimeout, False)])
