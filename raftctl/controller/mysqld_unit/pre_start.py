@@ -58,6 +58,8 @@ _UUID_BYTES: Final = 4096  # maximum size of auto.cnf
 ANSWER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
 NOTICE_SECONDS: Final = 1.0  # a start that needs no answer does not wait longer for the controller
 _UNANSWERED: Final = (OSError, EOFError, msgspec.DecodeError)
+# If one of these stays persisted, clients or a source's channel may write as soon as mysqld has started.
+_MAY_OPEN: Final = re.compile(rb"(?<!transaction_)read[_-]only|skip[_-](replica|slave)[_-]start", re.IGNORECASE)
 
 _Ask = Callable[[Question], PreStartAnswer]
 
@@ -308,7 +310,7 @@ def _starts_read_only(files: ServerFiles) -> bool:
         content = untrusted_files.read(path, owner=None, limit=data_directory.PERSISTED_BYTES_MAX)
     except OSError as error:
         return isinstance(error, FileNotFoundError)
-    return not re.search(rb"(?<!transaction_)read_only", content)
+    return not _MAY_OPEN.search(content)
 
 
 def run(config_path: Path) -> None:

@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -164,6 +165,15 @@ async def test_persisted_settings_of_another_owner_count_by_their_content(
     os.chown(persisted, host.files.owner + 1, -1)
     await host.run_pre_start_check()
     assert (host.starts, protocol.has_notice(host.directory)) == ([starts_read_only], starts_read_only)
+
+
+@pytest.mark.parametrize("name", ["SUPER_READ_ONLY", "read-only", "skip_replica_start", "skip_slave_start"])
+async def test_an_unsafe_setting_that_stays_counts_in_any_spelling(host: Host, name: str) -> None:
+    content = f'{{"Version": 2, "mysql_static_variables": {{"{name}": {{"Value": "OFF"}}}}}}'
+    (Path(host.files.datadir) / "mysqld-auto.cnf").write_text(content)
+    with mock.patch("raftctl.mysql.data_directory.remove_unsafe_settings", side_effect=PermissionError):
+        await host.run_pre_start_check()
+    assert (host.starts, protocol.has_notice(host.directory)) == ([False], False)
 
 
 async def test_a_persisted_default_for_transactions_does_not_make_mysqld_writable(host: Host) -> None:
