@@ -153,7 +153,8 @@ def _has_attached_unobserved(state: ClusterState, view: ClusterView, member: str
         return False
     channel = replica.observation.channel if replica.observation else None
     has_failed = channel and channel.source == state.members[state.primary].mysql and channel.receiver_error_code
-    return is_connected(state, view, member) and not (has_failed or replica.needs_rebuild)
+    is_in_trouble = has_failed or replica.needs_rebuild or is_absent(state, view, member)
+    return is_connected(state, view, member) and not is_in_trouble
 
 
 def _is_replaced(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -180,6 +180,13 @@ def test_the_remaining_replica_can_take_over_at_once():
     assert (state.required_acks, state.sync_set) == (1, ("db1", "db3"))
 
 
+def test_a_dead_connection_that_the_primary_still_lists_does_not_delay_that():
+    state = a_state(settings=replace(AVAILABLE, durability="all"), required_acks=2)
+    lowered = applied(state, maintain(state, view_of(state, **GONE["link cut"])))
+    command = maintain(lowered, view_of(lowered, waits=0.0, **GONE["link cut"]))
+    assert (type(command), command.member) == (c.Lockout, "db2")
+
+
 def test_a_replica_without_its_controller_still_counts_when_another_one_dies():
     state = a_state(settings=replace(AVAILABLE, durability="all"), required_acks=2)
     view = view_of(state, clients=1, hung_up={"db3": 3.0}, **GONE["mysqld died"])
