@@ -135,7 +135,6 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     # The data
     data: Data = Data.WHOLE
     errant: GTIDSet = GTIDSet()  # somebody wrote these while the server was a replica. The operator decides about them
-    harmless: GTIDSet = GTIDSet()  # those of `errant` that are proven to have changed no data
     unsynced: bool = False  # this and the next two: as in the member's report
     forgot: bool = False  # also without `unsynced`, if mysqld has gone backwards (rule R16)
     lost: GTIDSet = GTIDSet()

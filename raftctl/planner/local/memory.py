@@ -372,7 +372,6 @@ class Memory:
             was_super_read_only=before is None or before.super_read_only,
             data=_data(known),
             errant=known.errant | known.findings.harmless,
-            harmless=known.findings.harmless,
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
             password_in_use=known.password_in_use,
             suitability=self._suitability(known),

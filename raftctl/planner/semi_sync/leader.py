@@ -20,6 +20,7 @@ from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unattached
+from raftctl.planner.semi_sync.errant import rebuild_errant
 from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
@@ -77,7 +78,7 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     kept = keep_members(state, view, membership_rules)
     if kept.command is not None:
         return kept
-    command = maintain(state, view)
+    command = maintain(state, view) or rebuild_errant(state, view, membership_rules)
     stays = [] if command else _held_in_sync_set(state, view)
     return msgspec.structs.replace(kept, command=command, refusals=(*kept.refusals, *stays))
 

@@ -153,8 +153,8 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _stop_and_rebuild(state, me, seen, "its GTIDs were reset")
     if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
         return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
-    if why := _why_not_spared(state, me, seen, context):
-        return _stop_and_rebuild(state, me, seen, why)
+    if _is_blocked_by_errant(seen, context) and me not in state.sync_set and state.is_short_of_replicas():
+        return _stop_and_rebuild(state, me, seen, "its errant transactions stop replication, and writes wait for it")
     if discarding := _discard_unreadable(state, me, seen, context):
         return discarding
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
@@ -167,24 +167,9 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     return _or_leave(state, me, seen, _receive(state, me, seen, context), context)
 
 
-def _why_not_spared(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> str:
-    """Return why a replica with errant transactions is rebuilt without a request, "" while it is spared (rule R23).
-
-    Once a conflict has stopped its applier, it could not help out after a failover, and writes would wait for its copy.
-    The rebuild keeps what only this member has (rule R15)."""
-    errant = context.errant & seen.gtid_executed
+def _is_blocked_by_errant(seen: MySQLObservation, context: LocalContext) -> bool:
     has_diverged = seen.channel is not None and seen.channel.applier_error_code in DIVERGED
-    if not errant or not has_diverged or me in state.sync_set:
-        return ""
-    if state.is_short_of_replicas():
-        return "its errant transactions stop replication, and writes wait for it"
-    if errant <= context.harmless:
-        return ""  # they do not explain the conflict, so the primary's rows may be the wrong ones
-    if me not in state.data_members or state.is_to_go(me):
-        return ""  # writes will not wait for it
-    if me in state.drains or state.paused is not None:
-        return ""  # a person is at work
-    return "its errant transactions stop replication" if state.phase is Phase.STEADY else ""
+    return has_diverged and bool(context.errant & seen.gtid_executed)
 
 
 def _discard_unreadable(

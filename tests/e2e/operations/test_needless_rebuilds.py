@@ -106,8 +106,8 @@ def test_an_errant_replica_that_stops_on_a_conflict_is_rebuilt_with_its_rows_kep
         for target in (Target.CONTROLLER, Target.WATCHDOG):
             either.sandbox.thaw(member, target)
         if is_known:
-            either.wait(lambda _: {"errant-transactions", "shrink-sync-set"} <= kinds(either, count), "it is spared")
-            assert "rebuild-started" not in kinds(either, count)
+            either.wait(lambda _: "errant-transactions" in kinds(either, count), "it is spared")
+            assert not {"begin-rebuild", "rebuild-started"} & kinds(either, count)
             query(either.sandbox, primary, conflict)
         either.wait(lambda _: "rebuilt" in kinds(either, count), "it is rebuilt", 150)
         assert either.healthy_primary() == primary

@@ -12,6 +12,7 @@ from raftctl.cluster.failsafe import Look, Quorum, Terms
 from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase, Settings
+from raftctl.planner.absences import Absence, Why, announcement, under_way
 from raftctl.planner.backup_duties import last_rebuild
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
@@ -23,7 +24,7 @@ from raftctl.planner.local.step import LocalStep
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
 from raftctl.planner.semi_sync.failover import consider_failover
-from raftctl.planner.semi_sync.leader import membership_rules
+from raftctl.planner.semi_sync.leader import decide, membership_rules
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ANNOUNCED_SECONDS, Seen
 from raftctl.status.mishaps import failovers_after
@@ -120,21 +121,45 @@ def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(history, erran
 OUTSIDE = a_state(sync_set=("db1", "db3"))
 PAUSED, DRAINED = {"paused": Pause("work", "ann", 0)}, {"drains": {"db2": Drain("work", "ann", 0)}}
 WITH_A_READER = [a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")]
+AVAILABLE = Settings(durability_policy="available")
+CANCELLATION = c.Record(kind="rebuild-cancelled", member="db2", epoch=1, why="requested by ann", by="ann")
 
 
-def errant_replica_is_rebuilt(state, *, error=1062, errant="B:1", harmless=""):
-    """Ask db2's memory, which has executed B:1. It is in line with its role in all else."""
-    acknowledges = "db2" in state.sync_set
-    semi_sync = a_semi_sync(replica_enabled=acknowledges, replica_status=False)
-    channel = a_channel(receiver="OFF", applier_running=False, applier_error_code=error)
-    seen = a_replica(executed="A:1-100,B:1", channel=channel, semi_sync=semi_sync, relay_log_synced=acknowledges)
+def errant_replica(state, name="db2", *, receiver="ON", error=1062, errant="B:1", harmless="", version="8.4.6"):
+    """Return the plan and the report of a member that has executed B:1. It is in line with its role in all else."""
+    acknowledges = name in state.sync_set
+    semi_sync = a_semi_sync(replica_enabled=acknowledges, replica_status=acknowledges and receiver == "ON")
+    channel = a_channel(receiver=receiver, applier_running=False, applier_error_code=error)
+    seen = a_replica(
+        executed="A:1-100,B:1", channel=channel, semi_sync=semi_sync, relay_log_synced=acknowledges, version=version
+    )
     known = Circumstances(confirmed=True, errant=gtids(errant), findings=Findings(harmless=gtids(harmless)))
-    plan = Memory("db2", 0.0).observed(state, ProbeResult(1, seen), known, 0.0)
-    return plan.rebuilds or bool(plan.needs_rebuild)
+    memory = Memory(name, 0.0)
+    return memory.observed(state, ProbeResult(1, seen), known, 0.0), memory.report
 
 
-def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it():
-    assert errant_replica_is_rebuilt(OUTSIDE)
+def rebuild_by_the_leader(state, *others, missing=(), **facts):
+    """Return the leader's request beside an errant db2, None if it makes none."""
+    view = a_view(state, reports=[errant_replica(state, **facts)[1], *others], missing=missing)
+    command = decide(state, view).command
+    return command if isinstance(command, c.BeginRebuild) else None
+
+
+def errant_replica_is_rebuilt(state, **facts):
+    plan, _ = errant_replica(state, receiver="OFF", **facts)
+    return bool(plan.rebuilds or plan.needs_rebuild or rebuild_by_the_leader(state, **facts))
+
+
+@pytest.mark.parametrize("state", [STEADY, OUTSIDE], ids=["in the sync set", "outside"])
+def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it(state):
+    state = applied(state, rebuild_by_the_leader(state))
+    assert not accepts_rebuild(state, "db2"), "what only db2 has must be kept"
+    assert under_way(state, a_view(state)) == [Absence("db2", Why.REBUILD)]
+    if "db2" in state.sync_set:
+        plan, report = errant_replica(state)
+        assert do.StopReceiver() not in plan.actions, "it acknowledges until it is locked out"
+        assert isinstance(decide(state, a_view(state, reports=[report])).command, c.Lockout)
+    assert errant_replica(replace(state, sync_set=OUTSIDE.sync_set), receiver="OFF")[0].rebuilds
 
 
 @pytest.mark.parametrize(
@@ -145,9 +170,13 @@ def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it():
         pytest.param(OUTSIDE, {"errant": ""}, id="nothing errant"),
         pytest.param(OUTSIDE, {"errant": "B:2"}, id="errant before its last rebuild"),
         pytest.param(OUTSIDE, {"errant": "", "harmless": "B:1"}, id="only harmless ones"),
-        pytest.param(a_state(), {}, id="it still acknowledges"),
+        pytest.param(STEADY, {"errant": "", "harmless": "B:1"}, id="only harmless ones, in the sync set"),
+        pytest.param(OUTSIDE, {"version": "9.7.4"}, id="another series"),
+        pytest.param(a_state(data=2), {}, id="commits need it"),
+        pytest.param(a_state(data=2, settings=AVAILABLE), {}, id="it has the only second copy"),
         pytest.param(replace(OUTSIDE, **PAUSED), {}, id="paused"),
         pytest.param(replace(OUTSIDE, **DRAINED), {}, id="drained"),
+        pytest.param(applied(OUTSIDE, CANCELLATION), {}, id="cancelled"),
         pytest.param(replace(OUTSIDE, leaving="db2"), {}, id="being removed"),
         pytest.param(replace(OUTSIDE, phase=Phase.PREPARING, target="db3"), {}, id="in a switchover"),
         pytest.param(a_state(members=WITH_A_READER), {}, id="async"),
@@ -155,6 +184,25 @@ def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it():
 )
 def test_an_errant_replica_is_spared_otherwise(state, facts):
     assert not errant_replica_is_rebuilt(state, **facts)
+
+
+def test_an_errant_replica_is_not_taken_away_beside_another_member():
+    assert not rebuild_by_the_leader(STEADY, missing=["db3"])
+    assert not rebuild_by_the_leader(applied(STEADY, announcement(STEADY, "db3", by="ann", is_restart=True)))
+
+
+def test_an_errant_replica_gets_no_copy_of_a_damaged_primary():
+    state = replace(STEADY, settings=replace(STEADY.settings, failover_automatic=False))
+    primary = a_report("db1", state=state)
+    assert rebuild_by_the_leader(state, primary)
+    assert not rebuild_by_the_leader(state, replace(primary, mysql=replace(primary.mysql, damage="a page")))
+
+
+def test_two_errant_replicas_are_never_rebuilt_at_once():
+    state = a_state(sync_set=("db1",), required_acks=0, source_acks=0, settings=AVAILABLE)
+    state = applied(state, rebuild_by_the_leader(state, errant_replica(state, "db3")[1]))
+    assert not rebuild_by_the_leader(state, errant_replica(state, "db3")[1])
+    assert [errant_replica(state, name, receiver="OFF")[0].rebuilds for name in ("db2", "db3")] == [True, False]
 
 
 @pytest.mark.parametrize("changes", [{}, PAUSED, DRAINED])

@@ -1,0 +1,59 @@
+"""Decide when the leader requests the rebuild of a replica with errant transactions (rule R23).
+
+Such a replica is spared while it applies. Once a conflict has stopped its applier, it would be of no use after a
+failover, and writes would wait for its copy. So it is rebuilt now, while the cluster can do without it.
+
+The request is in the log, so it counts as a planned absence, and a person can cancel it. It accepts no loss: the member
+first keeps what only it has (rule R15). If writes wait already, the member decides by itself (`replica.py`)."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftctl.cluster.commands import BeginRebuild
+from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.observation import DIVERGED
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.absences import refuse_absence
+from raftctl.planner.membership import Membership
+from raftctl.planner.rebuilds import is_cancelled
+from raftctl.planner.semi_sync.sync_set import able_without
+from raftctl.planner.view import ClusterView
+
+
+def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) -> BeginRebuild | None:
+    """Return the request for one member at a time."""
+    if state.phase is not Phase.STEADY or state.rebuilds or not _has_sound_donor(state, view):
+        return None
+    for name in state.data_members:
+        if not _is_stopped_by_conflict(state, view, name) or _is_left_to_a_person(state, name):
+            continue
+        decided = rules.request_rebuild(state, view, name, by="raftctl")
+        if isinstance(decided, BeginRebuild) and _can_do_without(state, view, name):
+            return msgspec.structs.replace(decided, why="it has errant transactions, and a conflict stops its applier")
+    return None
+
+
+def _has_sound_donor(state: ClusterState, view: ClusterView) -> bool:
+    primary = view.up(state, state.primary)
+    is_writable = view.mysql_state(state, state.primary) is MySQLState.PRIMARY
+    return primary is not None and is_writable and not (primary.damage or primary.unfit or primary.stall)
+
+
+def _is_stopped_by_conflict(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Harmless transactions do not count. They explain no conflict, so the primary's rows may be the wrong ones."""
+    report = view.up(state, name)
+    if report is None or report.observation is None or report.version != state.version:
+        return False
+    channel = report.observation.channel
+    return bool(report.errant) and channel is not None and channel.applier_error_code in DIVERGED
+
+
+def _is_left_to_a_person(state: ClusterState, name: str) -> bool:
+    return state.paused is not None or name in state.drains or is_cancelled(state, name)
+
+
+def _can_do_without(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """The member may still acknowledge. Even with the policy `available`, no write has fewer copies for this."""
+    others_suffice = len(able_without(state, view, name)) >= state.source_acks
+    return others_suffice and refuse_absence(state, view, name) is None
