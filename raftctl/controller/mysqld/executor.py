@@ -268,19 +268,27 @@ class ActionExecutor:
         """Use the administrative port of a server with a thread pool, and the unix socket of any other.
 
         In a pool, the action that releases waiting commits would queue behind their clients. A login that times out
-        tells nothing of the server, so the next one takes the other way."""
+        tells nothing of the server, so the next one takes the other way. A session that works is given up only for
+        another one that does."""
         is_aside = self._may_have_pool
-        dial = connect_aside if is_aside else connect
         try:
-            conn = dial(self._context.endpoint, connect_timeout=CONNECT_SECONDS, timeout=STATEMENT_SECONDS)
-        except ConnectTimeout:
+            conn = self._log_in(is_aside=is_aside)
+            self._may_have_pool = variables.read(conn, "thread_handling") != "one-thread-per-connection"
+        except (ConnectTimeout, StatementTimeout):
             self._may_have_pool = not is_aside
             raise
-        self._may_have_pool = variables.read(conn, "thread_handling") != "one-thread-per-connection"
-        if self._may_have_pool and not is_aside:
-            conn.close()
-            return self._connect()
-        return conn
+        if self._may_have_pool == is_aside:
+            return conn
+        try:
+            better = self._log_in(is_aside=self._may_have_pool)
+        except MySQLError:
+            return conn
+        conn.close()
+        return better
+
+    def _log_in(self, *, is_aside: bool) -> Connection:
+        dial = connect_aside if is_aside else connect
+        return dial(self._context.endpoint, connect_timeout=CONNECT_SECONDS, timeout=STATEMENT_SECONDS)
 
     def _kill(self, epoch: int) -> None:
         """Kill mysqld. Record that only if it got SIGKILL: one member may restart the group alone on this record."""

@@ -172,3 +172,36 @@ def ways_taken(directory: Path, monkeypatch: pytest.MonkeyPatch, *logins: str | 
 )
 def test_actions_bypass_a_thread_pool(tmp_path, monkeypatch, logins, ways) -> None:
     assert ways_taken(tmp_path, monkeypatch, *logins) == ways
+
+
+def session_kept(directory: Path, monkeypatch: pytest.MonkeyPatch, **ways: list[str | Exception]) -> str:
+    """Return the way of the first session that opens. Logins find these values of `thread_handling`, or errors."""
+
+    def dial(way: str, *_: object, **__: object) -> mock.Mock:
+        if isinstance(found := ways[way].pop(0), ConnectTimeout):
+            raise found
+        return mock.MagicMock(way=way, **{"scalar.side_effect": [found]})
+
+    monkeypatch.setattr("raftctl.controller.mysqld.executor.connect", partial(dial, "socket"))
+    monkeypatch.setattr("raftctl.controller.mysqld.executor.connect_aside", partial(dial, "port"))
+    executor = a_new_controller(directory, a_state())
+    while True:
+        with contextlib.suppress(ConnectTimeout, StatementTimeout):
+            return str(cast(Any, executor._open()).way)
+
+
+LATE, QUEUED = ConnectTimeout("the connection attempt timed out"), StatementTimeout("no answer")
+
+
+@pytest.mark.parametrize(
+    ("socket", "port", "kept"),
+    [
+        pytest.param([POOL], [POOL], "port", id="a pool"),
+        pytest.param([POOL], [LATE], "socket", id="a pool whose port does not answer"),
+        pytest.param([QUEUED], [POOL], "port", id="a pool that fills after the login"),
+        pytest.param([LATE, NO_POOL], [NO_POOL], "socket", id="one late login"),
+        pytest.param([LATE, LATE], [NO_POOL], "port", id="only the port answers"),
+    ],
+)
+def test_actions_keep_a_session_that_works_if_the_better_way_fails(tmp_path, monkeypatch, socket, port, kept) -> None:
+    assert session_kept(tmp_path, monkeypatch, socket=list(socket), port=list(port)) == kept
