@@ -98,6 +98,15 @@ def needs_others(state: ClusterState, group: GroupView) -> bool:
     return state.settings.durability_policy == "strict" and group.was_whole and members_needed(state) > 1
 
 
+def shows_invalid_certificate(state: ClusterState, name: str, group: GroupView | None) -> bool:
+    """Whether a data member is outside its group with a certificate that the others cannot verify.
+
+    MySQL reads `group_replication_ssl_mode` only when a member joins. So those that are inside may reject it."""
+    shown = state.certificates.get(name)
+    is_outside = group is not None and not group.members and name in state.data_members and name != state.primary
+    return is_outside and shown is not None and not shown.authority
+
+
 def lacks_members(state: ClusterState, group: GroupView) -> bool:
     """Whether the group could commit, but must not. MySQL's majority shrinks with each member that leaves."""
     return needs_others(state, group) and group.has_majority and present_members(group) < members_needed(state)

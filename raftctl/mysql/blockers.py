@@ -50,6 +50,11 @@ _OF_THE_APPLIER = f"""
   WHERE REQUESTING_THREAD_ID IN ({_APPLIER})
 """  # noqa: S608 (contains only constants)
 
+_COMMITTING = f"""
+  SELECT COUNT(*) FROM performance_schema.threads
+  WHERE PROCESSLIST_STATE = 'waiting for handler commit' AND THREAD_ID IN ({_APPLIER})
+"""  # noqa: S608 (contains only constants)
+
 _OF_ACCOUNTS = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
   WHERE LOCK_STATUS = 'GRANTED' AND (OBJECT_TYPE IN ('BACKUP LOCK', 'GLOBAL') AND LOCK_TYPE = 'SHARED'
@@ -88,6 +93,11 @@ def of_applier(conn: Connection) -> dict[int, str]:
     """Return the id and account of each client session that blocks the applier now. Raises MySQLError."""
     rows = conn.query(_CLIENTS.format(blocking=_OF_THE_APPLIER, only=""), (conn.endpoint.user,))
     return {row["id"]: row["account"] for row in rows}
+
+
+def is_applier_committing(conn: Connection) -> bool:
+    """Whether the applier is in a commit. With a group's consistency level AFTER, that waits for all other members."""
+    return bool(conn.scalar(_COMMITTING))
 
 
 def free_applier(conn: Connection, *, timeout: float) -> list[str]:

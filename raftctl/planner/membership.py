@@ -31,6 +31,7 @@ from raftctl.cluster.commands import (
 )
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.group import shows_invalid_certificate
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
@@ -258,6 +259,9 @@ class Membership:
         if _follows(state, view, name):
             return []
         text = f"{name} does not replicate{_note(report.note)}"
+        if shows_invalid_certificate(state, name, report.observation and report.observation.group):
+            hint = "its mysqld's certificate is invalid: renew it, and run ALTER INSTANCE RELOAD TLS"
+            return [Refusal(Reason.NOT_REPLICATING, text, name, hint)]
         return [Refusal(Reason.NOT_REPLICATING, text, name, _rebuild_hint(state, view, name))]
 
     # --- plans for people ------------------------------------------------------------------------------

@@ -119,6 +119,7 @@ class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
     plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
     newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
+    primary_awaits_members: bool = False  # a new primary's backlog waits for the other members' appliers
     is_poor_successor: bool = False  # it is slow, or too few members could get its binary log (rule R17)
 
 

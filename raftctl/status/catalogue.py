@@ -347,6 +347,12 @@ class IssueCode(enum.StrEnum):
                 "CLONE cannot copy between two series of MySQL, so repair the rows on {member} by hand, or finish the "
                 "upgrade and rebuild it then",
             ),
+            Case.CERTIFICATE: Form(
+                "a running MySQL group rejects its certificate",
+                "renew mysqld's certificate on {member}, and run `ALTER INSTANCE RELOAD TLS` there. It then joins by "
+                "itself",
+                depth=Depth.LOGIN,
+            ),
             Case.NO_DONOR: Form(
                 "the primary is lost too",
                 "do not erase {member}, which may have the last writes: see docs/operate/recovery.md",

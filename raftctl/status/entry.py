@@ -93,6 +93,7 @@ class Case(enum.StrEnum):
     APPLIER_FAILS = "applier-fails"
     CANNOT_BE_COPIED = "cannot-be-copied"
     STATEMENT_FAILS = "statement-fails"
+    CERTIFICATE = "certificate"
     NO_DONOR = "no-donor"
     NOT_RECEIVED = "not-received"
     GAP = "gap"

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 
 from raftctl.cluster.facts import STALLED_SECONDS, MySQLFacts, MySQLState
+from raftctl.cluster.group import shows_invalid_certificate
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
@@ -29,7 +30,7 @@ def has_stopped(evidence: Evidence, name: str) -> bool:
         return False
     if (told := evidence.mysql(name)) and told.incomplete:
         return False  # between two attempts of a copy, which has stopped replication and dropped the tables
-    if _applier_error(seen):
+    if _applier_error(seen) or _is_rejected(evidence, name):
         return True
     channel, primary = seen.channel, evidence.mysql(state.primary)
     if channel is None or primary is None or primary.state is not MySQLState.PRIMARY or name in state.locked:
@@ -37,6 +38,14 @@ def has_stopped(evidence: Evidence, name: str) -> bool:
     if channel.receiver is ReceiverState.ON:
         return not channel.applier_running
     return bool(channel.receiver_error) and channel.source == state.members[state.primary].mysql
+
+
+def _is_rejected(evidence: Evidence, name: str) -> bool:
+    """Whether a member with an invalid certificate does not get into its group. One attempt takes a minute to fail."""
+    state, seen, facts = evidence.state, evidence.observation(name), evidence.peers.get(name)
+    if state is None or seen is None or facts is None or not shows_invalid_certificate(state, name, seen.group):
+        return False
+    return name not in state.locked and facts.wait is not None and facts.wait.is_stuck
 
 
 def _applier_error(seen: MySQLObservation) -> str:
@@ -50,6 +59,9 @@ def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issu
     seen = evidence.observation(row.name)
     if seen is not None and (error := _applier_error(seen)):
         return _failed_applier(evidence, row.name, seen, without_commands(error))
+    if _is_rejected(evidence, row.name):
+        text = "cannot join the group: mysqld's certificate has expired, or ssl_ca lacks its issuer"
+        return Issue(IssueCode.REPLICA_NOT_REPLICATING, row.name, text, Case.CERTIFICATE)
     text = "replication is not connected"
     if mysql.error:
         runs = mysql.replicating_from is not None and mysql.applier_running is not False

@@ -1,4 +1,4 @@
-"""Find the client sessions whose locks hold up the applier, so that `status` can name them."""
+"""Find what holds up the applier: the locks of clients, or, on a group's new primary, another member."""
 
 from __future__ import annotations
 
@@ -30,18 +30,26 @@ class BlockedApplierWatch(Watcher):
         self._session = Session(self._context, dial=connect_aside)
         self._stands_at: GTIDSet | None = None
         self._blockers: tuple[Blocker, ...] = ()
+        self._awaits_members = False
 
     def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
         stands = probe.observation is not None and probe.observation.gtid_executed == self._stands_at
-        return msgspec.structs.replace(known, blockers=self._blockers) if stands and self._blockers else known
+        if not stands:
+            return known
+        return msgspec.structs.replace(known, blockers=self._blockers, applier_awaits_members=self._awaits_members)
 
     async def check(self) -> None:
         seen, before = self._mysqld.last_probe.observation, self._stands_at
         self._stands_at = seen.gtid_executed if seen is not None and seen.backlog else None
-        if self._stands_at is None or self._stands_at != before:
-            self._blockers = ()
-        else:
-            self._blockers = await self._in_thread(self._find)
+        if seen is None or self._stands_at is None or self._stands_at != before:
+            self._blockers, self._awaits_members = (), False
+            return
+        self._blockers = await self._in_thread(self._find)
+        is_only_primary = seen.group is not None and seen.group.is_primary and not seen.group.has_several_primaries
+        self._awaits_members = is_only_primary and not self._blockers and await self._in_thread(self._is_committing)
+
+    def _is_committing(self) -> bool:
+        return blockers.is_applier_committing(self._session.open())
 
     def _find(self) -> tuple[Blocker, ...]:
         found = sorted(blockers.of_applier(self._session.open()).items())

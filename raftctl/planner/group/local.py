@@ -400,6 +400,8 @@ def _must_free_applier(state: ClusterState, me: str, seen: MySQLObservation, con
         return False
     if lacks_members(state, group):  # the backlog of the recovery channel is not observed
         return context.held_up or group.state is GroupState.RECOVERING
+    if context.group.primary_awaits_members and context.held_up:
+        return True
     # A failover waits until each member has left the old group.
     must_leave = state.phase is Phase.FAILOVER and group.state is GroupState.ERROR and me in state.sync_set
     # Do not wait for `held_up`: the next action may block for a minute, and no probe runs meanwhile.

@@ -46,6 +46,7 @@ from raftctl.planner.local.stalls import (
     JoinBackoff,
     StalledCommits,
     Stopwatch,
+    backlog_awaits_members,
     closed_primary,
     stalled_applier,
 )
@@ -118,6 +119,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
     job: Job = Job()
     blockers: tuple[Blocker, ...] = ()
+    applier_awaits_members: bool = False  # on a group's new primary, it stands in a commit
     stall: Stall | None = None
     commit_is_slow: bool = False
     is_draining: bool = False
@@ -411,6 +413,7 @@ class Memory:
             needs_purged=bool(
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),
+            primary_awaits_members=any(map(backlog_awaits_members, known.heard.values())),
             is_poor_successor=group is not None
             and (
                 self.is_slow
@@ -515,7 +518,7 @@ class Memory:
     ) -> MySQLFacts:
         """Add how far it is behind the primary, and what keeps it or the primary's commits waiting."""
         others = (report.observation for name, report in known.heard.items() if name != self._me)
-        awaited = self._awaited.note(seen, others, now)
+        awaited = self._awaited.note(seen, others, now, applier_waits=known.applier_awaits_members)
         if seen is None or known.rebuilding:
             return facts
         behind = self.write_ages.behind_seconds(seen, now, replicates=facts.state is MySQLState.REPLICA)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from raftctl.backoff import Backoff, doubled
-from raftctl.cluster.facts import STALLED_SECONDS, Stall
+from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, Stall
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
@@ -90,13 +90,21 @@ class StalledCommits:
 class AwaitedMembers:
     """Detects commits in a MySQL group that wait for the other members, as with the consistency level AFTER.
 
-    The group has delivered such a commit to the others, but the member on which it began has not finished it."""
+    The group has delivered such a commit to the others, but the member on which it began has not finished it.
+    Or that member is lost, and the commit waits in the applier of the new primary."""
 
     def __init__(self) -> None:
         self._pending = GTIDSet()
         self._waiting = Stopwatch()
 
-    def note(self, seen: MySQLObservation | None, others: Iterable[MySQLObservation | None], now: float) -> float:
+    def note(
+        self,
+        seen: MySQLObservation | None,
+        others: Iterable[MySQLObservation | None],
+        now: float,
+        *,
+        applier_waits: bool = False,
+    ) -> float:
         """Return how long the oldest of them has waited."""
         pending = GTIDSet()
         group = seen.group if seen is not None and seen.writable else None
@@ -104,9 +112,19 @@ class AwaitedMembers:
         if seen and group and group.has_majority and not (group.has_several_primaries and group.certifier_queue):
             held, views = seen.holds, (other.group for other in others if other and other.group)
             pending = GTIDSet.union_of(view.gtid_received - held for view in views if view.view_id == group.view_id)
+        if seen and applier_waits:
+            pending |= seen.backlog
         still_pending = self._pending & pending
         self._pending = still_pending or pending
         return round(self._waiting.note(bool(pending), now, anew=not still_pending))
+
+
+def backlog_awaits_members(report: MemberReport) -> bool:
+    """Whether this is a group's new primary that takes no writes until the other members have applied its backlog."""
+    seen = report.observation
+    if report.mysql is None or seen is None or seen.group is None or seen.group.has_several_primaries:
+        return False
+    return seen.group.is_primary and bool(seen.backlog) and report.mysql.awaits_members_seconds >= APPLIER_SECONDS
 
 
 class NoProgress:

@@ -26,7 +26,7 @@ def new_pair(name: str, *, issuer: KeyPair | None = None, age: dt.timedelta = dt
     return KeyPair(own.certificate + issuer.certificate, own.key)
 
 
-def new_issuer(name: str, by: KeyPair | None = None, *, key_ids: bool = False, days: int = 100) -> KeyPair:
+def new_issuer(name: str, by: KeyPair | None = None, *, key_ids: bool = False, days: float = 100) -> KeyPair:
     """Create a CA, or one below `by`."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])

@@ -115,6 +115,13 @@ def test_a_lock_is_ended_first_if_writes_wait_for_the_member(
     assert (actions[0] == do.FreeApplier(), do.FreeApplier() in actions) == (frees, frees)
 
 
+@pytest.mark.parametrize("is_awaited", [True, False])
+def test_a_secondary_ends_a_lock_only_if_the_new_primarys_backlog_waits_for_it(is_awaited: bool) -> None:
+    seen, context = seen_in(a_group("db2", gtid_received=gtids("A:1-200"))), a_context(held_up=True)
+    context = replace(context, group=replace(context.group, primary_awaits_members=is_awaited))
+    assert (do.FreeApplier() in rules.decide_local(STATE, "db2", seen, context).actions) == is_awaited
+
+
 @pytest.mark.parametrize("confirmed", [True, False])
 @pytest.mark.parametrize("read_only", [True, False])
 def test_a_new_primary_ends_the_lock_that_blocks_its_backlog(confirmed: bool, read_only: bool) -> None:
