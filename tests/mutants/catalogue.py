@@ -542,6 +542,7 @@ MUTANTS += [
     ),
 ]
 NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
+ERRANT = "planner/semi_sync/errant.py"
 NOTICE, RETRIES = "controller/mysqld_unit/pre_start_protocol.py", "tests/unit/controller/test_fencing_retries.py"
 ABSENT, ABSENCE = "planner/semi_sync/absence.py", "tests/unit/planner/semi_sync/test_absence.py"
 AS_REPLICA = "planner/semi_sync/replica.py"
@@ -574,13 +575,45 @@ MUTANTS += [
     Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),
     Mutant("R23: keep a former primary's tail", AS_REPLICA, "me in (entry.before, entry.after) or ", "", NO_HARM),
     Mutant("R23: keep what force-members gave up", AS_REPLICA, " or entry.kind == Event.FORCE_MEMBERS", "", NO_HARM),
-    Mutant("R23: rebuild an errant replica that applies", AS_REPLICA, " or not has_diverged", "", NO_HARM),
-    Mutant("R23: rebuild one that acknowledges", AS_REPLICA, "diverged or me in state.sync_set", "diverged", NO_HARM),
-    Mutant("R23: rebuild for harmless transactions", AS_REPLICA, "errant <= context.harmless", "False", NO_HARM),
-    Mutant("R23: rebuild an errant async member", AS_REPLICA, "me not in state.data_members or ", "", NO_HARM),
-    Mutant("R23: rebuild an errant member that leaves", AS_REPLICA, " or state.is_to_go(me)", "", NO_HARM),
-    Mutant("R23: rebuild a drained errant replica", AS_REPLICA, "me in state.drains or state.", "state.", NO_HARM),
-    Mutant("R23: rebuild an errant replica in a pause", AS_REPLICA, " or state.paused is not None:", ":", NO_HARM),
+    Mutant("R23: rebuild an errant replica that applies", ERRANT, " in DIVERGED", " >= 0", NO_HARM),
+    Mutant("R23: rebuild for harmless transactions", ERRANT, "bool(report.errant) and ", "", NO_HARM),
+    Mutant("R23: rebuild two errant replicas", ERRANT, " or state.rebuilds or ", " or ", NO_HARM),
+    Mutant("R23: rebuild an errant replica in a pause", ERRANT, "state.paused is not None or ", "", NO_HARM),
+    Mutant("R23: rebuild a drained errant replica", ERRANT, "name in state.drains or ", "", NO_HARM),
+    Mutant("R23: repeat a cancelled rebuild", ERRANT, " or is_cancelled(state, name)", "", NO_HARM),
+    Mutant("R23: rebuild one that commits need", ERRANT, "others_suffice and ", "", NO_HARM),
+    Mutant("R23: rebuild beside an absence", ERRANT, " and refuse_absence(state, view, name) is None", "", NO_HARM),
+    Mutant("R23: copy a damaged primary", ERRANT, "primary.damage or ", "", NO_HARM),
+    Mutant("R23: rebuild an errant async member", ERRANT, "in state.data_members:", "in state.members:", NO_HARM),
+    Mutant("R15: accept a loss for nobody", ERRANT, 'by="raftctl"', 'by="ann"', NO_HARM),
+    Mutant(
+        "R7: trust a notice that stays",
+        "controller/mysqld/reconciler.py",
+        "elif self._is_notice_stale:",
+        "elif False:",
+        RETRIES,
+    ),
+    Mutant(
+        "R23: kill after a pause of the host",
+        "controller/watchdog/watchdog.py",
+        "self._was_queued and ",
+        "",
+        "tests/unit/controller/test_watchdog.py",
+    ),
+    Mutant(
+        "R23: give a cut-off replica the longer grace",
+        "planner/semi_sync/sync_set.py",
+        "replica.needs_rebuild or is_absent(state, view, member)",
+        "replica.needs_rebuild",
+        ABSENCE,
+    ),
+    Mutant(
+        "R23: end a bystander's lock for no primary",
+        "planner/group/local.py",
+        "context.group.primary_awaits_members and ",
+        "",
+        "tests/unit/planner/group/test_group_habits.py",
+    ),
     Mutant("R23: rebuild between two series", REBUILDS, "own == donors", "True", NO_HARM),
     Mutant("R23: cancel after erasing", REBUILDS, "mysql.incomplete and not", "False and not", NO_HARM),
     Mutant("R23: retry a history that does not fit", FOLLOWING, " and not is_refused", "", SOURCES),

@@ -14,6 +14,7 @@ from raftctl.cluster.commands import (
     StopWrites,
 )
 from raftctl.cluster.durability import can_commit, wanted_acks
+from raftctl.cluster.events import Event
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
@@ -34,6 +35,7 @@ PASSIVE_SECONDS = 0.3  # the longest wait for the word of a replica that becomes
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if it takes this long, including the drain of the sessions
 _FSYNCS = 20  # so many of a slow disk get their time on top
 _LATE_REPORTS = 3  # a replica may skip every second one
+_RECENT_ENTRIES = 3  # of the history: so many can be committed between two reports
 
 
 def request_switchover(
@@ -50,11 +52,26 @@ def request_switchover(
         return [refusal]
     if refusal := _feeds_from_outside(state, view):
         return [refusal]
-    chosen = switchover_target(state, view, target, lambda m: unfit(state, view, m) or _nobody_follows(state, view, m))
+
+    def refuse(member: str) -> Refusal | None:
+        return (
+            unfit(state, view, member) or _predates_abort(state, view, member) or _nobody_follows(state, view, member)
+        )
+
+    chosen = switchover_target(state, view, target, refuse)
     if isinstance(chosen, list):
         return chosen
     early = _early(state, view, chosen)
     return BeginSwitchover(based_on=state.version, target=chosen, early=early, why=f"requested by {by}", by=by)
+
+
+def _predates_abort(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
+    """Since a report from before a switchover's cancellation, the member may have begun to follow that target."""
+    report = view.report(state, member)
+    is_recent = any(entry.kind == Event.ABORT_SWITCHOVER for entry in state.history[-_RECENT_ENTRIES:])
+    if report is None or report.version == state.version or not is_recent:
+        return None
+    return Refusal(Reason.CHANGE_UNDER_WAY, f"{member} has yet to report after the cancelled switchover", member)
 
 
 def _nobody_follows(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:

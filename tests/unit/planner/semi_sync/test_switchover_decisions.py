@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
+from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Pause
+from raftctl.cluster.state import Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import awaits_last_writes
 from raftctl.planner.semi_sync.leader import decide
@@ -43,6 +44,14 @@ def test_a_replica_that_still_follows_the_target_of_a_cancelled_switchover_is_no
     refused = request_switchover(STEADY, a_view(STEADY, reports=[follower]), target="db3", by="ann")
     assert isinstance(refused, list)
     assert [one.reason for one in refused] == [Reason.NOT_REPLICATING]
+
+
+def test_a_report_from_before_a_cancellation_makes_no_target() -> None:
+    prepared = replace(STEADY, phase=Phase.PREPARING, target="db2", early=("db3",))
+    state, _ = apply(prepared, c.AbortSwitchover(based_on=prepared.version, why="db2 is lost"), 1)
+    refused = request_switchover(state, a_view(state, reports=[a_report("db3", state=prepared)]), target="db3", by="a")
+    assert [one.reason for one in refused] == [Reason.CHANGE_UNDER_WAY]
+    assert request_switchover(state, a_view(state), target="db3", by="a").target == "db3"
 
 
 def test_the_target_is_promoted_once_it_has_all_transactions() -> None:
