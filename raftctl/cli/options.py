@@ -34,7 +34,7 @@ CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its m
 # What a credential allows. All else is for the administrator.
 FOR_VIEWERS = (
     *("status", "check", "history", "explain", "web", "generate"),
-    *("member list", "source list", "config show", "config diff"),
+    *("member list", "member rehearse", "source list", "config show", "config diff"),
 )
 FOR_OPERATORS = ("switchover", "failover", "pause", "resume", "member drain", "member undrain")
 WITHOUT_CREDENTIAL = ("inventory", "playbooks", "sandbox", "help", "version")

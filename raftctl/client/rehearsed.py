@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import CALL_SECONDS
 from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.state import ClusterState
-from raftctl.errors import RefusedError
+from raftctl.cluster.state import ClusterState, Member
+from raftctl.errors import RefusedError, UsageError
 from raftctl.planner.rehearsal import describe_path
 from raftctl.waiting import Deadline
 
@@ -60,6 +60,8 @@ def require_proof(
     api: ApiClient, state: ClusterState, name: str, *, changed_at: float, progress: Callable[[str], None]
 ) -> None:
     """Raise RefusedError unless `name` is proven soon. `changed_at` is by this machine's monotonic clock."""
+    if name not in state.sync_set:
+        return
     members, failing = {member: state.members[member] for member in state.sync_set}, Deadline(FAILING_SECONDS)
     progress(f"rehearsing a failover to {name}")
     for _ in Deadline(PROOF_SECONDS).tries(_POLL_SECONDS):
@@ -72,8 +74,22 @@ def require_proof(
         if failing.has_passed:
             break
     raise RefusedError(
-        f"{name} could not take its part in a failover now, so the other members are left alone",
+        f"{name} could not take its part in a failover now",
         reason=NOT_PROVEN,
         causes=[doubt.text for doubt in found],
         hint=f"remove the cause; see `raftctl status` and `raftctl logs {name}`",
     )
+
+
+def rehearse_now(api: ApiClient, members: Mapping[str, Member], name: str, progress: Callable[[str], None]) -> bool:
+    """Like `require_proof`, for a change that has just ended. Return False if the member's role needs no proof."""
+    changed_at, state = time.monotonic(), api.fetch(members, "/v1/member", CALL_SECONDS, MemberFacts).state
+    if name not in state.members:
+        raise UsageError(f"{name} is not a member of {state.cluster}", hint="see `raftctl member list`")
+    if name not in state.data_members:
+        return False
+    if name not in state.sync_set or name in state.locked:
+        text = f"{name} could not take over, because it is not in the sync set"
+        raise RefusedError(text, reason=NOT_PROVEN, hint="see `raftctl status`")
+    require_proof(api, state, name, changed_at=changed_at, progress=progress)
+    return True

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from raftctl.client.api import ApiClient, in_parallel
 from raftctl.client.cluster import SLOW_MEMBER_SECONDS
+from raftctl.client.rehearsed import require_proof
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
-from raftctl.cluster.state import Member
+from raftctl.cluster.state import ClusterState, Member
 from raftctl.cluster.variables import UNSET, VariablesReport
 from raftctl.errors import RaftctlError, RefusedError, of_member
 from raftctl.waiting import Deadline, wait_until
@@ -45,10 +47,15 @@ def ask(
 
 @contextlib.contextmanager
 def on_trial(
-    api: ApiClient, in_order: Mapping[str, Member], values: dict[str, str], progress: Callable[[str], None]
+    api: ApiClient,
+    in_order: Mapping[str, Member],
+    values: dict[str, str],
+    progress: Callable[[str], None],
+    rehearsing: ClusterState,
 ) -> Iterator[None]:
     """Give one member after the other these values, while all before it stay well (rule R23). Raises RefusedError.
 
+    Each member of `rehearsing.sync_set` must also pass a rehearsal with them.
     The block puts them into the log. Until then, a crash of mysqld or the end of this command takes them away."""
     holders: dict[str, Member] = {}
     try:
@@ -57,7 +64,8 @@ def on_trial(
             progress(f"trying the new values on {name} for {seconds:g} s")
             holders[name] = member
             ask(api, {name: member}, VariablesRequest(values=values, action="hold"))
-            _watch(api, holders, seconds)
+            in_force_at = _watch(api, holders, seconds)
+            require_proof(api, rehearsing, name, changed_at=in_force_at, progress=progress)
         yield
     except BaseException:
         with contextlib.suppress(RaftctlError):  # a member that does not hear this ends its trial within a minute
@@ -65,7 +73,8 @@ def on_trial(
         raise
 
 
-def _watch(api: ApiClient, holders: Mapping[str, Member], seconds: float) -> None:
+def _watch(api: ApiClient, holders: Mapping[str, Member], seconds: float) -> float:
+    """Return since when the values are known to be in force."""
     what = f"no setting was changed: the new values have failed their trial on {', '.join(holders)}"
 
     def are_in_force() -> bool:
@@ -74,8 +83,10 @@ def _watch(api: ApiClient, holders: Mapping[str, Member], seconds: float) -> Non
     if not wait_until(are_in_force, timeout=SET_SECONDS, every=_POLL_SECONDS):
         causes = [f"they were not in force after {SET_SECONDS:g} s"]
         raise RefusedError(what, causes=causes, reason="invalid-settings", hint="see `raftctl status`")
+    in_force_at = time.monotonic()
     for _ in Deadline(seconds).tries(_WATCH_SECONDS):
         are_in_force()
+    return in_force_at
 
 
 def wait_for_reports(

@@ -6,6 +6,8 @@ import contextlib
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import warn
 from raftctl.cli.options import Options
@@ -17,7 +19,7 @@ from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.variables import PREFIX, Variable, canonical, changes, differences, whole_number
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
-from raftctl.status.model import ClusterStatus
+from raftctl.status.model import ClusterStatus, IssueCode
 
 READ_SECONDS = 6.0
 
@@ -42,6 +44,10 @@ class VariableChange:
         working = [name for name, row in rows.items() if row.state in (MySQLState.PRIMARY, MySQLState.REPLICA)]
         working.sort(key=lambda name: (name == state.primary, name in state.sync_set))  # the least needed first
         self._working = {name: state.members[name] for name in working if name in state.members}
+        # A path that fails already says nothing about the new values, and they may be meant to repair it.
+        has_failed = any(issue.code is IssueCode.PATH_FAILS for issue in now.issues)
+        sound = () if has_failed else tuple(name for name in state.sync_set if name in self._working)
+        self._rehearsing = replace(state, sync_set=sound)
         self._sessions = max((row.connections or 0 for row in rows.values()), default=0)
         self._changes = changes(before, after)
         self._new = {name: value for name, value in after.items() if before.get(name) != value and not is_undo}
@@ -103,7 +109,7 @@ class VariableChange:
     def on_trial(self, progress: Callable[[str], None]) -> contextlib.AbstractContextManager[None]:
         if not (self._online and self._can_hold):
             return contextlib.nullcontext()
-        return variables.on_trial(self._api, self._working, self._online, progress)
+        return variables.on_trial(self._api, self._working, self._online, progress, self._rehearsing)
 
     def try_out(self) -> list[str]:
         """Give one replica the new values for a moment, and say what MySQL makes of them. Raises RefusedError."""

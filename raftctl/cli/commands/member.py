@@ -151,6 +151,27 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
 @app.command()
 @with_options
+def rehearse(options: Options, name: Name) -> None:
+    """Wait until a new rehearsal shows that a member can take its part in a failover.
+
+    It must be able to follow each other data member, and each must be able to follow it. This changes nothing.
+    Run it between the hosts of your own rolling maintenance. It exits with 1 if the rehearsal fails.
+
+    Example: raftctl member rehearse db3"""
+    from raftctl.client.cluster import open_cluster
+    from raftctl.client.rehearsed import rehearse_now
+
+    cluster = open_cluster(options)
+    now = cluster.require_quorum(options.timeout)
+    name = cluster.inventory.full_name(name, (row.name for row in now.members))
+    with shown() as progress:
+        is_rehearsed = rehearse_now(cluster.api, cluster.in_order(now), name, progress)
+    text = f"{name} can take its part in a failover" if is_rehearsed else f"{name} takes no part in a failover"
+    result([text], {"member": name, "rehearsed": is_rehearsed, "text": text}, options.output)
+
+
+@app.command()
+@with_options
 def rejoin(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
     """Let a member replicate again, or show why it cannot.
 

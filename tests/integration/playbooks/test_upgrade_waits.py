@@ -15,6 +15,7 @@ STARTED = {
     "works": "ActiveState=active",
     "hangs": "ActiveState=activating Job=7 StatusText=recovering",
     "loops": "ActiveState=activating SubState=auto-restart NRestarts=5",
+    "unproven": "ActiveState=active",
     "slow-package": "ActiveState=active",
     "tarball": "ActiveState=active",
 }
@@ -45,7 +46,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
         (directory / name / "calls").touch()
     (directory / "library").mkdir()
     (directory / "library" / "manager").write_text(PACKAGE_MANAGER)
-    script(directory / "raftctl", f"mkdir {directory}/asked && echo WARNING-lag && exit 1; echo '{STATUS}'")
+    rehearse = 'case "$*" in *"rehearse unproven") echo not-proven >&2; exit 1 ;; esac'
+    script(directory / "raftctl", f"{rehearse}; mkdir {directory}/asked && echo WARNING-lag && exit 1; echo '{STATUS}'")
     hosts = {name: {"ansible_package_use": "manager"} for name in STARTED}
     variables = {
         "raftctl_command": [str(directory / "raftctl")],
@@ -73,6 +75,11 @@ def calls(directory: Path, host: str) -> list[str]:
 def test_a_good_host_is_upgraded(run: tuple[Path, str]) -> None:
     assert (failure(run[1], "works"), calls(run[0], "works")) == ("", ["stop", "start"])
     assert not (run[0] / "works" / "wrapper").exists()
+
+
+def test_a_member_that_fails_its_rehearsal_stops_the_upgrade(run: tuple[Path, str]) -> None:
+    assert calls(run[0], "unproven") == ["stop", "start"]
+    assert "not-proven" in failure(run[1], "unproven")
 
 
 def test_it_shows_why_it_waits_for_the_cluster(run: tuple[Path, str]) -> None:

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.client import rehearsed
-from raftctl.client.rehearsed import UNTOLD_SECONDS, doubts, require_proof
+from raftctl.client import rehearsed, variables
+from raftctl.client.rehearsed import UNTOLD_SECONDS, doubts, rehearse_now, require_proof
 from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.state import ServerCertificate
-from raftctl.errors import RefusedError
+from raftctl.errors import RefusedError, UsageError
 from tests.support.builders.member_facts import cluster_state, healthy, replace
 
 NAMES = ("db1", "db2", "db3")
@@ -59,3 +59,43 @@ def test_a_failure_that_lasts_stops_the_operation_with_its_error(monkeypatch):
         require_proof(api, STATE, "db2", changed_at=-1e9, progress=lambda _: None)
     assert refusal.value.reason == "not-proven"
     assert "connection refused" in str(refusal.value.causes[0])
+
+
+def an_api(state, seconds_ago):
+    told = {
+        name: replace(one, state=state, rehearsed=dict.fromkeys(NAMES, seconds_ago)) for name, one in answers().items()
+    }
+    return SimpleNamespace(fetch=lambda *_: told["db1"], fetch_all=lambda *_: told)
+
+
+@pytest.mark.parametrize(
+    ("state", "seconds_ago"),
+    [(STATE, 5.0), (replace(STATE, sync_set=("db1", "db3")), 0.0), (replace(STATE, locked=("db2",)), 0.0)],
+)
+def test_a_rehearsal_on_request_fails_if_it_is_old_or_the_member_cannot_take_over(monkeypatch, state, seconds_ago):
+    monkeypatch.setattr(rehearsed, "PROOF_SECONDS", 0.0)
+    with pytest.raises(RefusedError) as refusal:
+        rehearse_now(an_api(state, seconds_ago), state.members, "db2", print)
+    assert refusal.value.reason == "not-proven"
+
+
+def test_a_rehearsal_on_request_needs_a_member():
+    assert rehearse_now(an_api(STATE, 0.0), STATE.members, "db2", print)
+    with pytest.raises(UsageError):
+        rehearse_now(an_api(STATE, 0.0), STATE.members, "db9", print)
+
+
+def test_a_trial_of_settings_ends_at_the_member_that_no_rehearsal_proves(monkeypatch):
+    monkeypatch.setattr(rehearsed, "PROOF_SECONDS", 0.0)
+    monkeypatch.setattr(variables, "FIRST_TRIAL_SECONDS", 0.0)
+    api, holding = an_api(STATE, 5.0), {}
+
+    def post(members, _, request, __):
+        if request.action == "hold":
+            holding.update(dict.fromkeys(members, request.values))
+        return {"in_force": True}
+
+    api.post = post
+    with pytest.raises(RefusedError) as refusal, variables.on_trial(api, STATE.members, {"a": "1"}, print, STATE):
+        pytest.fail("the values have reached the log")
+    assert (refusal.value.reason, holding) == ("not-proven", {"db1": {}})
