@@ -6,7 +6,9 @@
     raftctl_repl_MEMBER   for replication and CLONE; locking it stops this member from acknowledging writes (rule R6)
 
 Account changes are not replicated (`sql_log_bin = 0`), for two reasons. The accounts must exist before replication
-starts. And raftctl locks a replication account only on the primary."""
+starts. And raftctl locks a replication account only on the primary.
+
+A change goes to every host at which the user name has an account (`account_hosts.py`)."""
 
 from __future__ import annotations
 
@@ -17,11 +19,12 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
-from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX, REPLICATION_USERS_LIKE
+from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX
 from raftctl.cluster.names import replication_user as replication_user  # noqa: PLC0414 (offered here, too)
 from raftctl.errors import MySQLError
+from raftctl.mysql.account_hosts import ANYWHERE, Account, AccountHosts, listed
 from raftctl.mysql.connection.client import Connection, temporarily
-from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.errors import AccessDenied, NotVerified
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import end_sessions_of
 from raftctl.mysql.scheduled_events import scheduler_paused
@@ -138,7 +141,7 @@ def create_admin(conn: Connection, password: Secret, privileges: Collection[str]
     with changing_accounts(conn) as change:
         for host in ADMIN_HOSTS:
             account = (ADMIN_USER, host)
-            _create(change, account, password, require="NONE", options="ACCOUNT LOCK")
+            _create(change, [account], password, require="NONE", options="ACCOUNT LOCK")
             change.execute(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s WITH GRANT OPTION", account)
             change.execute("GRANT SELECT ON performance_schema.* TO %s@%s WITH GRANT OPTION", account)
             change.execute("GRANT SELECT (user, host, account_locked) ON mysql.user TO %s@%s", account)
@@ -156,10 +159,12 @@ def missing_grants(conn: Connection, replication_privileges: Collection[str]) ->
 
 
 def repair_remote_account(conn: Connection, user: str, password: Secret, privileges: Collection[str]) -> None:
-    """Make the account as `keep_accounts` does, and unlock it."""
-    create_remote_account(conn, user, password, privileges=privileges)
-    with changing_accounts(conn) as change:
-        _alter(change, [user], "ACCOUNT UNLOCK")
+    """Make the account as `keep_accounts` does, and unlock it.
+
+    An anonymous account belongs to the DBA and stays. `user` gets an account at the same host, which MySQL prefers."""
+    hidden = AccountHosts.read(conn).hidden_by_anonymous(user)
+    create_remote_account(conn, user, password, privileges=privileges, also=hidden)
+    _unlock(conn, user)
     conn.execute("SET GLOBAL host_cache_size = @@GLOBAL.host_cache_size")  # this unblocks all hosts
 
 
@@ -186,11 +191,13 @@ def create_remote_account(
     *,
     locked: bool = False,
     privileges: Collection[str] = REPLICATION_PRIVILEGES,
+    also: Collection[Account] = (),
 ) -> None:
     """Create an account for other hosts, or set its password and privileges.
 
-    `user`: FENCER_USER, READER_USER or a `replication_user`. The account requires TLS. `locked` applies only to a new
-    account; an existing one stays locked or unlocked. `privileges` apply only to a replication account."""
+    `user`: FENCER_USER, READER_USER or a `replication_user`. The account requires TLS. `locked` applies to a new
+    account and to further hosts; an existing account at `%` stays locked or unlocked. `privileges` apply only to a
+    replication account. `also`: accounts of `user` to create besides the one at `%`."""
     grants = {
         FENCER_USER: (
             f"{', '.join(FENCER_PRIVILEGES)} ON *.*",
@@ -198,30 +205,44 @@ def create_remote_account(
         ),
         READER_USER: tuple(f"SELECT ON performance_schema.{table}" for table in READER_TABLES),
     }
+    further = AccountHosts.read(conn).further(user)
+    every = [(user, ANYWHERE), *further, *also]
+    names, values = listed(every)
     with changing_accounts(conn) as change:
-        _create(change, (user, "%"), password, require="SSL", options="ACCOUNT LOCK" if locked else "")
+        if locked:  # first: with the password, a locked member could log in there (rule R6)
+            _alter(change, further, "ACCOUNT LOCK")
+        _create(change, every, password, require="SSL", options="ACCOUNT LOCK" if locked else "")
         for what in grants.get(user, (f"{', '.join(privileges)} ON *.*",)):
-            change.execute(f"GRANT {what} TO %s@'%%'", (user,))
+            change.execute(f"GRANT {what} TO {names}", values)
 
 
 def drop_remote_account(conn: Connection, user: str) -> None:
+    """Drop `user` at every host. ADMIN_USER is dropped only at `%`: the controller needs its local accounts."""
+    further = [] if user == ADMIN_USER else AccountHosts.read(conn).further(user)
+    names, values = listed([(user, ANYWHERE), *further])
     with changing_accounts(conn) as change:
-        change.execute("DROP USER IF EXISTS %s@'%%'", (user,))
+        change.execute(f"DROP USER IF EXISTS {names}", values)
 
 
 def admit(conn: Connection, *members: str) -> None:
     """Unlock the replication accounts of `members`."""
+    _unlock(conn, *map(replication_user, members))
+
+
+def _unlock(conn: Connection, *users: str) -> None:
+    every = AccountHosts.read(conn).of(*users)
     with changing_accounts(conn) as change:
-        _alter(change, [replication_user(member) for member in members], "ACCOUNT UNLOCK")
+        _alter(change, every, "ACCOUNT UNLOCK")
 
 
-def _alter(conn: Changes, users: Collection[str], what: str, *, timeout: float | None = None) -> None:
-    """Run one ALTER USER for all `users`: separate statements would each wait for the disk.
+def _alter(conn: Changes, accounts: Collection[Account], what: str, *, timeout: float | None = None) -> None:
+    """Run one ALTER USER for all `accounts`: separate statements would each wait for the disk.
 
     Accounts that do not exist are skipped. That is safe, because nobody can log in with them.
     If such an account must be locked, `keep_accounts` can later create it as a locked account."""
-    accounts = ", ".join(["%s@'%%'"] * len(users))
-    conn.execute(f"ALTER USER IF EXISTS {accounts} {what}", tuple(users), timeout=timeout)
+    if accounts:
+        names, values = listed(accounts)
+        conn.execute(f"ALTER USER IF EXISTS {names} {what}", values, timeout=timeout)
 
 
 def lock_exactly(
@@ -229,22 +250,37 @@ def lock_exactly(
 ) -> None:
     """Lock the replication accounts of `members`; unlock those of the other `known` members.
 
-    Call this on the current or next primary. It also ends the sessions of `members`, and raises NotVerified if one
-    remains. It never unlocks an account outside `known`: a removed member could then acknowledge writes (rule R6).
-    This works even while commits wait for an acknowledgement."""
-    rows = conn.query(
-        "SELECT user AS user FROM mysql.user WHERE account_locked = 'Y' AND user LIKE %s", (REPLICATION_USERS_LIKE,)
-    )
-    locked = {row["user"] for row in rows}
-    if not locked and not members:
+    Call this on the current or next primary. It also ends the sessions of `members`, and raises NotVerified if a
+    session or an unlocked host remains. It never unlocks an account outside `known`: a removed member could then
+    acknowledge writes (rule R6). This works even while commits wait for an acknowledgement."""
+    found = AccountHosts.read(conn)
+    users = [replication_user(name) for name in sorted(members)]
+    admitted = [user for user in map(replication_user, known) if user not in users and found.has_lock(user)]
+    if not users and not admitted:
         return
     with changing_accounts(conn, hurry=hurry) as change:
-        if admitted := sorted({name for name in known if replication_user(name) in locked} - set(members)):
-            _alter(change, [replication_user(name) for name in admitted], "ACCOUNT UNLOCK")
-        if users := [replication_user(name) for name in sorted(members)]:
-            _alter(change, users, "ACCOUNT LOCK", timeout=timeout)
+        _alter(change, found.of(*admitted), "ACCOUNT UNLOCK")
+        _alter(change, found.of(*users), "ACCOUNT LOCK", timeout=timeout)
     if users:
-        end_sessions_of(conn, *users, timeout=timeout)
+        _prove_lock(conn, users, timeout=timeout)
+
+
+def extend_locks(conn: Connection, members: Collection[str], *, timeout: float) -> None:
+    """Lock the hosts that somebody has added to the account of one of `members` since this server locked it."""
+    if not members:
+        return
+    found = AccountHosts.read(conn, timeout=timeout)
+    if users := [user for user in map(replication_user, members) if found.has_lock(user) and found.unlocked(user)]:
+        with changing_accounts(conn) as change:
+            _alter(change, found.of(*users), "ACCOUNT LOCK")
+        _prove_lock(conn, users, timeout=conn.timeout)
+
+
+def _prove_lock(conn: Connection, users: Collection[str], *, timeout: float) -> None:
+    """Look again, because a RENAME USER may have come between the first look and the lock. Then end the sessions."""
+    if still_open := AccountHosts.read(conn, timeout=timeout).unlocked(*users):
+        raise NotVerified(f"{conn.endpoint}: {still_open[0][0]} got another host while raftctl locked it")
+    end_sessions_of(conn, *users, timeout=timeout)
 
 
 def keep_accounts(
@@ -255,12 +291,12 @@ def keep_accounts(
     privileges: Collection[str] = REPLICATION_PRIVILEGES,
     timeout: float,
 ) -> None:
-    """Create the accounts in `passwords`. Drop all other `user@'%'` accounts of raftctl.
+    """Create the accounts in `passwords`. Drop all other remote accounts of raftctl.
 
     `locked` names the members whose new replication accounts start with ACCOUNT LOCK.
     Every replication account gets `privileges`.
     `timeout` applies to each account. Raises NotVerified if a session of a dropped account does not end."""
-    for user in sorted(_remote_users(conn, timeout=timeout) - passwords.keys()):
+    for user in sorted(AccountHosts.read(conn, timeout=timeout).remote_users - passwords.keys()):
         drop_remote_account(conn, user)
         end_sessions_of(conn, user, timeout=timeout)
     locked_users = {replication_user(member) for member in locked}
@@ -283,34 +319,29 @@ def lift_limits(conn: Connection, *, restricted: bool, privileges: Collection[st
     Only CONNECTION_ADMIN skips it. But offline_mode does not disconnect an account with that privilege, so replicas
     still hear a fenced primary, and `failover.cooldown` applies. No safety rule depends on that: replicas stop by
     themselves (rule R3), and ACCOUNT LOCK holds for everybody (rule R6). Still, accounts have it only while needed."""
-    remote = sorted(_remote_users(conn, timeout=timeout))
-    every = [part for user in (ADMIN_USER, *remote) for host in _hosts(user) for part in (user, host)]
-    always = {FENCER_USER} | (set(remote) - {READER_USER} if "CONNECTION_ADMIN" in privileges else set())
-    others = [user for user in remote if user not in always]
+    found = AccountHosts.read(conn, timeout=timeout)
+    remote = found.remote_users
+    always = {FENCER_USER} | (remote - {READER_USER} if "CONNECTION_ADMIN" in privileges else set())
+    others = found.of(*(remote - always))
     verb = "GRANT CONNECTION_ADMIN ON *.* TO" if restricted else "REVOKE CONNECTION_ADMIN ON *.* FROM"
     with changing_accounts(conn) as change:
-        listed = ", ".join(["%s@%s"] * (len(every) // 2))
-        change.execute(f"ALTER USER IF EXISTS {listed} {_NO_CONNECTION_LIMIT}", every)
+        _alter(change, found.of(ADMIN_USER, *remote), _NO_CONNECTION_LIMIT)
         if others:
-            change.execute(verb + ",".join([" %s@'%%'"] * len(others)), others)
+            names, values = listed(others)
+            change.execute(f"{verb} {names}", values)
 
 
 def missing_accounts(conn: Connection, users: Collection[str], *, timeout: float) -> list[str]:
-    """Return those of the remote accounts `users` that do not exist, sorted.
+    """Return those of the remote accounts `users` that do not exist at `%`, sorted.
 
     Hangs while a CREATE USER or similar statement waits for a semi-sync acknowledgement. Logins hang then too."""
-    return sorted(set(users) - _remote_users(conn, timeout=timeout))
+    return AccountHosts.read(conn, timeout=timeout).missing(users)
 
 
 def are(conn: Connection, users: Collection[str], *, timeout: float) -> bool:
     """Whether exactly these remote accounts exist."""
-    return _remote_users(conn, timeout=timeout) == set(users)
-
-
-def _remote_users(conn: Connection, *, timeout: float) -> set[str]:
-    users = "SELECT user AS user FROM mysql.user WHERE host = '%%' AND (user IN (%s, %s) OR user LIKE %s)"
-    rows = conn.query(users, (FENCER_USER, READER_USER, REPLICATION_USERS_LIKE), timeout=timeout)
-    return {row["user"] for row in rows}
+    found = AccountHosts.read(conn, timeout=timeout)
+    return found.remote_users == set(users) and not found.missing(users)
 
 
 def add_passwords(conn: Connection, passwords: Mapping[str, Secret]) -> None:
@@ -318,32 +349,36 @@ def add_passwords(conn: Connection, passwords: Mapping[str, Secret]) -> None:
 
     Never call this twice for one change: MySQL keeps only two passwords, so it would drop the one still in use. Manual:
     https://dev.mysql.com/doc/refman/8.4/en/password-management.html#dual-passwords"""
-    accounts = [(user, host, password) for user, password in passwords.items() for host in _hosts(user)]
+    found = AccountHosts.read(conn)
+    accounts = [(user, host, passwords[user]) for user, host in _to_rotate(found, passwords)]
     with changing_accounts(conn) as change:
         set_passwords(change, "ALTER USER", accounts, each="RETAIN CURRENT PASSWORD")
 
 
 def drop_earlier_passwords(conn: Connection, users: Collection[str]) -> None:
     """Discard the old passwords that `add_passwords` kept. Safe to repeat."""
-    accounts = [(user, host) for user in users for host in _hosts(user)]
+    names, values = listed(AccountHosts.read(conn).of(*users), "DISCARD OLD PASSWORD")
     with changing_accounts(conn) as change:
-        change.execute(
-            f"ALTER USER {', '.join(['%s@%s DISCARD OLD PASSWORD'] * len(accounts))}",
-            tuple(part for one in accounts for part in one),
-        )
+        change.execute(f"ALTER USER {names}", values)
 
 
-def _hosts(user: str) -> tuple[str, ...]:
-    return ADMIN_HOSTS if user == ADMIN_USER else ("%",)
+def _to_rotate(found: AccountHosts, users: Collection[str]) -> list[Account]:
+    """Return the accounts that get a new password. One that is missing at `%` is among them, so the statement fails.
+
+    A host that the lock of a replication account has yet to reach gets none: it would let the member in (rule R6)."""
+    locked = [u for u in users if u.startswith(REPLICATION_USER_PREFIX) and found.is_locked.get((u, ANYWHERE))]
+    missing = [(user, ANYWHERE) for user in found.missing(users) if user != ADMIN_USER]
+    return [account for account in found.of(*users) if account not in found.unlocked(*locked)] + missing
 
 
-def _create(conn: Changes, account: tuple[str, str], password: Secret, *, require: str, options: str = "") -> None:
-    """Create `account` (user and host), or set its password.
+def _create(conn: Changes, accounts: Sequence[Account], password: Secret, *, require: str, options: str = "") -> None:
+    """Create `accounts`, or set their password.
 
     `options` apply only to a new account. The password never expires, because that would stop replication."""
     rules = f"REQUIRE {require} {_NO_CONNECTION_LIMIT} {NO_EXPIRY_OR_HISTORY}"
-    set_passwords(conn, "CREATE USER IF NOT EXISTS", [(*account, password)], end=f"{rules} {options}")
-    set_passwords(conn, "ALTER USER", [(*account, password)], end=rules)
+    logins = [(*account, password) for account in accounts]
+    set_passwords(conn, "CREATE USER IF NOT EXISTS", logins, end=f"{rules} {options}")
+    set_passwords(conn, "ALTER USER", logins, end=rules)
 
 
 def set_passwords(
@@ -355,9 +390,9 @@ def set_passwords(
     or find a word in them. Then this sends their hashes, which it does not check."""
 
     def send(keyword: str, form: Callable[[Secret], Secret]) -> None:
-        listed = ", ".join([f"%s@%s IDENTIFIED WITH caching_sha2_password {keyword} %s {each}"] * len(accounts))
+        names = ", ".join([f"%s@%s IDENTIFIED WITH caching_sha2_password {keyword} %s {each}"] * len(accounts))
         values = [part for user, host, password in accounts for part in (user, host, form(password))]
-        conn.execute(f"{verb} {listed} {end}", values)
+        conn.execute(f"{verb} {names} {end}", values)
 
     try:
         send("BY", lambda password: password)

@@ -138,7 +138,20 @@ class _PasswordRotation:
             return  # already done; adding the new passwords again would drop the old ones
         self._progress(f"{host.name}: adding the new passwords")
         with log_in(own_endpoint(host, old)) as conn:
+            self._await_accounts(host, conn)
             add_passwords(conn, {user: new.password(user, uid) for user, uid in self._users.items()})
+
+    def _await_accounts(self, host: InventoryHost, conn: Connection) -> None:
+        """The controller creates renamed or dropped accounts again, with the old passwords. That must come first."""
+
+        def problem() -> str | None:
+            return ", ".join(missing_accounts(conn, self._users.keys() - {ADMIN_USER}, timeout=CALL_SECONDS)) or None
+
+        if names := poll(problem, timeout=self._timeout):
+            raise MySQLError(
+                f"{host.name}: its controller has not created these accounts again: {names}",
+                hint="see `raftctl status`, then run the command again",
+            )
 
     def _drop(self, host: InventoryHost, new: Secrets) -> None:
         with log_in(own_endpoint(host, new)) as conn:

@@ -675,6 +675,19 @@ MUTANTS += [
         "tests/unit/operations/test_rehearsed.py",
     ),
 ]
+ACCOUNTS, HOSTS = "mysql/accounts.py", "tests/unit/mysql/test_account_hosts.py"
+MUTANTS += [
+    Mutant(
+        "R6: lock an account only at %",
+        ACCOUNTS,
+        'found.of(*users), "ACCOUNT LOCK", timeout',
+        '[(user, ANYWHERE) for user in users], "ACCOUNT LOCK", timeout',
+        HOSTS,
+    ),
+    Mutant("R6: trust a lock that a rename overtook", ACCOUNTS, "timeout).unlocked(*users)", "timeout).of()", HOSTS),
+    Mutant("R6: give an unlocked host the password", ACCOUNTS, "if locked:  # first", "if False:  # first", HOSTS),
+    Mutant("R6: rotate a host that the lock missed", ACCOUNTS, "found.unlocked(*locked)", "()", HOSTS),
+]
 STATUS = "tests/simulation/test_status_model.py::test_status_is_true_during_each_fault"
 MUTANTS += [
     Mutant(

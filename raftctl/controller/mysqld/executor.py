@@ -219,6 +219,8 @@ class ActionExecutor:
                 self._keep_accounts(conn, action)
                 self._try_to_lift_limits(conn)
             case do.CheckAccounts(members):
+                locked = [name for name in self._context.log.state.locked if name != self._context.me]
+                accounts.extend_locks(conn, locked, timeout=ACCOUNTS_SECONDS)
                 self._try_to_lift_limits(conn)
                 users = accounts.remote_users(dict(members))
                 return tuple(accounts.missing_accounts(conn, users, timeout=ACCOUNTS_SECONDS))

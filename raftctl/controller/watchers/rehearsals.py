@@ -24,6 +24,7 @@ from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.progress import ProgressWatch
 from raftctl.errors import MySQLError
+from raftctl.mysql.account_hosts import AccountHosts
 from raftctl.mysql.accounts import missing_grants, remote_users, replication_user
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
@@ -31,7 +32,7 @@ from raftctl.mysql.connection.certificates import trusting
 from raftctl.mysql.connection.client import Connection, Endpoint, at_admin_port, connect
 from raftctl.mysql.connection.errors import LACKS_PRIVILEGE, AccessDenied
 from raftctl.mysql.connection.sessions import WATCHER
-from raftctl.mysql.observe.server_facts import missing_privileges
+from raftctl.mysql.observe.server_facts import may_read_accounts, missing_privileges
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log, surely_serves
@@ -97,7 +98,18 @@ class RehearsalWatch(Watcher):
                 return False
             return True
 
-        return all(await asyncio.gather(*(in_own_thread(partial(works, member)) for member in repair.members)))
+        if not all(await asyncio.gather(*(in_own_thread(partial(works, member)) for member in repair.members))):
+            return False
+        return not await in_own_thread(partial(self._may_be_shadowed, repair.members))
+
+    def _may_be_shadowed(self, members: tuple[str, ...]) -> bool:
+        """Whether their logins may reach another account than a login from this host, which then proves nothing."""
+        own = dataclasses.replace(self._context.endpoint, program=WATCHER)
+        try:
+            with connect(own, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+                return AccountHosts.read(conn).depends_on_client(*map(replication_user, members))
+        except MySQLError:  # a repair would fail too; the refusal is reported again
+            return False
 
     def _has_accounts(self, state: ClusterState) -> bool:
         return self._mysqld.memory.proofs.accounts == state.accounts
@@ -244,9 +256,12 @@ def local_users(engine: Engine, me: str) -> tuple[str, ...]:
 
 def _as_controller(state: ClusterState, endpoint: Endpoint) -> Connection:
     needed = profile_for(state.engine).admin_privileges  # a failover needs no others
-    return _with_privileges(
-        endpoint, lambda conn: [name for name in missing_privileges(conn, needed) if name in needed]
-    )
+
+    def missing(conn: Connection) -> list[str]:
+        names = [name for name in missing_privileges(conn, needed) if name in needed]
+        return names if may_read_accounts(conn) else [*names, "SELECT on mysql.user"]
+
+    return _with_privileges(endpoint, missing)
 
 
 def _with_privileges(endpoint: Endpoint, missing: Callable[[Connection], list[str]]) -> Connection:

@@ -34,6 +34,7 @@ _INSTALLED_ACCOUNTS = frozenset({"root", "debian-sys-maint"})
 # A server's internal accounts are local, and named after its maker: mysql.session, percona.telemetry.
 _ACCOUNTS = """SELECT user AS user FROM mysql.user
 WHERE NOT (host = 'localhost' AND (user LIKE 'mysql.%' OR user LIKE 'percona.%'))"""
+_READS_ACCOUNTS = re.compile(r"GRANT .*\bSELECT\b.* ON \W?mysql\W?\.\W?user\W? TO ")
 REPLICATION_FILTERS = frozenset(
     f"replicate_{kind}"
     for kind in ("do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table", "rewrite_db")
@@ -363,6 +364,11 @@ def missing_privileges(conn: Connection, needed: Collection[str]) -> tuple[str, 
         return ()
     held = global_privileges(conn)
     return tuple(privilege for privilege in (*needed, *policy_privileges(conn)) if not held.get(privilege))
+
+
+def may_read_accounts(conn: Connection) -> bool:
+    """Whether the controller's session still has its grant on mysql.user, without which it cannot lock an account."""
+    return not _has_grant_tables(conn) or any(map(_READS_ACCOUNTS.match, column(conn, "SHOW GRANTS")))
 
 
 def optional_privileges(conn: Connection) -> tuple[str, ...]:

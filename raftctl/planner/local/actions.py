@@ -28,7 +28,9 @@ class KeepSettings(Action, frozen=True):
 
 
 class CheckAccounts(Action, frozen=True):
-    """Check whether somebody dropped replication accounts that KeepAccounts created, or changed `init_connect`."""
+    """Check whether somebody dropped replication accounts that KeepAccounts created, or changed `init_connect`.
+
+    If somebody gave a locked member's account another host, lock that too (rule R6)."""
 
     members: tuple[tuple[str, str], ...]  # names and uids
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.facts import PathFailure
 from raftctl.controller.coordination.cluster_log import ClusterLog
+from raftctl.controller.watchers import rehearsals
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.errors import MySQLError
 from raftctl.planner.lease import Lease
@@ -48,6 +49,17 @@ async def test_a_refusal_is_repaired_only_while_it_lasts(mysqld, code):
 async def test_a_blocked_host_is_repaired_although_its_account_works_from_here(mysqld):
     mysqld.watcher(RehearsalWatch)._log_in.side_effect = None
     assert await repairs_and_entries(mysqld, 1129) == (1, 1)
+
+
+@pytest.mark.parametrize(("user", "repairs"), [("raftctl_repl_db3", 1), ("", 1), ("raftctl_repl_db2", 0)])
+async def test_a_login_from_here_proves_nothing_beside_an_account_for_the_refused_host(
+    mysqld, monkeypatch, user, repairs
+):
+    mysqld.watcher(RehearsalWatch)._log_in.side_effect = None
+    monkeypatch.setattr(rehearsals, "connect", connect := mock.MagicMock())
+    rows = [{"user": "raftctl_repl_db3", "host": "%", "locked": "N"}, {"user": user, "host": "10.0.0.3", "locked": "N"}]
+    connect.return_value.__enter__.return_value.query.return_value = rows
+    assert await repairs_and_entries(mysqld, 1045) == (repairs, repairs)
 
 
 @pytest.mark.parametrize(
