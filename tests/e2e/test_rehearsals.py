@@ -18,11 +18,14 @@ ONCE = pytest.mark.only_engine("semi-sync")  # these accounts are repaired in th
         ("raftctl_repl_{other}", "ALTER USER {account} IDENTIFIED BY 'other' ACCOUNT LOCK"),
         pytest.param("raftctl_repl_{other}", "REVOKE BACKUP_ADMIN ON *.* FROM {account}", marks=ONCE),
         pytest.param("raftctl@localhost", "REVOKE RELOAD ON *.* FROM {account}", marks=ONCE),
+        pytest.param(
+            "raftctl@localhost", "REVOKE SELECT (host, user, account_locked) ON mysql.user FROM {account}", marks=ONCE
+        ),
         pytest.param("raftctl@'127.0.0.1'", "ALTER USER {account} ACCOUNT LOCK", marks=ONCE),
         pytest.param("raftctl_fence", "ALTER USER {account} REQUIRE X509", marks=ONCE),
         pytest.param("raftctl_read", "REVOKE SELECT ON performance_schema.metadata_locks FROM {account}", marks=ONCE),
     ],
-    ids=["password", "grant", "controller", "administrative port", "fence", "read"],
+    ids=["password", "grant", "controller", "list of accounts", "administrative port", "fence", "read"],
 )
 def test_a_broken_account_on_the_next_primary_is_repaired(either, account, change):
     _, (first, second) = roles(either)
