@@ -7,7 +7,7 @@ import pytest
 from raftctl.cluster.events import Event
 from raftctl.cluster.names import replication_user
 from raftctl.sandbox.cluster import Target
-from tests.support.as_root import UNLOGGED, roles, sql
+from tests.support.as_root import INSTALL_SECOND_FACTOR, UNLOGGED, WITH_SECOND_FACTOR, roles, sql
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
@@ -26,9 +26,10 @@ def stage(distribution):
 def test_a_member_has_rejoined_only_when_the_new_primary_lets_it_in(stage):
     old, replicas = roles(stage)
     # MySQL prefers these accounts to raftctl's, whose host is '%'.
-    shadows = ", ".join(f"{replication_user(name)}@'%.%'" for name in replicas)
+    shadows = [f"{replication_user(name)}@'%.%'" for name in replicas]
+    create = [f"CREATE USER {shadow} {WITH_SECOND_FACTOR}" for shadow in shadows]
     for name in replicas:
-        sql(stage, name, *UNLOGGED, f"CREATE USER {shadows}")
+        sql(stage, name, *UNLOGGED, INSTALL_SECOND_FACTOR, *create)
     stage.sandbox.kill(old, Target.HOST)
     new = stage.wait_new_primary(old).primary
     (other,) = set(replicas) - {new}
@@ -46,5 +47,5 @@ def test_a_member_has_rejoined_only_when_the_new_primary_lets_it_in(stage):
     wait_until(is_refused_repeatedly, what="three refused logins", timeout=60)
     assert rejoined() == []
 
-    sql(stage, new, *UNLOGGED, f"DROP USER {shadows}")
+    sql(stage, new, *UNLOGGED, f"DROP USER {', '.join(shadows)}")
     assert wait_until(rejoined, what="the entry", timeout=60) == [(other, f"follows {new}")]

@@ -8,6 +8,9 @@ import subprocess
 import pymysql
 
 UNLOGGED = ("SET sql_log_bin = 0", "SET GLOBAL super_read_only = OFF")
+# An account that raftctl cannot repair: a new password leaves the second factor, which fails over the network.
+INSTALL_SECOND_FACTOR = "INSTALL PLUGIN auth_socket SONAME 'auth_socket.so'"
+WITH_SECOND_FACTOR = "IDENTIFIED BY 'Of-a-test-1' AND IDENTIFIED WITH auth_socket"
 
 
 def root(stage, member):

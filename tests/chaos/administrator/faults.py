@@ -20,6 +20,7 @@ from tests.chaos.administrator.access import ACCOUNTS
 from tests.chaos.administrator.rows import TABLE
 from tests.chaos.administrator.scene import Kind, Scene
 from tests.chaos.administrator.statements import UNLOGGED
+from tests.support.as_root import INSTALL_SECOND_FACTOR, WITH_SECOND_FACTOR
 from tests.support.mysql_series import install
 from tests.support.stage import WAIT_SECONDS
 from tests.support.waiting import wait_until
@@ -146,13 +147,15 @@ def _narrow_link(scene: Scene) -> None:
 
 
 def _refuse_login(scene: Scene) -> None:
-    """An account for the replica's own address has another password, and MySQL prefers it to raftctl's."""
+    """An account for the replica's own address needs a second factor, and MySQL prefers it to raftctl's."""
     with scene.root(scene.primary) as conn:
         rows = conn.query(f"SELECT DISTINCT user u FROM mysql.user WHERE user REGEXP '{ACCOUNTS['replication']}'")
     addresses = {member: scene.stage.sandbox.layout.member(member).address for member in scene.targets}
     accounts = [f"'{row['u']}'@'{address}'" for row in rows for address in addresses.values()]
-    create = "CREATE USER " + ", ".join(f"{account} IDENTIFIED BY 'Of-a-test-1'" for account in accounts)
+    create = "CREATE USER " + ", ".join(f"{account} {WITH_SECOND_FACTOR}" for account in accounts)
     for member in scene.members:
+        _write_unlogged(scene, member, INSTALL_SECOND_FACTOR)
+        scene.to_undo(functools.partial(_write_unlogged, scene, member, "UNINSTALL PLUGIN auth_socket"))
         _write_unlogged(scene, member, create)
         scene.to_undo(functools.partial(_write_unlogged, scene, member, f"DROP USER IF EXISTS {', '.join(accounts)}"))
     for member in scene.targets:

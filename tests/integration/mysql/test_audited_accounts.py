@@ -16,6 +16,7 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect, unver
 from raftctl.mysql.connection.errors import LACKS_PRIVILEGE
 from raftctl.mysql.observe.server_facts import may_read_accounts
 from raftctl.secret import Secret
+from tests.support.as_root import INSTALL_SECOND_FACTOR, WITH_SECOND_FACTOR
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember
 from tests.support.mysqld import MySQLFactory
 
@@ -157,3 +158,10 @@ def test_a_controller_that_cannot_see_the_hosts_knows_it_and_claims_no_lock(serv
         accounts.create_admin(root, PASSWORD)
     with server.admin() as admin:
         assert may_read_accounts(admin)
+
+
+def test_a_second_factor_stays_and_the_refusal_lasts(server: MySQLMember, admin: Connection) -> None:
+    """`status` then names it, as it does every rehearsal that keeps failing."""
+    audit(server, INSTALL_SECOND_FACTOR, f"CREATE USER {USER}@'{SUBNET}' {WITH_SECOND_FACTOR}")
+    accounts.repair_remote_account(admin, USER, PASSWORD, REPLICATION_PRIVILEGES)
+    assert refusal(server) == DENIED
