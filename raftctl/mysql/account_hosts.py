@@ -15,6 +15,7 @@ from raftctl.mysql.connection.client import Connection
 
 Account = tuple[str, str]  # user and host
 ANYWHERE: Final = "%"
+ADMIN_HOSTS: Final = ("localhost", "127.0.0.1")
 _ANONYMOUS: Final = ""
 _ACCOUNTS: Final = """SELECT user AS user, host AS host, account_locked AS locked FROM mysql.user
 WHERE user IN (%s, %s, %s, %s) OR user LIKE %s"""
@@ -30,7 +31,9 @@ class AccountHosts:
     def read(cls, conn: Connection, *, timeout: float | None = None) -> AccountHosts:
         names = (_ANONYMOUS, ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USERS_LIKE)
         rows = conn.query(_ACCOUNTS, names, timeout=timeout)
-        return cls({(row["user"], row["host"]): row["locked"] == "Y" for row in rows})
+        # No other account can shadow the controller's, and its password must not work from elsewhere.
+        own = [row for row in rows if row["user"] != ADMIN_USER or row["host"] in ADMIN_HOSTS]
+        return cls({(row["user"], row["host"]): row["locked"] == "Y" for row in own})
 
     @property
     def remote_users(self) -> set[str]:

@@ -22,7 +22,7 @@ from typing import Final
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX
 from raftctl.cluster.names import replication_user as replication_user  # noqa: PLC0414 (offered here, too)
 from raftctl.errors import MySQLError
-from raftctl.mysql.account_hosts import ANYWHERE, Account, AccountHosts, listed
+from raftctl.mysql.account_hosts import ADMIN_HOSTS, ANYWHERE, Account, AccountHosts, listed
 from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.errors import AccessDenied, NotVerified
 from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
@@ -34,7 +34,6 @@ from raftctl.secret import Secret
 Changes = Connection | WriteGate  # runs account statements
 
 # Account hosts for the unix socket and the administrative port. With skip_name_resolve, 127.0.0.1 is not localhost.
-ADMIN_HOSTS = ("localhost", "127.0.0.1")
 
 # The comments say what needs each privilege. tests/integration/mysql/test_accounts.py revokes them one by one.
 ADMIN_PRIVILEGES = (

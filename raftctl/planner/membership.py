@@ -259,7 +259,7 @@ class Membership:
         if _follows(state, view, name):
             return []
         text = f"{name} does not replicate{_note(report.note)}"
-        if shows_invalid_certificate(state, name, report.observation and report.observation.group):
+        if shows_invalid_certificate(state, name, report.observation.group if report.observation else None):
             hint = "its mysqld's certificate is invalid: renew it, and run ALTER INSTANCE RELOAD TLS"
             return [Refusal(Reason.NOT_REPLICATING, text, name, hint)]
         return [Refusal(Reason.NOT_REPLICATING, text, name, _rebuild_hint(state, view, name))]

@@ -386,12 +386,12 @@ class ActionExecutor:
         return tuple(missing)
 
     def _repair_own_account(self) -> None:
-        """The administrative port has an account of its own. If that fails too, a session from before may be left."""
+        """The administrative port and the socket each have an account. If both fail, an old session may be left."""
         own = self._context.endpoint
         password, privileges = self._context.password(ADMIN_USER, ""), self._profile.admin_privileges
-        if port := own.admin_port() if own.admin_port else 0:
-            aside = at_admin_port(own, port)
-            with contextlib.suppress(MySQLError), connect(aside, timeout=STATEMENT_SECONDS) as conn:
+        port = own.admin_port() if own.admin_port else 0
+        for way in (at_admin_port(own, port), own) if port else ():
+            with contextlib.suppress(MySQLError), connect(way, timeout=STATEMENT_SECONDS) as conn:
                 self._profile.prepare_session(conn)
                 accounts.create_admin(conn, password, privileges)
                 return

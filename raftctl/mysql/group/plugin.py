@@ -19,6 +19,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FENCER_USER, REPLICATION_USERS_LIKE, join_address
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, blockers, fencing
+from raftctl.mysql.account_hosts import AccountHosts
 from raftctl.mysql.accounts import changing_plugins
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
 from raftctl.mysql.connection.client import Connection, Endpoint, Row, connect
@@ -112,7 +113,6 @@ WHERE (RIGHT(NAME, 14) = 'one_connection' OR NAME = 'thread/sql/event_worker')
        OR PROCESSLIST_TIME >= %s
           AND THREAD_ID IN (SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE'))
 """
-_UNLOCKED: Final = "SELECT user AS user FROM mysql.user WHERE host = '%%' AND account_locked = 'N' AND user LIKE %s"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -446,8 +446,8 @@ def unlock_accounts(conn: Connection, members: Collection[str], *, timeout: floa
     """Unlock the replication accounts of `members`. Return the accounts of the backups that were ended for it.
 
     Backups are ended only if one of these accounts is locked or missing."""
-    usable = {row["user"] for row in conn.query(_UNLOCKED, (REPLICATION_USERS_LIKE,), timeout=timeout)}
-    refused = [member for member in members if accounts.replication_user(member) not in usable]
+    found, users = AccountHosts.read(conn, timeout=timeout), {name: accounts.replication_user(name) for name in members}
+    refused = [name for name, user in users.items() if found.has_lock(user) or found.missing([user])]
     if not refused:
         return []
     ended = blockers.free_accounts(conn, timeout=timeout)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import os
 import random
 import re
@@ -19,13 +20,17 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
+import pymysql
+
 from raftctl.cluster.events import Event
+from raftctl.cluster.names import FENCER_USER, READER_USER, replication_user
 from raftctl.cluster.state import HistoryEntry
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.writer import Writer
 from raftctl.status.model import IssueCode
 from tests.chaos.administrator.routine import harm_in
 from tests.chaos.administrator.run import PROGRAM, SETTINGS, Plan
+from tests.support.as_root import sql
 from tests.support.program import start_program
 from tests.support.stage import Stage, start_stage
 
@@ -34,6 +39,7 @@ HEAL_SECONDS: Final = 200.0
 REHEARSED_SECONDS: Final = 10.0  # while somebody asks for the status, a broken path shows within this time
 SWITCHOVERS: Final = 10
 BY_SYSTEMD: Final = "systemctl restart"
+AUDIT: Final = "RENAME USER to a subnet"
 
 # "{replica}" and "{primary}" are the members that have these roles when the round begins.
 ABSENCES: Final = {
@@ -51,12 +57,15 @@ ACTIONS: Final = ABSENCES | {
     "certificates": ("rotate certificates --yes",),
     "setting": ("config set mysqld.wait_timeout=900 --yes", "config undo --yes"),
     "drain": ("member drain {replica}", "member undrain {replica}"),
+    "audit": (AUDIT,),
 }
 # Lines that a DBA adds to the option files of all members, before a rolling restart.
 OPTIONS: Final = {
     "port": "port = 3307",
     "bind-address": "bind_address = 127.0.0.1",
     "tmpdir": "tmpdir = /nonexistent",
+    "relay-log": "relay_log = moved-relay",
+    "socket": "socket = moved.sock",
     "sort-buffer": "sort_buffer_size = 512K",
 }
 
@@ -184,6 +193,8 @@ class Office:
             sandbox.stop(member, Target.MYSQLD)
             sandbox.start(member, Target.MYSQLD)
             return Ended(line, 0)
+        if line == AUDIT:
+            return self._audit()
         arguments, sent = ("-i", str(sandbox.inventory), *shlex.split(line)), threading.Event()
         with tempfile.TemporaryFile("w+") as text:
             program = start_program(*arguments, output=text, errors=text, timeout=COMMAND_SECONDS)
@@ -191,6 +202,27 @@ class Office:
                 code = running.wait()
             text.seek(0)
             return Ended(line, code, text.read(), sent.is_set())
+
+    def _audit(self) -> Ended:
+        """Narrow raftctl's accounts on the primary, wherever that is by now. Wait until they are all repaired."""
+        stage = self.stage
+        subnet = stage.endpoint(stage.sandbox.layout.names[0]).host.rpartition(".")[0] + ".%"
+        users = [FENCER_USER, READER_USER, *map(replication_user, stage.sandbox.layout.names)]
+        drop = "DROP USER IF EXISTS " + ", ".join(f"'{user}'@'{subnet}'" for user in users)
+        rename = "RENAME USER " + ", ".join(f"'{user}'@'%' TO '{user}'@'{subnet}'" for user in users)
+        try:
+            sql(stage, stage.wait(lambda status: status.primary, "a primary").primary, drop, rename)
+        except pymysql.MySQLError as error:  # the other command has just stopped that server's writes
+            return Ended(AUDIT, 1, str(error))
+
+        def is_repaired(member: str) -> bool:
+            with contextlib.suppress(pymysql.MySQLError):
+                accounts = sql(stage, member, "SELECT user, host FROM mysql.user")
+                return set(itertools.product(users, ("%", subnet))) <= set(accounts)
+            return False
+
+        stage.wait(lambda _: all(map(is_repaired, stage.sandbox.layout.names)), "the accounts' repair", HEAL_SECONDS)
+        return Ended(AUDIT, 0)
 
     @contextlib.contextmanager
     def option(self, key: str) -> Iterator[None]:

@@ -9,7 +9,8 @@ import pytest
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, fencing
-from raftctl.mysql.accounts import ADMIN_HOSTS, ADMIN_PRIVILEGES, FENCER_PRIVILEGES, READER_TABLES
+from raftctl.mysql.account_hosts import ADMIN_HOSTS
+from raftctl.mysql.accounts import ADMIN_PRIVILEGES, FENCER_PRIVILEGES, READER_TABLES
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import kill

@@ -10,7 +10,7 @@ from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts
-from raftctl.mysql.account_hosts import AccountHosts
+from raftctl.mysql.account_hosts import ADMIN_HOSTS, AccountHosts
 from raftctl.mysql.accounts import REPLICATION_PRIVILEGES
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.connection.errors import LACKS_PRIVILEGE
@@ -142,9 +142,11 @@ def test_a_former_member_keeps_no_renamed_account(server: MySQLMember, admin: Co
 
 
 def test_the_controller_loses_only_its_account_for_any_host(server: MySQLMember, admin: Connection) -> None:
-    audit(server, f"CREATE USER {ADMIN_USER}@'%'")
+    audit(server, f"CREATE USER {ADMIN_USER}@'%', {ADMIN_USER}@'192.0.2.%'")
     accounts.drop_remote_account(admin, ADMIN_USER)
-    assert {host for _, host in AccountHosts.read(admin).of(ADMIN_USER)} == set(accounts.ADMIN_HOSTS)
+    left = admin.query("SELECT host AS host FROM mysql.user WHERE user = %s", (ADMIN_USER,))
+    assert {row["host"] for row in left} == {*ADMIN_HOSTS, "192.0.2.%"}
+    assert {host for _, host in AccountHosts.read(admin).of(ADMIN_USER)} == set(ADMIN_HOSTS), "these get its password"
 
 
 def test_a_controller_that_cannot_see_the_hosts_knows_it_and_claims_no_lock(server: MySQLMember) -> None:

@@ -79,7 +79,7 @@ def test_a_good_host_is_upgraded(run: tuple[Path, str]) -> None:
 
 def test_a_member_that_fails_its_rehearsal_stops_the_upgrade(run: tuple[Path, str]) -> None:
     assert calls(run[0], "unproven") == ["stop", "start"]
-    assert "not-proven" in failure(run[1], "unproven")
+    assert "not-proven" in failure(run[1], "unproven -> localhost")
 
 
 def test_it_shows_why_it_waits_for_the_cluster(run: tuple[Path, str]) -> None:

@@ -14,7 +14,7 @@ NOT_RUN = {
     "changes no cluster": (
         *("status", "check", "history", "logs", "explain", "doctor", "inventory", "playbooks", "generate", "web"),
         *("access list", "backup list", "backup verify", "config show", "member list", "notify test", "source list"),
-        *("help", "version"),
+        *("help", "version", "member rehearse"),
     ),
     "changes only the repository, and contacts no host": ("backup expire",),
     "the hosts' units and other commands run it, not a person": ("controller",),
