@@ -401,10 +401,13 @@ class ServerChange:
             replace_file(reach(self.host), file.path, file.old)
 
 
-def while_restarting(host: InventoryHost, deadline: Deadline, progress: Callable[[str], None]) -> Iterator[int | None]:
+def while_restarting(
+    host: InventoryHost, deadline: Deadline, progress: Callable[[str], None], *also: Deadline
+) -> Iterator[int | None]:
     """Restart mysqld. Until the deadline, yield its new process, None while it has none, for the caller to try.
 
-    A shutdown or recovery that advances renews the deadline. Raises HostError once mysqld clearly does not start."""
+    A shutdown or recovery that advances renews the deadline, and those in `also`.
+    Raises HostError once mysqld clearly does not start."""
     services = services_of(host)
     activity = MysqldActivity(reach(host), services)
     main_pid = partial(services.main_pid, Unit.MYSQLD, timeout=COMMAND_SECONDS)
@@ -413,7 +416,7 @@ def while_restarting(host: InventoryHost, deadline: Deadline, progress: Callable
     def tries() -> Iterator[None]:
         for _ in deadline.tries():
             yield
-            progress(f"waiting: {host.name} restarts: {activity.look(deadline)}")
+            progress(f"waiting: {host.name} restarts: {activity.look(deadline, *also)}")
 
     if host.services:  # systemd finishes a restart that nobody waits for. In a sandbox, mysqld would stay stopped
         services.restart(Unit.MYSQLD, timeout=_SANDBOX_SECONDS)

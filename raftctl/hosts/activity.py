@@ -36,12 +36,13 @@ class MysqldActivity:
         self._first: dict[int, int] = {}
         self._last: dict[int, int] = {}
 
-    def look(self, deadline: Deadline) -> str:
-        """Renew `deadline` if mysqld has advanced, and return words for a line of progress. Call it at any rate."""
+    def look(self, *deadlines: Deadline) -> str:
+        """Renew `deadlines` if mysqld has advanced, and return words for a line of progress. Call it at any rate."""
         if self._due.has_passed:
             with contextlib.suppress(HostError):
                 if self._has_advanced():
-                    deadline.renew()
+                    for deadline in deadlines:
+                        deadline.renew()
             self._due.restart(LOOK_SECONDS)
         moved = sum(self._last.values()) - sum(self._first.values())
         return f"mysqld has read and written {moved >> 20} MiB" if moved else "mysqld is not ready"

@@ -229,7 +229,7 @@ class RollingRestart:
         told = before.report.variables
         tried = sorted(told.pending.keys() - told.fatal) if told else []
         try:
-            server.restart(answers=partial(self._answers, name), timeout=self._timeout, progress=self._progress)
+            server.restart(facts=partial(self._facts, name), timeout=self._timeout, progress=self._progress)
         except RaftctlError as error:  # systemd reports the first attempt, and then makes another
             if tried:
                 error.add_note(f"if it starts without the new {', '.join(tried)}, raftctl takes that back by itself")
@@ -264,10 +264,6 @@ class RollingRestart:
         except CallError as cause:
             text = f"the controller of {name} does not answer, so its mysqld was not restarted"
             raise RefusedError(text, reason="not-healthy", causes=[str(cause)], hint="see `raftctl status`") from None
-
-    def _answers(self, name: str, seconds: float) -> bool:
-        facts = self._facts(name)
-        return facts is not None and restart_plan.has_restarted(facts, seconds)
 
     def _require_applied(self, name: str, tried: Sequence[str], wanted: Mapping[str, str]) -> None:
         """No further member restarts unless this one runs with the new values. The controllers take them back."""
@@ -424,13 +420,11 @@ class Mysqld:
         except (HostError, MySQLError):
             return None
 
-    def restart(self, *, answers: Callable[[float], bool], timeout: float, progress: Progress) -> None:
-        """Restart mysqld and wait for the new process.
-
-        `answers(seconds)`: whether a mysqld answers that has started within these seconds."""
+    def restart(self, *, facts: Callable[[], MemberFacts | None], timeout: float, progress: Progress) -> None:
+        """Restart mysqld and wait for the new process. `facts` asks its controller."""
         self._old_errors = self._logged_errors()
         try:
-            self._restart(answers, timeout, progress)
+            self._restart(facts, timeout, progress)
         except HostError as cause:
             name = self._host.name
             hint = f"see `raftctl logs {name}`, and remove the cause"
@@ -458,11 +452,17 @@ class Mysqld:
         new = dict.fromkeys(line.text for line in self._logged_errors() if line not in self._old_errors)
         return [f"its log: {shortened(text)}" for text in list(new)[:_ERRORS_SHOWN]]
 
-    def _restart(self, answers: Callable[[float], bool], timeout: float, progress: Progress) -> None:
-        began, deadline = time.monotonic(), Deadline(timeout)
-        processes = while_restarting(self._host, deadline, progress)
-        if not any(pid and answers(time.monotonic() - began) for pid in processes):
-            raise HostError(f"it does not answer its controller after {deadline}")
+    def _restart(self, facts: Callable[[], MemberFacts | None], timeout: float, progress: Progress) -> None:
+        began, deadline, idle = time.monotonic(), Deadline(timeout), Deadline(Patience(_TROUBLE_SECONDS))
+        for pid in while_restarting(self._host, deadline, progress, idle):
+            told = facts() if pid else None
+            if told and restart_plan.has_restarted(told, time.monotonic() - began):
+                return
+            if not (error := restart_plan.why_unusable(told)):
+                idle.renew()
+            elif idle.has_passed:
+                raise HostError(f"it runs, but its controller cannot use it: {error}")
+        raise HostError(f"it does not answer its controller after {deadline}")
 
     def _pid(self) -> int | None:
         return self._services.main_pid(Unit.MYSQLD, timeout=COMMAND_SECONDS)

@@ -30,7 +30,15 @@ TOLERATED: Final = frozenset(
 # A restart with other options cures these, so they do not count on a replica that is still to be restarted.
 CURABLE: Final = frozenset({IssueCode.VIP_NOT_READY, IssueCode.CONNECTIONS_USED_UP})
 # Other options may be what a replica with one of these needs, and a failover cannot count on it anyway.
-AILMENTS: Final = frozenset({IssueCode.PATH_FAILS, IssueCode.REPLICA_NOT_REPLICATING, IssueCode.NO_PROGRESS})
+AILMENTS: Final = frozenset(
+    {
+        IssueCode.PATH_FAILS,
+        IssueCode.REPLICA_NOT_REPLICATING,
+        IssueCode.NO_PROGRESS,
+        IssueCode.MYSQLD_UNRESPONSIVE,
+        IssueCode.MYSQLD_UNKNOWN,
+    }
+)
 # A member has these while it catches up, which can take long.
 CATCHING_UP: Final = frozenset(
     {
@@ -256,6 +264,12 @@ def has_restarted(facts: MemberFacts, seconds: float) -> bool:
     if mysql is None or seen is None or mysql.state in _NOT_ANSWERING:
         return False
     return seen.uptime_seconds <= seconds + 1  # MySQL subtracts two times in whole seconds
+
+
+def why_unusable(facts: MemberFacts | None) -> str:
+    """Return the controller's error if a mysqld listens, but does not let it in. In crash recovery, none listens."""
+    mysql = facts.report.mysql if facts else None
+    return mysql.error if mysql and mysql.state in (MySQLState.UNRESPONSIVE, MySQLState.UNKNOWN) else ""
 
 
 def changed_variables(before: Mapping[str, str], after: Mapping[str, str], from_files: Collection[str]) -> list[str]:

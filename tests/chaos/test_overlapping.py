@@ -54,3 +54,7 @@ def test_a_restart_stops_at_the_first_member_that_has_moved_to_another_port(offi
     assert continued.code == 0, continued
     assert stage.status().health == "ok"
     assert office.run(f"member rehearse {first}").code == 0
+
+
+def test_a_restart_stops_at_a_member_that_its_controller_no_longer_finds_and_goes_on_later(office):
+    assert office.play(Round("rolling-restart", "", option="socket")) == []

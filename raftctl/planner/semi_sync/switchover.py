@@ -257,7 +257,9 @@ def advance_switchover(
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
-    if view.members[target].age > _LATE_REPORTS * state.settings.report_interval:  # it may have died during the drain
+    heard = view.members[target]
+    if heard.hung_up_seconds is not None or heard.age > _LATE_REPORTS * state.settings.report_interval:
+        # It may have died during the drain.
         return _wait(state, view, Refusal(Reason.NOT_REPORTING, f"{target}'s report is late", target))
     near = passive_under(
         state, target, [m for m in state.sync_set if m not in state.locked or is_too_near(state, m, target)]

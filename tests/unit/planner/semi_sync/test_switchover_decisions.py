@@ -61,9 +61,10 @@ def test_the_target_is_promoted_once_it_has_all_transactions() -> None:
     assert (promote.sync_set, promote.locked) == (SWITCHOVER.sync_set, ())
 
 
-def test_a_target_that_fell_silent_during_the_drain_is_not_promoted():
+@pytest.mark.parametrize("sign", [{"age": SWITCHOVER.settings.silence_deadline / 2}, {"hung_up_seconds": 0.05}])
+def test_a_target_that_fell_silent_during_the_drain_is_not_promoted(sign):
     view = quiet(SWITCHOVER)
-    late = replace(view.members["db2"], age=SWITCHOVER.settings.silence_deadline / 2)
+    late = replace(view.members["db2"], **sign)
     assert decide(SWITCHOVER, replace(view, members={**view.members, "db2": late})).command is None
 
 
