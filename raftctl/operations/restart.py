@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.bootstrap.checks.startup import installed_version, read_startup, startup_error
+from raftctl.bootstrap.checks.startup import installed_version, moved_socket, read_startup, startup_error
 from raftctl.bootstrap.server_change import while_restarting
 from raftctl.client.api import CallError
 from raftctl.client.catching_up import CatchUp
@@ -397,7 +397,8 @@ class Mysqld:
         try:
             variables, machine = self._variables(secrets), reach(self._host)
             error = startup_error(machine, self._host.mysql_socket, variables)
-            is_replaced = not error and read_startup(machine, self._host.mysql_socket, variables).is_replaced
+            startup = None if error else read_startup(machine, self._host.mysql_socket, variables)
+            socket = moved_socket(machine, startup, variables) if startup else None
         except (HostError, MySQLError) as cause:  # a server that refuses logins may need the restart most
             return f"the option files of {name} cannot be checked: {cause}"
         if error and set(new) & set(re.findall(r"\w+", error.replace("-", "_"))):
@@ -409,7 +410,13 @@ class Mysqld:
                 reason="invalid-options",
                 hint=f"correct them on {name}; `mysqld --validate-config` checks them",
             )
-        if is_replaced:
+        if socket:
+            raise RefusedError(
+                f"the option files of {name} move mysqld's socket to {socket}, where its controller would not find it",
+                reason="invalid-options",
+                hint=f"set `socket = {variables['socket']}` there again",
+            )
+        if startup and startup.is_replaced:
             return f"mysqld's program on {name} has changed since its start, so the restart may upgrade the server"
         return None
 

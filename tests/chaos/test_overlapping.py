@@ -56,5 +56,9 @@ def test_a_restart_stops_at_the_first_member_that_has_moved_to_another_port(offi
     assert office.run(f"member rehearse {first}").code == 0
 
 
-def test_a_restart_stops_at_a_member_that_its_controller_no_longer_finds_and_goes_on_later(office):
-    assert office.play(Round("rolling-restart", "", option="socket")) == []
+def test_a_restart_that_would_move_the_socket_is_refused_before_any_stop(office):
+    index = office.stage.history()[-1].index
+    with office.option("socket"):
+        refused = office.run("restart --yes")
+    assert (refused.code, "(invalid-options)" in refused.errors) == (1, True), refused
+    assert Event.PLANNED_STOP not in {entry.kind for entry in office.stage.history() if entry.index > index}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Mapping
 from typing import Final
@@ -83,6 +84,16 @@ def startup_error(machine: Host, socket: str, variables: Mapping[str, str]) -> s
     if found is None or (found["name"] and option(found["name"], None).name in variables):
         return None
     return f"unknown option {found['name']}" if found["name"] else found[0]
+
+
+def moved_socket(machine: Host, startup: Startup, variables: Mapping[str, str]) -> str | None:
+    """Return the unix socket that a restart would give mysqld, if that is another file than now. Raises HostError."""
+    named = [one.value for one in startup.options(ServerVersion.parse(variables["version"])) if one.name == "socket"]
+    if not named or named[-1] == variables["socket"]:
+        return None
+    paths = [posixpath.join(variables["datadir"], path) for path in (variables["socket"], named[-1])]
+    real = machine.run(["realpath", "--canonicalize-missing", "--", *paths], timeout=COMMAND_SECONDS).stdout
+    return named[-1] if len(set(real.splitlines())) > 1 else None
 
 
 def refused_value(machine: Host, socket: str, values: Mapping[str, str]) -> str | None:

@@ -238,7 +238,8 @@ class _PlannedStop:
         # A primary is killed even if it is read-only now, because its controller could make it writable again.
         if (self._is_closed() and not self._is_primary) or self._leave_group():
             return None
-        why = "a planned stop, and no member could take over"
+        reason = "no member could take over" if self._is_primary else "mysqld could not be shown to be read-only"
+        why = f"a planned stop, and {reason}"
         fenced = FencingEscalation(endpoint=self._endpoint, services=self._services).run()
         with contextlib.suppress(OSError):  # a full disk: only the history entry is lost
             note_fencing(self._files, by="pre-stop command", why=why, fenced=fenced)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import threading
 import time
 from types import SimpleNamespace
@@ -17,6 +18,7 @@ from raftctl.cluster.request_bodies import SwitchoverRequest, UndrainRequest
 from raftctl.cluster.state import Phase
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import CommandResult
+from raftctl.operations import restart
 from raftctl.operations.requests import MemberRequest, PrimaryChange
 from raftctl.waiting import Deadline, Patience
 from tests.support.builders import member_facts as f
@@ -143,6 +145,28 @@ def test_a_restart_by_systemd(clock, monkeypatch, counter, rate, crashes, finish
             next(server_change.while_restarting(SimpleNamespace(name="db2", services=""), Deadline(LIMIT), print)) == 2
         )
     restarted.set()
+
+
+@pytest.mark.parametrize(
+    ("state", "rate", "finishes"),
+    [(MySQLState.UNRESPONSIVE, 0, False), (MySQLState.UNRESPONSIVE, 10**6, True), (MySQLState.DOWN, 0, True)],
+)
+def test_a_restart_gives_up_soon_only_on_an_idle_mysqld_that_shuts_its_controller_out(
+    clock, monkeypatch, state, rate, finishes
+):
+    pids, well = itertools.chain([1], itertools.repeat(2)), f.healthy()["db2"]
+    unwell = f.with_mysql(well, f.replace(well.report.mysql, state=state, error="no socket"))
+    services = SimpleNamespace(main_pid=lambda *_, **__: next(pids), restart=lambda *_, **__: None)
+    machine = SimpleNamespace(run=lambda *_, **__: CommandResult(0, f"rchar: {rate * clock.now}".encode(), b""))
+    for module in (server_change, restart):
+        monkeypatch.setattr(module, "services_of", lambda _: services)
+        monkeypatch.setattr(module, "reach", lambda _: machine)
+    monkeypatch.setattr(restart, "located", lambda host: host)
+    monkeypatch.setattr(restart, "read_logs", lambda *_, **__: [])
+    mysqld = restart.Mysqld(SimpleNamespace(name="db2", services="sandbox"))
+    with contextlib.nullcontext() if finishes else pytest.raises(RaftctlError):
+        mysqld.restart(facts=lambda: well if clock.now >= END else unwell, timeout=3600, progress=lambda _: None)
+    assert clock.now >= END if finishes else LIMIT <= clock.now < 2 * LIMIT
 
 
 def test_a_program_may_idle_while_the_one_that_feeds_it_works():
