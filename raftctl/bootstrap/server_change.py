@@ -418,7 +418,7 @@ def while_restarting(
             yield
             progress(f"waiting: {host.name} restarts: {activity.look(deadline, *also)}")
 
-    if host.services:  # systemd finishes a restart that nobody waits for. In a sandbox, mysqld would stay stopped
+    if host.services:  # in a sandbox it ends with a request to start, which must not outlive this call
         services.restart(Unit.MYSQLD, timeout=_SANDBOX_SECONDS)
     else:
         job = in_background(partial(services.restart, Unit.MYSQLD, timeout=WATCHED_SECONDS))

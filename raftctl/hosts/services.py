@@ -71,7 +71,7 @@ class ServiceManager(Protocol):
         shutdown, mysqld reports these commits to the clients as successful (rule R8)."""
 
     def restart(self, unit: Unit, *, timeout: float) -> None:
-        """Stop and start the unit. With systemd this is one job, which goes on even if the caller is interrupted."""
+        """Stop and start the unit. This is one job, which goes on even if the caller is interrupted."""
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         """Send a signal to all processes of the unit.
@@ -207,12 +207,11 @@ class SupervisorServices:
             raise HostError(f"{unit} did not stop in time")
 
     def restart(self, unit: Unit, *, timeout: float) -> None:
-        try:
-            self.stop(unit, timeout=timeout / 2)
-        except KeyboardInterrupt:  # systemd's job would go on, too
-            self.restart(unit, timeout=timeout)
-            raise
-        self.start(unit, timeout=timeout / 2)
+        deadline = Deadline(timeout)
+        old = self._ask(deadline, "stop", unit, then_start=True)["before"]["pid"]
+        if all(status["stopping"] or (old and status["pid"] == old) for status in self._watch(deadline, unit)):
+            raise HostError(f"{unit} did not stop in time")
+        self._ask(deadline, "start", unit)  # it tells why the unit cannot start, and a supervisor before 1.5.0 needs it
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         deadline = Deadline(timeout)

@@ -55,7 +55,9 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
         return plan
     if isinstance(plan, list):  # another absence may be why too few members are left
         is_short = any(one.reason is Reason.WOULD_LOSE_DURABILITY for one in plan)
-        return [*plan, first] if is_short and (first := absences.refuse_absence(state, view, name)) else plan
+        if is_short and (first := absences.refuse_absence(state, view, name)):
+            return [*(msgspec.structs.replace(one, hint=first.hint) for one in plan), first]
+        return plan
     refusal = absences.refuse_absence(state, view, name, for_good=isinstance(request, RemoveRequest | SetRequest))
     return [refusal] if refusal else plan
 

@@ -60,6 +60,7 @@ class SupervisedUnit:
         self._stopper: subprocess.Popen[bytes] | None = None
         self._in_pre_start = False
         self._wanted = False
+        self._starts_again = False
         self._started_at = 0.0
         self._delay_seconds = _RESTART_DELAY_SECONDS
         self.masked = False
@@ -73,14 +74,14 @@ class SupervisedUnit:
             raise RequestError(f"{self.name} is masked")
         if not self.may_start():
             raise RequestError(f"{self.name} is not configured: {self._spec['condition']} does not exist")
-        self._wanted = True
+        self._wanted, self._starts_again = True, False
         self._delay_seconds = _RESTART_DELAY_SECONDS
         if self._process is None:
             self._begin()
 
-    def stop(self) -> None:
-        """End the unit and do not restart it. This also cancels a pending restart."""
-        self._wanted = False
+    def stop(self, *, then_start: bool = False) -> None:
+        """End the unit, and cancel a pending restart. `then_start` makes it one job, as `systemctl restart` is."""
+        self._wanted, self._starts_again = False, then_start
         self.restart_at = None
         if self._process is None or self._stopper is not None:
             return
@@ -176,6 +177,10 @@ class SupervisedUnit:
         self._delay_seconds = min(self._delay_seconds * 2, _RESTART_DELAY_MAX_SECONDS)
 
     def restart_if_due(self, now: float) -> None:
+        if self._starts_again and self._process is None and self._stopper is None:
+            self._starts_again = False
+            with contextlib.suppress(RequestError):
+                self.start()
         if self.restart_at is not None and now >= self.restart_at:
             self._begin()
 
@@ -283,7 +288,7 @@ class Supervisor:
             case "start":
                 unit.start()
             case "stop":
-                unit.stop()
+                unit.stop(then_start=bool(request.get("then_start")))
             case "signal":
                 unit.signal(int(request["signal"]))
             case "mask":

@@ -10,9 +10,11 @@ from raftctl.cli.app import App
 from raftctl.cli.confirmation import DryRun, Yes, run_approved, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import result
+from raftctl.errors import RaftctlError
 
 if TYPE_CHECKING:
     from raftctl.inventory.model import ClusterInventory
+    from raftctl.runner.steps import Runner, Step
 
 app = App(help="Replace raftctl's own certificates and passwords.\n\nExample: raftctl rotate passwords --dry-run")
 
@@ -47,7 +49,7 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
         steps = rotation.rotate_certificates(cluster, options.timeout or rotation.TIMEOUT_SECONDS, authority=authority)
         voided = voiding_steps(cluster) if new_authority else []
         steps = [*steps, Step(lambda: None, plan=voided)]
-        if not run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes):
+        if not _run(runner, question, steps, options, dry_run=dry_run, yes=yes):
             return
     for text in voided:
         warn(text)
@@ -71,8 +73,17 @@ def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     question = f"Replace the passwords of {cluster.name}?"
     with operation(cluster, "rotate passwords", dry_run=dry_run) as runner:
         steps = rotate_passwords(cluster, runner.progress, options.timeout or TIMEOUT_SECONDS)
-        if run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes):
+        if _run(runner, question, steps, options, dry_run=dry_run, yes=yes):
             _report(options, cluster, "passwords")
+
+
+def _run(runner: Runner, question: str, steps: list[Step], options: Options, *, dry_run: bool, yes: bool) -> bool:
+    """A rotation that stops half way leaves both secrets valid, and goes on where it has stopped."""
+    try:
+        return run_approved(runner, question, steps, options.output, dry_run=dry_run, yes=yes)
+    except RaftctlError as error:
+        error.hint = error.hint or "see `raftctl status`, remove the cause, and run the same command again"
+        raise
 
 
 def _report(options: Options, cluster: ClusterInventory, what: str, also: str = "") -> None:

@@ -33,6 +33,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import rank
 from raftctl.planner.explanation import work_seconds
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
+from raftctl.planner.group.local import view_of
 from raftctl.planner.group.requests import request_switchover
 from raftctl.planner.group.views import (
     group_views,
@@ -90,7 +91,16 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
             return _maintain(state, view, working)
         case Phase.STEADY if working:
             return _replace_stalled(state, view, working)
-    return _lost(state, view, groups)
+    verdict = _lost(state, view, groups)
+    return Verdict() if verdict.command is None and _has_just_worked(state, view) else verdict
+
+
+def _has_just_worked(state: ClusterState, view: ClusterView) -> bool:
+    """Whether the group seems lost only because the reports after the last decision are still on their way."""
+    if view.version_seconds >= state.settings.silence_deadline:
+        return False
+    earlier = (one for name in state.sync_set if (one := view.up(state, name)) and one.version != state.version)
+    return any(one.observation and view_of(one.observation).has_majority for one in earlier)
 
 
 def _newest(groups: Collection[GroupView]) -> GroupView | None:

@@ -118,6 +118,8 @@ class Ended(NamedTuple):
             return f"`{self.line}` hangs"
         if "Traceback" in self.errors or not (self.code in (0, 1) or self.was_interrupted):
             return f"`{self.line}` ends with {self.code}: {self.errors[-600:]}"
+        if self.code == 1 and self.line != AUDIT and "hint:" not in self.errors:
+            return f"`{self.line}` fails without a hint: {self.errors[-600:]}"
         return ""
 
     @property

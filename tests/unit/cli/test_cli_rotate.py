@@ -41,6 +41,11 @@ def test_passwords_are_not_begun_with_a_member_that_could_not_say_that_it_uses_t
     assert files(ready) == before
 
 
+def test_a_rotation_that_stops_half_way_says_how_to_go_on(ready, raftctl):
+    done = raftctl("rotate", "passwords", "--yes")  # no mysqld runs
+    assert (done.returncode, "hint:" in done.stderr) == (1, True), done.stderr
+
+
 @pytest.mark.parametrize("what", ["passwords", "certificates"])
 def test_nothing_is_begun_without_a_member(ready, raftctl, what):
     ready.controllers["db2"].close()

@@ -76,6 +76,18 @@ def test_a_stopped_unit_stays_down_until_started(make_host: HostMaker) -> None:
     assert services.is_active(Unit.CONTROLLER, timeout=T)
 
 
+def test_a_restart_goes_on_without_its_caller(make_host: HostMaker, tmp_path: Path) -> None:
+    released = tmp_path / "released"
+    services = make_host(
+        mysqld={"argv": FOREVER, "stop": shell(f"until [ -e {released} ]; do sleep 0.02; done")}
+    ).services
+    first = pid_of(services, Unit.MYSQLD)
+    with pytest.raises(HostError):
+        services.restart(Unit.MYSQLD, timeout=1.0)
+    released.touch()
+    pid_of(services, Unit.MYSQLD, other_than=first)
+
+
 def test_a_masked_unit_is_neither_restarted_nor_started(make_host: HostMaker) -> None:
     services = make_host(mysqld={"argv": FOREVER, "restart": "always"}).services
     pid_of(services, Unit.MYSQLD)

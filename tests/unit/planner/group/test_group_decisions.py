@@ -571,3 +571,16 @@ def test_a_founder_gets_as_long_as_its_backlog_shrinks(backlog_seconds: float | 
     reports = [a_report(m, state=state, seen=OUTSIDE) for m in state.data_members]
     reports[0] = replace(reports[0], mysql=replace(reports[0].mysql, backlog_seconds=backlog_seconds))
     assert (decide(state, a_view(state, reports=reports)).command is not None) == gives_up
+
+
+@pytest.mark.parametrize(("seconds", "reasons"), [(0.1, []), (60.0, [Reason.NOT_REPORTING])])
+def test_a_working_group_is_not_called_lost_until_its_members_have_had_time_to_report(seconds, reasons) -> None:
+    before = a_state(engine=Engine.GROUP)
+    inside = tuple(
+        GroupMember(name, f"{name}:3306", GroupState.ONLINE, is_primary=name == "db1") for name in before.members
+    )
+    views = {name: GroupView(name, view_id="100:3", members=inside, was_whole=True) for name in before.members}
+    reports = [a_report(name, state=before, seen=a_replica(channel=None, group=one)) for name, one in views.items()]
+    state = msgspec.structs.replace(before, version=before.version + 1)
+    verdict = decide(state, a_view(state, reports=reports, version_seconds=seconds))
+    assert (verdict.command, [one.reason for one in verdict.refusals]) == (None, reasons)
