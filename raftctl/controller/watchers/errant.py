@@ -84,7 +84,7 @@ class ErrantWatch(Watcher):
         if state.primary == self._context.me and mysql.state is MySQLState.PRIMARY:  # after a start, `state` may be old
             await self._found(GTIDSet(), state.primary)  # a person chose this member's data: the replicas copy them
             return
-        if mysql.state is not MySQLState.REPLICA:
+        if mysql.state is not MySQLState.REPLICA and not rules.stands_at_conflict(state, self._report):
             return
         if mysql.observation is None or mysql.observation.channel is None:
             return  # in a MySQL group there is no channel, and the group checks every transaction

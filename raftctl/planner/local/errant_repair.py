@@ -15,11 +15,11 @@ import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.observation import DIVERGED, MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Closure, Commits, LocalContext, LocalPlan
-from raftctl.planner.view import version_of
+from raftctl.planner.view import receives, version_of
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
 _SKIPS_SAFELY_SINCE: Final = (8, 0, 33)
@@ -63,6 +63,13 @@ def claimable(state: ClusterState, me: str, seen: MySQLObservation, gtids: GTIDS
     in_use = {server.server_uuid for server in servers}
     in_use |= {server.group.settings.get("group_name", "").lower() for server in servers if server.group}
     return own | GTIDSet(span for span in gtids.intervals() if span.uuid not in in_use)
+
+
+def stands_at_conflict(state: ClusterState, report: MemberReport) -> bool:
+    """Whether a conflict has stopped the applier of a replica that follows the primary, and so has no crash's tail."""
+    channel = report.observation.channel if report.observation else None
+    follows = report.member in state.sync_set and report.epoch == state.epoch and receives(state, report)
+    return follows and channel is not None and channel.applier_error_code in DIVERGED
 
 
 def suspects(state: ClusterState, me: str, report: MemberReport, others: Reports) -> GTIDSet:

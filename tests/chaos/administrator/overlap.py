@@ -136,6 +136,12 @@ def unasked_harm(history: Sequence[HistoryEntry], after_index: int) -> list[str]
     return harm_in(others, after_index)
 
 
+def _has_rebuild(history: Sequence[HistoryEntry]) -> bool:
+    """One whose command was interrupted goes on, and `status` shows it only once the member has left."""
+    last = {one.member: one.kind for one in history if one.kind in (Event.BEGIN_REBUILD, Event.COMPLETE_REBUILD)}
+    return Event.BEGIN_REBUILD in last.values()
+
+
 @dataclasses.dataclass
 class Office:
     """Plays rounds on one cluster. `pause_max`: the longest pause of writes that is allowed, in seconds."""
@@ -168,6 +174,7 @@ class Office:
         for done in ended:
             self.tell(f"    {done.line}: {done.code}" + (f" {' '.join(done.errors.split())[-400:]}" * bool(done.code)))
         try:
+            stage.wait(lambda _: not _has_rebuild(stage.history()), "the rebuilds have ended", HEAL_SECONDS)
             stage.wait(lambda status: status.health == "ok", "the cluster is healthy again", HEAL_SECONDS)
         except AssertionError as error:
             raise AssertionError(*found, *error.args) from None

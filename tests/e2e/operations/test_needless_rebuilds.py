@@ -99,16 +99,17 @@ def test_an_errant_replica_that_stops_on_a_conflict_is_rebuilt_with_its_rows_kep
         for target in (Target.WATCHDOG, Target.CONTROLLER):
             either.sandbox.freeze(member, target)
         opening, closing = "SET GLOBAL super_read_only = OFF", "SET GLOBAL super_read_only = ON"
-        query(either.sandbox, member, opening, f"INSERT INTO {table} VALUES (1, 'only on the replica')", closing)
+        errant = f"INSERT INTO {table} VALUES (1, 'only on the replica')"
+        query(either.sandbox, member, opening, errant, "COMMIT", closing)
         conflict = f"INSERT INTO {table} VALUES (1, 'on the primary')"
         if not is_known:
-            query(either.sandbox, primary, conflict)
+            query(either.sandbox, primary, conflict, "COMMIT")
         for target in (Target.CONTROLLER, Target.WATCHDOG):
             either.sandbox.thaw(member, target)
         if is_known:
             either.wait(lambda _: "errant-transactions" in kinds(either, count), "it is spared")
             assert not {"begin-rebuild", "rebuild-started"} & kinds(either, count)
-            query(either.sandbox, primary, conflict)
+            query(either.sandbox, primary, conflict, "COMMIT")
         either.wait(lambda _: "rebuilt" in kinds(either, count), "it is rebuilt", 150)
         assert either.healthy_primary() == primary
     either.verify(writer)
