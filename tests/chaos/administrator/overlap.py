@@ -38,6 +38,7 @@ COMMAND_SECONDS: Final = 400.0  # a command that takes longer hangs
 HEAL_SECONDS: Final = 200.0
 REHEARSED_SECONDS: Final = 10.0  # while somebody asks for the status, a broken path shows within this time
 SWITCHOVERS: Final = 10
+JOIN_SECONDS: Final = 3.1  # MySQL alone stops a group's commits for up to this long when a member joins
 BY_SYSTEMD: Final = "systemctl restart"
 AUDIT: Final = "RENAME USER to a subnet"
 
@@ -179,8 +180,10 @@ class Office:
         except AssertionError as error:
             raise AssertionError(*found, *error.args) from None
         assert self.writer.wait_for(5, HEAL_SECONDS), "writes do not resume"
-        if (pause := self.writer.longest_pause) > self.pause_max:
-            found.append(f"writes paused for {pause:.1f} s; {self.pause_max:.1f} s are allowed")
+        has_joined = any(entry.kind == Event.ADMIT and entry.index > index for entry in stage.history())
+        allowed = max(self.pause_max, JOIN_SECONDS + 1) if has_joined and stage.status().group_mode else self.pause_max
+        if (pause := self.writer.longest_pause) > allowed:
+            found.append(f"writes paused for {pause:.1f} s; {allowed:.1f} s are allowed")
         return found + unasked_harm(stage.history(), index)
 
     def _overlap(self, one: Round, first: Sequence[str], second: Sequence[str]) -> list[Ended]:
