@@ -66,6 +66,7 @@ def on_trial(
             ask(api, {name: member}, VariablesRequest(values=values, action="hold"))
             in_force_at = _watch(api, holders, seconds)
             require_proof(api, rehearsing, name, changed_at=in_force_at, progress=progress)
+            _watch(api, holders, 0.0)  # a rehearsal after the trial had ended would prove nothing
         yield
     except BaseException:
         with contextlib.suppress(RaftctlError):  # a member that does not hear this ends its trial within a minute

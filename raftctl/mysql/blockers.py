@@ -51,8 +51,10 @@ _OF_THE_APPLIER = f"""
 """  # noqa: S608 (contains only constants)
 
 _COMMITTING = f"""
-  SELECT COUNT(*) FROM performance_schema.threads
-  WHERE PROCESSLIST_STATE = 'waiting for handler commit' AND THREAD_ID IN ({_APPLIER})
+  SELECT IFNULL(SUM(SUM_NUMBER_OF_BYTES_WRITE), 0) FROM performance_schema.file_summary_by_event_name
+  WHERE EVENT_NAME = 'wait/io/file/sql/binlog' HAVING EXISTS (
+    SELECT 1 FROM performance_schema.threads
+    WHERE PROCESSLIST_STATE = 'waiting for handler commit' AND THREAD_ID IN ({_APPLIER}))
 """  # noqa: S608 (contains only constants)
 
 _OF_ACCOUNTS = """
@@ -95,9 +97,12 @@ def of_applier(conn: Connection) -> dict[int, str]:
     return {row["id"]: row["account"] for row in rows}
 
 
-def is_applier_committing(conn: Connection) -> bool:
-    """Whether the applier is in a commit. With a group's consistency level AFTER, that waits for all other members."""
-    return bool(conn.scalar(_COMMITTING))
+def logged_while_committing(conn: Connection) -> int | None:
+    """Return the bytes written to binary logs so far, None unless the applier is in a commit. Raises MySQLError.
+
+    A large commit makes them grow. One that waits for a group's members, as with the level AFTER, does not."""
+    rows = conn.query(_COMMITTING)
+    return int(next(iter(rows[0].values()))) if rows else None
 
 
 def free_applier(conn: Connection, *, timeout: float) -> list[str]:

@@ -16,7 +16,7 @@ from raftctl.client import variables
 from raftctl.client.cluster import Cluster
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.variables import PREFIX, Variable, canonical, changes, differences, whole_number
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus, IssueCode
@@ -46,7 +46,8 @@ class VariableChange:
         self._working = {name: state.members[name] for name in working if name in state.members}
         # A path that fails already says nothing about the new values, and they may be meant to repair it.
         has_failed = any(issue.code is IssueCode.PATH_FAILS for issue in now.issues)
-        sound = () if has_failed else tuple(name for name in state.sync_set if name in self._working)
+        is_rehearsed = state.phase is Phase.STEADY and not has_failed
+        sound = tuple(name for name in state.sync_set if name in self._working and is_rehearsed)
         self._rehearsing = replace(state, sync_set=sound)
         self._sessions = max((row.connections or 0 for row in rows.values()), default=0)
         self._changes = changes(before, after)

@@ -424,13 +424,19 @@ class Rebuilder:
             keep = partial(self.keeper.request, executed, why, is_precaution=is_precaution, is_missed=is_missed)
             await self._act(keep)
         except (OSError, MySQLError) as error:
-            if is_precaution:
+            if is_precaution and not (alone and self._can_wait()):
                 self.context.history.add(Event.DATA_NOT_KEPT, f"the data from before the rebuild: {error}", epoch=epoch)
                 return clear(unsaved)
-            what = f"transactions that {donor} lacks ({why_not})" if unsaved else "rows whose GTIDs were reset"
+            what = f"transactions that {donor} lacks ({why_not})" if unsaved else "rows that no GTID shows"
             fix = f"Free some space. To erase them instead, run `raftctl member rebuild {me}`"
             raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
         return None  # the pre-start check tells the history when the copy is complete
+
+    def _can_wait(self) -> bool:
+        """Whether the leader has requested this rebuild although the data are intact and no write waits for it."""
+        state, me = self.context.log.state, self.context.me
+        report = self.context.reports().get(me)
+        return me in state.rebuilds and not state.is_short_of_replicas() and not (report and report.damage)
 
     async def _save(self, alone: GTIDSet, donor: str, epoch: int) -> tuple[GTIDSet, str]:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""

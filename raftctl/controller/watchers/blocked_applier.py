@@ -30,6 +30,7 @@ class BlockedApplierWatch(Watcher):
         self._session = Session(self._context, dial=connect_aside)
         self._stands_at: GTIDSet | None = None
         self._blockers: tuple[Blocker, ...] = ()
+        self._logged: int | None = None
         self._awaits_members = False
 
     def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
@@ -42,14 +43,15 @@ class BlockedApplierWatch(Watcher):
         seen, before = self._mysqld.last_probe.observation, self._stands_at
         self._stands_at = seen.gtid_executed if seen is not None and seen.backlog else None
         if seen is None or self._stands_at is None or self._stands_at != before:
-            self._blockers, self._awaits_members = (), False
+            self._blockers, self._logged, self._awaits_members = (), None, False
             return
         self._blockers = await self._in_thread(self._find)
         is_only_primary = seen.group is not None and seen.group.is_primary and not seen.group.has_several_primaries
-        self._awaits_members = is_only_primary and not self._blockers and await self._in_thread(self._is_committing)
+        logged = await self._in_thread(self._read_logged) if is_only_primary and not self._blockers else None
+        self._logged, self._awaits_members = logged, logged is not None and logged == self._logged
 
-    def _is_committing(self) -> bool:
-        return blockers.is_applier_committing(self._session.open())
+    def _read_logged(self) -> int | None:
+        return blockers.logged_while_committing(self._session.open())
 
     def _find(self) -> tuple[Blocker, ...]:
         found = sorted(blockers.of_applier(self._session.open()).items())

@@ -119,7 +119,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
     job: Job = Job()
     blockers: tuple[Blocker, ...] = ()
-    applier_awaits_members: bool = False  # on a group's new primary, it stands in a commit
+    applier_awaits_members: bool = False  # on a group's new primary, it stands in a commit that writes nothing
     stall: Stall | None = None
     commit_is_slow: bool = False
     is_draining: bool = False
@@ -518,7 +518,8 @@ class Memory:
     ) -> MySQLFacts:
         """Add how far it is behind the primary, and what keeps it or the primary's commits waiting."""
         others = (report.observation for name, report in known.heard.items() if name != self._me)
-        awaited = self._awaited.note(seen, others, now, applier_waits=known.applier_awaits_members)
+        applier_waits = known.applier_awaits_members and known.disk_waits_seconds < APPLIER_SECONDS
+        awaited = self._awaited.note(seen, others, now, applier_waits=applier_waits)
         if seen is None or known.rebuilding:
             return facts
         behind = self.write_ages.behind_seconds(seen, now, replicates=facts.state is MySQLState.REPLICA)

@@ -98,6 +98,17 @@ async def test_a_clone_that_lacks_room_gets_that_of_the_precautionary_copies(reb
     assert (rebuilder.keeper.clone_needs_room.call_count, rebuilder.kill.call_count) == (1, 0)
 
 
+@pytest.mark.parametrize(("sync_set", "erases"), [(("db1", "db3"), False), (("db1",), True)])
+async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_writes_wait(rebuilder, sync_set, erases):
+    rebuilder.context.log.state = a_state(rebuilds={"db2": "uuid"}, sync_set=sync_set)
+    rebuilder.context.held_by.return_value = gtids("A:1-200")
+    rebuilder.executor.executed = lambda: (gtids("A:1-100,B:1"), NOTHING)
+    rebuilder.executor.saved = lambda: gtids("B:1")
+    rebuilder.keeper.covered, rebuilder.keeper.request = lambda: None, failing(FULL)
+    await attempt(rebuilder)
+    assert rebuilder.executor.cloned == erases
+
+
 async def test_a_server_whose_applier_cannot_be_stopped_is_restarted(rebuilder):
     rebuilder.executor.rebuild = failing(NotVerified("cannot stop replication"))
     assert await attempt(rebuilder)
