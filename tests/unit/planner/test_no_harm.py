@@ -12,7 +12,7 @@ from raftctl.cluster.failsafe import Look, Quorum, Terms
 from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase, Settings
-from raftctl.planner.absences import Absence, Why, announcement, under_way
+from raftctl.planner.absences import Absence, Kind, announcement, under_way
 from raftctl.planner.backup_duties import last_rebuild
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
@@ -154,7 +154,7 @@ def errant_replica_is_rebuilt(state, **facts):
 def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it(state):
     state = applied(state, rebuild_by_the_leader(state))
     assert not accepts_rebuild(state, "db2"), "what only db2 has must be kept"
-    assert under_way(state, a_view(state)) == [Absence("db2", Why.REBUILD)]
+    assert under_way(state, a_view(state)) == [Absence("db2", Kind.REBUILD)]
     if "db2" in state.sync_set:
         plan, report = errant_replica(state)
         assert do.StopReceiver() not in plan.actions, "it acknowledges until it is locked out"
