@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from raftctl.mysql.connection.client import connect
-from raftctl.mysql.connection.sessions import end_sessions_of
 from raftctl.mysql.observe.probe import observe
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import roles, sql
@@ -83,11 +82,11 @@ def error_of(conn) -> str:
 
 
 def test_replication_goes_on_when_the_primary_gets_another_certificate(stage: Stage, tmp_path: Path) -> None:
-    primary = stage.healthy_primary()
+    primary, replicas = roles(stage)
     with stage.writing() as writer, connect(stage.own_endpoint(primary), connect_timeout=10.0, timeout=SECONDS) as conn:
         install(conn, tmp_path, new_pair("db"))
-        for receiver in observe(conn).receivers:
-            end_sessions_of(conn, receiver, timeout=SECONDS)
+        for replica in replicas:  # a KILL on the primary can make MySQL's reader of acknowledgements loop (rule R18)
+            sql(stage, replica, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
         assert writer.wait_for(50, SECONDS), stage.story()
         assert stage.wait_healthy().primary == primary
     stage.verify(writer)

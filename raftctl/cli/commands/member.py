@@ -152,7 +152,7 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 @app.command()
 @with_options
 def rehearse(options: Options, name: Name) -> None:
-    """Wait until a new rehearsal shows that a member can take its part in a failover.
+    """Wait until a member has passed a new rehearsal of a failover.
 
     It must be able to follow each other data member, and each must be able to follow it. This changes nothing.
     Run it between the hosts of your own rolling maintenance. It exits with 1 if the rehearsal fails.

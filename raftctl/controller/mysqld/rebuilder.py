@@ -272,6 +272,7 @@ class Rebuilder:
     killing: Executor
     kill: Callable[[], None]
     verdict: Callable[[str, int], bool | None]
+    errant: Callable[[], GTIDSet] = GTIDSet  # what somebody has written to this replica
     ended: Callable[[str], None]
     _task: asyncio.Task[None] | None = dataclasses.field(default=None, init=False)  # keeps the task alive
     _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
@@ -424,7 +425,7 @@ class Rebuilder:
             keep = partial(self.keeper.request, executed, why, is_precaution=is_precaution, is_missed=is_missed)
             await self._act(keep)
         except (OSError, MySQLError) as error:
-            if is_precaution and not (alone and self._can_wait()):
+            if is_precaution and not (alone & self.errant() and self._can_wait()):
                 self.context.history.add(Event.DATA_NOT_KEPT, f"the data from before the rebuild: {error}", epoch=epoch)
                 return clear(unsaved)
             what = f"transactions that {donor} lacks ({why_not})" if unsaved else "rows that no GTID shows"

@@ -178,6 +178,7 @@ class MysqldReconciler:
             source_password=self.watcher(SourceWatch).password,
         )
         self._rebuilder = Rebuilder(
+            errant=lambda: self.watcher(ErrantWatch).known,
             context=context,
             keeper=self.keeper,
             high_water=lambda: self.memory.high_water.held,

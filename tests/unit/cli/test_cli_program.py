@@ -41,6 +41,7 @@ READING = {
     "config show",
     "config diff",
     "member list",
+    "member rehearse",
     "generate haproxy",
     "generate prometheus",
     "generate alerts",

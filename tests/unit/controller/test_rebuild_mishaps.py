@@ -103,7 +103,7 @@ async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_write
     rebuilder.context.log.state = a_state(rebuilds={"db2": "uuid"}, sync_set=sync_set)
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.executed = lambda: (gtids("A:1-100,B:1"), NOTHING)
-    rebuilder.executor.saved = lambda: gtids("B:1")
+    rebuilder.executor.saved = rebuilder.errant = lambda: gtids("B:1")
     rebuilder.keeper.covered, rebuilder.keeper.request = lambda: None, failing(FULL)
     await attempt(rebuilder)
     assert rebuilder.executor.cloned == erases

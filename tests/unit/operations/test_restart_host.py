@@ -23,7 +23,8 @@ def test_a_program_that_a_package_has_replaced_gives_a_warning(tmp_path: Path, m
     monkeypatch.setattr(restart, "located", lambda _: host)
     monkeypatch.setattr(restart, "reach", lambda _: LocalHost("db2"))
     monkeypatch.setattr(restart, "startup_error", lambda *_: None)
-    monkeypatch.setattr(restart.Mysqld, "_variables", lambda *_: {"basedir": "/nowhere", "admin_port": "33062"})
+    variables = {"basedir": "/nowhere", "admin_port": "33062", "version": "8.4.3", "socket": "socket"}
+    monkeypatch.setattr(restart.Mysqld, "_variables", lambda *_: variables)
     command = [program, "-uc", LISTEN, "--no-defaults"]
     environment = {"PYTHONHOME": sys.base_prefix, "LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as server:
