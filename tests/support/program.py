@@ -32,8 +32,10 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 @functools.cache
-def _server() -> socket.socket:
-    """Start the server. It ends with this process."""
+def _server(_names: str | None) -> socket.socket:
+    """Start the server. It ends with this process.
+
+    A test's name service is a library that only a new process loads, so each one needs a server of its own."""
     ours, theirs = socket.socketpair()
     with theirs:
         subprocess.Popen([sys.executable, "-m", "tests.support.program"], cwd=ROOT, stdin=theirs)
@@ -89,7 +91,9 @@ def start_program(
     ours, theirs = socket.socketpair()
     with ours, ours.makefile() as answers:
         with theirs:
-            socket.send_fds(_server(), [b"."], [theirs.fileno(), output.fileno(), errors.fileno()])
+            socket.send_fds(
+                _server(os.environ.get("TEST_NAMES")), [b"."], [theirs.fileno(), output.fileno(), errors.fileno()]
+            )
         ours.sendall(json.dumps(request).encode())
         ours.shutdown(socket.SHUT_WR)
         yield Running(int(answers.readline()), answers)
