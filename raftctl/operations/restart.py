@@ -317,7 +317,8 @@ class RollingRestart:
             if not (issues := self._obstacles(status := self._status())):
                 return status
             catch_up.note(status, {issue.member for issue in issues})
-            if all(issue.code in CATCHING_UP for issue in issues):
+            stuck = {row.name for row in status.members if row.mysql and row.mysql.is_stuck}
+            if all(issue.code in CATCHING_UP and issue.member not in stuck for issue in issues):
                 patience.restart(trouble)
             if patience.has_passed:
                 break

@@ -191,7 +191,9 @@ def is_down_replica(status: ClusterStatus, name: str) -> bool:
 def is_ailing(status: ClusterStatus, name: str) -> bool:
     """Whether this replica's mysqld runs, but cannot follow or be followed. A restart must not end its rebuild."""
     codes = {issue.code for issue in status.issues if issue.member == name}
-    return status.primary not in (None, name) and bool(codes & AILMENTS) and IssueCode.REBUILDING not in codes
+    is_stuck = any(row.name == name and row.mysql and row.mysql.is_stuck for row in status.members)
+    is_unwell = bool(codes & AILMENTS) or (is_stuck and IssueCode.JOINING in codes)
+    return status.primary not in (None, name) and is_unwell and IssueCode.REBUILDING not in codes
 
 
 def obstacles(status: ClusterStatus, pending: Collection[str], turn: str = "", ailing: str = "") -> list[Issue]:

@@ -89,7 +89,8 @@ class WaitMeter:
             return
         wait = self._open = self._open or _Open(now, now)
         stage = self._stage(state, mysql)
-        is_new_stage = now - wait.stages.get(stage, -math.inf) > CIRCLE_SECONDS
+        # An attempt that fails may take longer than a circle, as one to join a group does.
+        is_new_stage = stage not in wait.stages or (now - wait.stages[stage] > CIRCLE_SECONDS and not wait.error)
         wait.stages[stage] = now
         is_at_work = is_in_long_transaction or job.is_opaque or job.done not in (0, before.done)
         if _has_gained(wait, mysql, missing, now) or is_new_stage or is_at_work:

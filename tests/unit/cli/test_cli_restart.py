@@ -168,6 +168,17 @@ def test_a_member_that_no_rehearsal_proves_stops_the_run_and_is_left_to_do(model
     assert error.hint.endswith(" restart db2 db3 db1`")
 
 
+def test_a_member_that_joins_without_progress_stops_the_run_soon(model):
+    def stick():
+        model.report(IssueCode.JOINING, "db2", 400)
+        model.mysqlds["db2"] = {"wait": SimpleNamespace(is_stuck=True)}
+
+    model.after["restart db2"] = stick
+    error = model.fails("--yes")
+    assert (error.reason, model.steps) == ("not-healthy", ["restart db2"])
+    assert error.hint.endswith(" restart db2 db3 db1`")
+
+
 def test_a_restart_waits_for_its_turn(model):
     model.absent_until = 40.0
     model.run("--yes", "db2")

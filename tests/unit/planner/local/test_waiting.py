@@ -145,3 +145,11 @@ def test_a_groups_commit_waits_if_others_have_it_and_its_own_member_does_not_fin
         delivered = replace(other, group=replace(other.group, gtid_received=f.gtids(101 + now)))
         found = awaited.note(replace(mine, gtid_executed=f.gtids(own(now))), [delivered, None], now)
     assert found == seconds
+
+
+def test_an_attempt_that_keeps_failing_is_no_progress_however_long_it_takes():
+    def look(now):
+        state = MySQLState.DOWN if now % 70 == 69 else MySQLState.UNKNOWN
+        return ProbeResult(1, state=state, error="it fails"), {}
+
+    assert lived(look, seconds=150).waiting.wait(149).is_stuck
