@@ -428,7 +428,9 @@ class Rebuilder:
             if is_precaution and not (alone & self.errant() and self._can_wait()):
                 self.context.history.add(Event.DATA_NOT_KEPT, f"the data from before the rebuild: {error}", epoch=epoch)
                 return clear(unsaved)
-            what = f"transactions that {donor} lacks ({why_not})" if unsaved else "rows that no GTID shows"
+            what = "rows written with sql_log_bin = 0" if is_precaution else "rows whose GTIDs were reset"
+            if unsaved:
+                what = f"transactions that {donor} lacks ({why_not})"
             fix = f"Free some space. To erase them instead, run `raftctl member rebuild {me}`"
             raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
         return None  # the pre-start check tells the history when the copy is complete
