@@ -27,7 +27,7 @@ from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restore_point import Plan
-from raftctl.backup.scratch_server import SERVER_STALL_SECONDS, Progress, ScratchServer
+from raftctl.backup.scratch_server import SERVER_STALL_SECONDS, Progress, ScratchServer, ServerFailed
 from raftctl.backup.side_server import installed_version
 from raftctl.backup.site import Site
 from raftctl.backup.stored import BackupHistory
@@ -59,6 +59,7 @@ _TURN_SECONDS: Final = 60.0  # for the job of an interrupted command to end
 _CHECK_SECONDS: Final = 60.0
 _REHEARSAL_SECONDS: Final = 15.0
 _AGAIN: Final = "see mysqld's error log, and run the same command again"
+_FIXED: Final = r"--loose-(lower_case_table_names|innodb_page_size|innodb_data_file_path)=(.*)"
 _AS_DONOR: Final = (
     *("--skip-networking=OFF", f"--bind-address={_LOOPBACK}", "--auto-generate-certs=ON", "--offline-mode=ON"),
     *("--plugin-load-add=mysql_clone.so", "--server-id=0"),
@@ -105,8 +106,7 @@ class InspectRecipient(Job[ServerFacts], frozen=True, kw_only=True):
 
 def _layout(options: tuple[str, ...]) -> dict[str, str]:
     """Return the settings that no data directory can change. The names of the system tablespace's files may differ."""
-    fixed = r"--loose-(lower_case_table_names|innodb_page_size|innodb_data_file_path)=(.*)"
-    found = filter(None, (re.fullmatch(fixed, option) for option in options))
+    found = filter(None, (re.fullmatch(_FIXED, option) for option in options))
     return {match[1]: re.sub(r"(^|;)[^:;]*:|:max:.*", r"\1", match[2].lower()) for match in found}
 
 
@@ -194,6 +194,34 @@ class Build(Job[restore.Built], frozen=True, kw_only=True):
                     raise restore.UnreadableTables(built.route, tables)
                 _rehearse(site, donor)
                 return replace(built, bytes=size, needs_keys=built.route.base.needs_keys or copies.needs_keys(copy))
+
+
+class TryOptions(Job[None], frozen=True, kw_only=True):
+    """Refuse unless mysqld starts on the built copy with the `arguments` of these `members`.
+
+    An option may need something of the data, such as a time zone or an installed component."""
+
+    route: Route
+    members: tuple[str, ...]
+    arguments: tuple[str, ...]
+
+    def run(self, site: Site, progress: Progress) -> None:
+        names = ", ".join(self.members)
+        progress(f"starting the copy with the options of {names}", None)
+        with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
+            aside = ScratchServer(site.aside(_NAME).directory, site.mysqld.configured(self.arguments))
+            aside.new_file(aside.log).close()  # only the errors of this start are causes
+            try:
+                with aside.running([one for one in self.route.base.options if re.fullmatch(_FIXED, one)]) as copy:
+                    _require_planned(copy, self.route)
+            except ServerFailed as error:
+                raise RefusedError(
+                    f"on the restored data, mysqld would not start with the options of {names}",
+                    reason="options",
+                    causes=error.causes,
+                    hint="change that option in their option files, which needs no restart, and run the same command "
+                    "again. Or choose a point at which the data had what the option needs",
+                ) from None
 
 
 def _rehearse(site: Site, donor: Source) -> None:

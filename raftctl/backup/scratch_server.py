@@ -16,7 +16,7 @@ import shutil
 import signal
 import socket
 import subprocess
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Final
 
@@ -29,6 +29,7 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import ConnectFailed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.connection.watching import watched
+from raftctl.mysql.own_options import portable
 from raftctl.secret import Secret
 from raftctl.waiting import Patience
 
@@ -38,6 +39,7 @@ SOCKET_BYTES_MAX: Final = 107
 SERVER_STALL_SECONDS: Final = Patience(1800.0)
 _CALL_SECONDS: Final = 600.0
 _PIPE_BYTES: Final = 1 << 20
+_EARLY_ERRORS: Final = "mysqld.err.early"  # SELinux lets mysqld inherit no file in memory
 _ALONE: Final = (
     *("--skip-networking", "--loose-mysqlx=OFF", "--skip-log-bin", "--skip-replica-start", "--secure-file-priv=NULL"),
     *("--event-scheduler=OFF", "--loose-group-replication-start-on-boot=OFF", "--skip-name-resolve"),
@@ -75,6 +77,14 @@ class Mysqld:
             command = [str((process / "exe").readlink()).removesuffix(" (deleted)")]
         version = ServerVersion.parse(variables.read(conn, "version"))
         return cls(command=tuple(command), version=version, owner=owner, options=setup.host, keyring=setup.keyring)
+
+    def configured(self, arguments: Iterable[str]) -> Mysqld:
+        """Return the same program with a member's options, as far as they leave a scratch server isolated."""
+        return dataclasses.replace(self, options=(*portable(arguments), *self.options))
+
+
+class ServerFailed(HostError):
+    """The mysqld on a copy has not started, or has ended. The causes are from its error log."""
 
 
 class ScratchServer:
@@ -157,29 +167,48 @@ class ScratchServer:
 
     # --- the server ------------------------------------------------------------------------------------
 
+    def initialize(self, options: Sequence[str]) -> None:
+        """Replace all in the directory with the data of a new server."""
+        self.create()
+        fresh = self.directory / "fresh"  # MySQL wants an empty directory, and a keyring may have files in `data`
+        with self.as_owner():
+            self.data.mkdir(mode=0o700)
+        argv = [*self.command([*options, "--initialize-insecure"]), f"--datadir={fresh}"]
+        with self._process(argv) as server:
+            if server.wait(stall_seconds=SERVER_STALL_SECONDS) != 0:
+                raise self._failure("cannot be initialized", server.errors)
+        with self.as_owner():
+            for path in fresh.iterdir():
+                path.rename(self.data / path.name)
+
     @contextlib.contextmanager
-    def running(self, options: Sequence[str]) -> Iterator[Connection]:
-        """Start mysqld, and yield a session with all privileges. Shut it down cleanly, or kill it after an error."""
+    def running(self, options: Sequence[str], *, keeps_data: bool = True) -> Iterator[Connection]:
+        """Start mysqld, and yield a session with all privileges.
+
+        Shut it down cleanly. After an error, or without `keeps_data`, kill it."""
         password, init_file = Secret(secrets.token_hex(16)), self.directory / "init.sql"
         with self.new_file(init_file) as file:
             file.write(copies.account_statements(password).encode())
         endpoint = Endpoint(user=copies.RESTORE_USER, password=password, unix_socket=str(self.socket), dial=self._dial)
-        argv = self.command([*options, f"--init-file={init_file}"])
-        environment = server_environment(self.time_zone)
-        errors = self.directory / "mysqld.err.early"  # SELinux lets mysqld inherit no file in memory
-        with Child(argv, owner=self.mysqld.owner, environment=environment, errors=self.new_file(errors)) as self.server:
+        with self._process(self.command([*options, f"--init-file={init_file}"])) as self.server:
             with self._connect(self.server, endpoint) as conn:
                 try:
                     yield conn
                     copies.drop_account(conn)
                 except MySQLError as error:
                     raise error if conn.is_open else self._failure("has ended", str(error)) from None
+            if not keeps_data:
+                return
             self.server.process.send_signal(signal.SIGTERM)
             if self.server.wait(stall_seconds=SERVER_STALL_SECONDS) != 0:
                 raise self._failure("did not shut down cleanly", self.server.errors)
         with self.as_owner():
             init_file.unlink()
-            errors.unlink()
+            (self.directory / _EARLY_ERRORS).unlink()
+
+    def _process(self, argv: Sequence[str]) -> Child:
+        errors = self.new_file(self.directory / _EARLY_ERRORS)
+        return Child(argv, owner=self.mysqld.owner, environment=server_environment(self.time_zone), errors=errors)
 
     def has_server(self) -> bool:
         """InnoDB locks its files."""
@@ -255,9 +284,9 @@ class ScratchServer:
             os.close(place)
         return connection
 
-    def _failure(self, what: str, otherwise: str) -> HostError:
+    def _failure(self, what: str, otherwise: str) -> ServerFailed:
         errors = re.findall(r"\[ERROR\] (.*)", self.read(self.log).decode(errors="replace"))
-        return HostError(
+        return ServerFailed(
             f"the mysqld on the copy in {self.directory} {what}",
             causes=[line[:300] for line in list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]],
             hint="AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-keyring",

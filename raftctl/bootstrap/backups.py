@@ -19,7 +19,7 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.fields import fault
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.secret_files import read_password, read_variables
-from raftctl.member_files.backup import BackupSettings, dump_settings
+from raftctl.member_files.backup import WORK_DIR, BackupSettings, dump_settings
 from raftctl.member_files.layout import HostLayout
 from raftctl.secret import Secret, url_password
 from raftctl.waiting import COMMAND_SECONDS
@@ -51,12 +51,23 @@ def settings_for(cluster: ClusterInventory, host: InventoryHost | None) -> Backu
         keep_seconds=backup.keep_seconds,
         archive_interval_seconds=backup.archive_interval_seconds,
     )
-    work_dir, restic = backup.work_dir, backup.restic if host or shutil.which(backup.restic) else ""
-    if host is not None and host.services:  # the members of a sandbox share one file system
-        work_dir = f"{work_dir}/{host.name}" if work_dir else f"{host.directory}/copies"
+    restic = backup.restic if host or shutil.which(backup.restic) else ""
     if not restic and (host or cluster.hosts[0]).services:
         restic = _restic_of_sandboxes()
-    return replace(settings, work_dir=work_dir or settings.work_dir, restic=restic or settings.restic)
+    return replace(settings, work_dir=_work_dir(cluster, host), restic=restic or settings.restic)
+
+
+def without_repository(cluster: ClusterInventory, host: InventoryHost) -> BackupSettings:
+    """Return the settings for a job that needs only a scratch server. The cluster need not have backups."""
+    work_dir = _work_dir(cluster, host)
+    return BackupSettings(cluster=cluster.name, repository=Secret(""), password=Secret(""), work_dir=work_dir)
+
+
+def _work_dir(cluster: ClusterInventory, host: InventoryHost | None) -> str:
+    named = cluster.backup.work_dir if cluster.backup else ""
+    if host is not None and host.services:  # the members of a sandbox share one file system
+        return f"{named}/{host.name}" if named else f"{host.directory}/copies"
+    return named or WORK_DIR
 
 
 def with_own_access(settings: BackupSettings, repository: str | None, env_file: str | None) -> BackupSettings:

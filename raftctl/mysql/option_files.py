@@ -39,12 +39,40 @@ def read_options(
     read: Callable[[str], bytes | None],
     list_directory: Callable[[str], Iterable[str]],
     bare: str | None = None,
-    depth: int = 0,
 ) -> Iterator[Option]:
     """Yield the options of `groups` in the file and in those that it includes, in mysqld's order: the last one wins.
 
     `read` returns None for a file that does not exist. `list_directory` returns names without their directory.
     `bare` replaces "ON" as the value of an option that has none."""
+    for name, value, file, line in _as_written(path, groups, read, list_directory):
+        yield option(name, bare if value is None else value, file, line)
+
+
+def read_arguments(
+    path: str,
+    groups: Collection[str],
+    *,
+    read: Callable[[str], bytes | None],
+    list_directory: Callable[[str], Iterable[str]],
+) -> Iterator[str]:
+    """Like `read_options`, but yield the arguments that mysqld makes of them."""
+    for name, value, _, _ in _as_written(path, groups, read, list_directory):
+        yield f"--{name}" if value is None else f"--{name}={value}"
+
+
+def of_argument(argument: str) -> Option:
+    """Return the option that `--name` or `--name=value` sets."""
+    name, equals, value = argument.removeprefix("--").partition("=")
+    return option(name, value if equals else None)
+
+
+def _as_written(
+    path: str,
+    groups: Collection[str],
+    read: Callable[[str], bytes | None],
+    list_directory: Callable[[str], Iterable[str]],
+    depth: int = 0,
+) -> Iterator[tuple[str, str | None, str, int]]:
     is_wanted = False
     for number, raw in enumerate((read(path) or b"").split(b"\n"), 1):
         text = raw.decode(errors="replace").strip()
@@ -55,14 +83,12 @@ def read_options(
                 names = sorted(name for name in list_directory(target) if name.endswith(".cnf"))
                 paths = [f"{target.rstrip('/')}/{name}" for name in names]
             for included in paths if depth < _DEPTH_MAX else ():
-                yield from read_options(
-                    included, groups, read=read, list_directory=list_directory, bare=bare, depth=depth + 1
-                )
+                yield from _as_written(included, groups, read, list_directory, depth + 1)
         elif text.startswith("["):
             is_wanted = text[1:].partition("]")[0].strip().lower() in groups
         elif is_wanted and text and text[0] not in "#;!":
             name, equals, value = _without_comment(text).partition("=")
-            yield option(name.strip(), _unquoted(value.strip()) if equals else bare, path, number)
+            yield name.strip(), _unquoted(value.strip()) if equals else None, path, number
 
 
 def option(name: str, value: str | None, path: str = "", line: int = 0) -> Option:

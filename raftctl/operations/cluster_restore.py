@@ -27,6 +27,7 @@ from raftctl.backup.restore import Built, UnreadableTables
 from raftctl.backup.restore_point import Plan, Target
 from raftctl.backup.scratch_server import Progress
 from raftctl.bootstrap.backups import settings_for
+from raftctl.bootstrap.checks.startup import read_startup
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use
 from raftctl.bootstrap.formation import read_status, wait_for_zones
 from raftctl.bootstrap.on_host import run_on_host
@@ -48,12 +49,15 @@ from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import to_stored
 from raftctl.hosts.activity import MysqldActivity
-from raftctl.hosts.reach import reach, services_of
+from raftctl.hosts.reach import located, reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import load_secrets
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark, RestorePhase
+from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.observe.server_facts import ServerFacts
+from raftctl.mysql.own_options import portable
 from raftctl.mysql.profile import profile_for
 from raftctl.operations import restore_plan as rules
 from raftctl.operations.backup_jobs import run_on_member
@@ -258,10 +262,11 @@ class ClusterRestore:
         )
         self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
 
-    def _check_rebuilds(self, size: int, *, needs_keys: bool) -> None:
+    def _check_rebuilds(self, size: int, *, needs_keys: bool) -> dict[str, ServerFacts]:
         names = sorted({self.primary, *self._observe()})
         facts = {name: self._run(jobs.InspectRecipient(bytes=size), name) for name in names}
         rules.require_rebuilds(self._state, self.primary, facts, needs_keys=needs_keys)
+        return facts
 
     def _resume(self, mark: RestoreMark) -> None:
         if mark.command != self._command:
@@ -277,13 +282,25 @@ class ClusterRestore:
 
     def _build(self) -> None:
         built = self._build_copy(is_rehearsed=False)
-        self._check_rebuilds(built.bytes, needs_keys=built.needs_keys)  # the replay may have changed both
+        facts = self._check_rebuilds(built.bytes, needs_keys=built.needs_keys)  # the replay may have changed both
+        self._try_options(facts)
         if self._written.is_all and not self._is_foreign:
             # Neither a backlog nor a repository that refuses writes is to show only when the cluster has stopped.
             self._archive_on([self.primary, *sorted(self._seen.keys() - {self.primary})], jobs.Archive())
             self._move_on()
         else:
             self._run(jobs.TryWriting())
+
+    def _try_options(self, facts: dict[str, ServerFacts]) -> None:
+        """Every member will start on these data. Those with the same options share a trial."""
+        members: dict[tuple[str, ...], list[str]] = {}
+        for name, one in facts.items():
+            host = located(self._cluster.host(name))
+            startup = read_startup(reach(host), host.mysql_socket, one.variables)
+            arguments = portable(startup.as_arguments(ServerVersion.parse(one.version)))
+            members.setdefault(tuple(arguments), []).append(name)
+        for shared, names in members.items():
+            self._run(jobs.TryOptions(route=self.plan.route, members=tuple(names), arguments=shared))
 
     def _build_copy(self, *, is_rehearsed: bool) -> Built:
         built = self._run(jobs.Build(plan=self.plan, is_rehearsed=is_rehearsed, falls_back=not self._target.base))

@@ -26,7 +26,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.sources import copy_load, copy_tables
-from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES, CopyCheck, existing, listed, measured
+from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES, CopyCheck, existing, measured
 from raftctl.mysql.sources.copy_checks import CopyPlan as CopyPlan  # noqa: PLC0414 (offered here, too)
 from raftctl.mysql.sources.copy_snapshot import (
     HOLD_SECONDS,
@@ -38,7 +38,9 @@ from raftctl.mysql.sources.copy_snapshot import (
     sessions_since,
     writes_paused,
 )
+from raftctl.mysql.sources.differences import listed
 from raftctl.mysql.sources.login import connect_to_source
+from raftctl.mysql.sources.zones import computed_in_local_time
 from raftctl.mysql.table_definitions import TableName
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience, in_background
@@ -141,6 +143,7 @@ class SourceCopy:
                     self._require_same_schema(snapshot)  # the clients' own errors do not name this cause
                 raise
         self._require_same_schema(snapshot)
+        self._compute_in_local_time(progress)
         with self._member(self._host) as here:
             if differing := listed(map(str, objects(here, self._databases) ^ snapshot.objects)):
                 raise RaftctlError(f"only one of the source and its copy has {differing}", hint=_AGAIN)
@@ -203,6 +206,14 @@ class SourceCopy:
                 if self._cluster.status().primary not in (None, self._host.name):
                     raise RaftctlError(f"{self._host.name} lost its role as the primary during the copy", hint=_AGAIN)
                 stall.renew()
+
+    def _compute_in_local_time(self, progress: Callable[[str], None]) -> None:
+        with self._source() as source:
+            tables = computed_in_local_time(source, self._databases)
+        for table in tables:
+            progress(f"computing the generated columns of {table} in local time")
+            with self._member(self._host) as here:
+                copy_load.compute_in_local_time(here, table, stall_seconds=LOAD_SECONDS)
 
     def _require_same_schema(self, snapshot: _Snapshot) -> None:
         with self._source() as source:

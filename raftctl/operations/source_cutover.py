@@ -16,8 +16,9 @@ from raftctl.cluster.sources import SourceFacts
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql.binlog.row_changes import prove
-from raftctl.mysql.sources.copy_checks import listed
+from raftctl.mysql.sources.differences import listed
 from raftctl.mysql.sources.programs import Findings, ProgramCheck
+from raftctl.mysql.sources.surroundings import compare_surroundings
 from raftctl.mysql.sources.survey import enabling, way_back
 from raftctl.mysql.table_definitions import databases
 from raftctl.operations.source_access import SourceAccess
@@ -33,6 +34,7 @@ from raftctl.operations.sources import (
 )
 from raftctl.planner.source_checks import why_behind, why_unusable
 from raftctl.runner.steps import Step
+from raftctl.status.model import MemberRow
 from raftctl.waiting import Deadline
 
 QUIET_SECONDS: Final = 2.0  # a source that commits nothing for this long counts as quiet
@@ -49,8 +51,13 @@ class AfterCutover:
     events: list[str]
 
 
+def _is_up(row: MemberRow) -> bool:
+    return row.mysql is not None and row.mysql.state in _UP
+
+
 class Cutover(SourceChange):
     after: AfterCutover
+    _surroundings: Findings | None = None
 
     def prepare(
         self, *, allow_writable: bool, allow_replica: bool, accept_differences: bool, warn: Callable[[str], None]
@@ -117,9 +124,15 @@ class Cutover(SourceChange):
         try:
             with access.source(primary) as source, access.member(primary) as here:
                 names = followed(source, self.source) or sorted(databases(here))  # its account may see none
-                return ProgramCheck(source, here, names).before_cutover() if names else Findings()
+                if not names:
+                    return Findings()
+                found = ProgramCheck(source, here, names).before_cutover()
         except RaftctlError as error:  # a cutover must be possible with the controllers alone
             return Findings(warnings=[f"triggers, views, routines and events are not checked ({error})"])
+        if self._surroundings is None:  # once is enough, and the applications are waiting
+            members = {row.name: functools.partial(access.member, row.name) for row in self._now.members if _is_up(row)}
+            self._surroundings = compare_surroundings(functools.partial(access.source, primary), members, names)
+        return found.joined(self._surroundings)
 
     def _require_no_writes(self, applied: GTIDSet) -> None:
         """read_only alone proves too little: it stops neither administrators nor replication.

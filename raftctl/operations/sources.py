@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.backup.scratch_server import Progress as Checking
 from raftctl.checksum.members import Limits
 from raftctl.client.api import in_parallel
 from raftctl.client.cluster import Cluster, requester
@@ -21,10 +22,12 @@ from raftctl.cluster.sources import SOURCES_MAX, SourceFacts, has_one_writer
 from raftctl.cluster.state import SOURCES_VERSION, Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.connection.variables import gtid_executed
-from raftctl.mysql.sources.copy_checks import listed
+from raftctl.mysql.sources.differences import listed
+from raftctl.mysql.sources.programs import Findings
 from raftctl.operations.source_access import SourceAccess
 from raftctl.operations.source_comparison import compare_source
 from raftctl.operations.source_copy import SourceCopy
+from raftctl.operations.source_judge import MoveJudge
 from raftctl.planner.local.sources import RETRY_SECONDS
 from raftctl.planner.source_checks import (
     warnings_about,
@@ -121,6 +124,10 @@ class Addition(SourceChange):
 
     proof = unproven = ""
 
+    def __init__(self, cluster: Cluster, name: str, progress: Progress, timeout: float | None) -> None:
+        super().__init__(cluster, name, progress, timeout)
+        self.warnings: list[str] = []
+
     def prepare(
         self,
         login: SourceLogin,
@@ -128,11 +135,14 @@ class Addition(SourceChange):
         copy: Sequence[str],
         only: Sequence[str],
         stack: contextlib.ExitStack,
+        *,
+        accept_differences: bool = False,
+        checking: Checking = lambda *_: None,
     ) -> list[Step]:
         """Check all, change nothing, and set `warnings`. `stack` must stay open until the steps have run."""
         primary, old = self._require_primary(), self._state.sources.get(self._name)
         new = self._wanted(login, copy, only)
-        self._replaces, self.warnings = old.uid if old else "", list[str]()
+        self._replaces = old.uid if old else ""
         facts = self._check(new, password, primary)
         new = replace(new, server_id=int(facts.variables["server_id"]), server_uuid=facts.variables["server_uuid"])
         what = ", ".join(new.databases) or "all databases"
@@ -143,17 +153,26 @@ class Addition(SourceChange):
         follow = Step(self._wait_until_followed, "starting the channel", plan=plan)
         if old is not None and new.loaded is not None:
             return [self._keep_findings(old, new), *steps, follow]
+        judge = MoveJudge(self._cluster, primary, login, password)
         if new.loaded is None:
             leftovers = old.databases if old else ()
             copier = SourceCopy(self._cluster, primary, login, password, new.databases, replaces=leftovers)
             found = stack.enter_context(copier).check()
-            self._refuse(found.problems)
             self.warnings += found.warnings
+            judged = judge.before_copy(new.databases, found.tables, checking)
+            self._weigh(found.problems, judged, accepts=accept_differences)
             lines = [f"drop {', '.join(leftovers)} here, left by the unfinished copy"] if leftovers else []
             lines.append(f"copy {found.tables} tables, about {found.bytes / 1e9:.1f} GB, after a short lock of them")
             compare = Step(self._compare, "comparing the rows", plan=["compare the copy with the source"])
             return [*steps, Step(lambda: self._copy(copier, new), plan=lines), follow, compare]
+        self._weigh([], judge.surroundings(new), accepts=accept_differences)
         return [*steps, follow]
+
+    def _weigh(self, problems: list[str], judged: Findings, *, accepts: bool) -> None:
+        """Refuse with all findings at once. No flag lifts `problems`."""
+        self.warnings += [*(judged.broken if accepts else ()), *judged.warnings]
+        hint = "" if problems else "correct that first. To move the databases as they are, add --accept-differences"
+        self._refuse([*problems, *(() if accepts else judged.broken)], hint)
 
     def _keep_findings(self, old: OutsideSource, new: OutsideSource) -> Step:
         """A new login makes a new channel, but neither other rows nor another history."""
@@ -203,11 +222,10 @@ class Addition(SourceChange):
                 self.warnings.append(f"after a failover, {name} could not follow it: {found[name].error}")
         return facts
 
-    def _refuse(self, problems: Iterable[str]) -> None:
+    def _refuse(self, problems: Iterable[str], hint: str = "") -> None:
         if causes := list(problems):
-            raise RefusedError(
-                f"cannot add the source {self._name}; nothing has changed", reason="source", causes=causes
-            )
+            text = f"cannot add the source {self._name}; nothing has changed"
+            raise RefusedError(text, reason="source", causes=causes, hint=hint)
 
     def _set(self, new: OutsideSource, copied: GTIDSet = GTIDSet()) -> None:  # noqa: B008 (frozen)
         for _ in Deadline(START_SECONDS).tries(POLL_SECONDS):  # a failover must not cost a finished copy

@@ -12,18 +12,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftctl.mysql.option_files import Option, quoted, read_options, server_groups
+from raftctl.mysql.own_options import ADDRESSES, DIRECTORIES, INPUTS, OF_THE_PROCESS
 
 FILES: Final = "files"  # in the member's directory: stands for / of the real server
 
-_OF_THE_PROCESS: Final = re.compile(
-    r"datadir|basedir|plugin_dir|lc_messages_dir|language|character_sets_dir|pid_file|log_error|console"
-    r"|user|chroot|daemonize|initialize(_insecure)?|validate_config|help|version|keyring_migration_\w+|mysqlx"
-)
-_ADDRESSES: Final = re.compile(
-    r"(\w+_)?(host|port|socket|address|url|endpoints?|seeds|force_members|allowlist|whitelist|donor_list|connectstring)"
-)
-_INPUTS: Final = re.compile(r"(\w+_)?ssl_(ca|capath|cert|key|crl|crlpath)|\w+_key_path|init_file|ft_stopword_file")
-_DIRECTORIES: Final = re.compile(r"\w*(dir|directory|directories)|secure_file_priv")
 _FILES: Final = re.compile(r"\w+_(file|path|index|data)|log_bin|relay_log|log_tc|log_isam")
 _TEXTS: Final = re.compile(r"init_connect|init_replica|ft_boolean_syntax|replicate_\w+|\w+_(password|pwd)")
 _SEPARATORS: Final = {"tmpdir": ":", "innodb_directories": ";"}
@@ -108,9 +100,9 @@ def confine(
 
 
 def _is_left_out(option: Option) -> bool:
-    if _INPUTS.fullmatch(option.name):
+    if INPUTS.fullmatch(option.name):
         return option.value != ""  # an empty value turns something off
-    return bool(_OF_THE_PROCESS.fullmatch(option.name) or _ADDRESSES.fullmatch(option.name))
+    return bool(OF_THE_PROCESS.fullmatch(option.name) or ADDRESSES.fullmatch(option.name))
 
 
 class _Mover:
@@ -133,7 +125,7 @@ class _Mover:
             return ";".join(f"{label}:{self._directory(path)}" for label, _, path in pairs)
         if separator := _SEPARATORS.get(name):
             return separator.join(self._directory(part) for part in value.split(separator) if part)
-        if _DIRECTORIES.fullmatch(name):
+        if DIRECTORIES.fullmatch(name):
             return self._directory(value)
         # The second test is for the options of plugins and forks, whatever their names.
         if ("/" in value and _FILES.fullmatch(name)) or re.search(r"^[/~]|(^|/)\.\./", value):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -13,8 +13,10 @@ from raftctl.bootstrap.checks.script import run_python
 from raftctl.hosts.base import Host, python_command
 from raftctl.hosts.programs import program_source
 from raftctl.mysql.connection.version import ServerVersion
-from raftctl.mysql.option_files import Option, option, read_options, server_groups
+from raftctl.mysql.option_files import Option, of_argument, option, read_arguments, read_options, server_groups
 from raftctl.waiting import COMMAND_SECONDS
+
+T = TypeVar("T")
 
 _READ: Final = program_source("read_option_files")
 _ASK: Final = program_source("ask_mysqld")
@@ -42,22 +44,23 @@ class Startup(msgspec.Struct, frozen=True, kw_only=True):
 
     def options(self, version: tuple[int, int, int], changed: Mapping[str, bytes] | None = None) -> list[Option]:
         """Return the options in mysqld's order: the last one wins. `changed` has files as they will be."""
-        files = {**self.files, **(changed or {})}
+        found = self._read(read_options, version, {**self.files, **(changed or {})})
+        return found + [of_argument(word) for word in self.arguments if word.startswith("--")]
 
+    def as_arguments(self, version: tuple[int, int, int]) -> list[str]:
+        """Return the same options as the DBA has spelt them."""
+        found = self._read(read_arguments, version, self.files)
+        return found + [word for word in self.arguments if word.startswith("--")]
+
+    def _read(
+        self, reader: Callable[..., Iterable[T]], version: tuple[int, int, int], files: Mapping[str, bytes]
+    ) -> list[T]:
         def names(directory: str) -> list[str]:
             inside = f"{directory.rstrip('/')}/"
             return [name for path in files if "/" not in (name := path.removeprefix(inside))]
 
         groups = server_groups(version, self.suffix)
-        found = [
-            one for place in self.places for one in read_options(place, groups, read=files.get, list_directory=names)
-        ]
-        return found + [_argument(word[2:]) for word in self.arguments if word.startswith("--")]
-
-
-def _argument(word: str) -> Option:
-    name, equals, value = word.partition("=")
-    return option(name, value if equals else None)
+        return [one for place in self.places for one in reader(place, groups, read=files.get, list_directory=names)]
 
 
 def read_startup(machine: Host, socket: str, variables: Mapping[str, str]) -> Startup:
@@ -68,7 +71,7 @@ def read_startup(machine: Host, socket: str, variables: Mapping[str, str]) -> St
 def printed_options(machine: Host, socket: str) -> list[Option]:
     """Ask mysqld's own program which options it would get from its files now. Raises HostError."""
     said = run_python(machine, _ASK, [socket, "--print-defaults"], str).partition("following arguments:")[2]
-    return [_argument(word.strip()) for word in f" {said.strip()}".split(" --")[1:]]
+    return [of_argument(word.strip()) for word in f" {said.strip()}".split(" --")[1:]]
 
 
 def installed_version(machine: Host, socket: str) -> ServerVersion:

@@ -11,6 +11,7 @@ import typer
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, run_approved, warn
 from raftctl.cli.options import Options, with_options
+from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import UsageError
 
@@ -46,7 +47,7 @@ AllowReplica = Annotated[
 AcceptDifferences = Annotated[
     bool,
     typer.Option(
-        "--accept-differences", help="Go on although rows differ, or a trigger, view, routine or event would fail."
+        "--accept-differences", help="Go on although rows differ, or a definition would fail or give other results."
     ),
 ]
 _COLUMNS = (
@@ -64,13 +65,15 @@ def add(
     defaults_file: Login,
     copy: Copy = None,
     only: Only = None,
+    accept_differences: AcceptDifferences = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
     """Replicate from an outside MySQL with GTIDs, over TLS.
 
-    The channel moves with the primary. Without --copy or --database, it follows all databases, but never accounts. Run
-    the command again to repeat an interrupted copy, or to change the source's address or password.
+    The channel moves with the primary. Without --copy or --database, it follows all databases, but never accounts.
+    Before a copy, also in a dry run, a throwaway mysqld tries every definition. Run the command again to repeat an
+    interrupted copy, or to change the source's address or password.
 
     Example: raftctl source add rds --defaults-file rds.cnf --copy shop
     """
@@ -90,9 +93,20 @@ def add(
     (login, password), cluster = read_login(defaults_file), _open(options)
     with operation(cluster.inventory, "source add", dry_run=dry_run) as runner, contextlib.ExitStack() as stack:
         addition = Addition(cluster, name, runner.progress, options.timeout)
-        steps = addition.prepare(login, password, copy or (), only or (), stack)
-        for caution in addition.warnings:
-            warn(caution)
+        try:
+            with shown() as checking:
+                steps = addition.prepare(
+                    login,
+                    password,
+                    copy or (),
+                    only or (),
+                    stack,
+                    accept_differences=accept_differences,
+                    checking=checking,
+                )
+        finally:  # also before a refusal, so that one round of fixes is enough
+            for caution in addition.warnings:
+                warn(caution)
         if not run_approved(
             runner, f"Let {cluster.name} follow {name}?", steps, options.output, dry_run=dry_run, yes=yes
         ):
@@ -141,8 +155,8 @@ def cutover(
     """Take a source's last transactions, and end its channel.
 
     Refuses while the source accepts writes, if a comparison has found a difference, or if a trigger, view, routine or
-    event would fail here. Afterwards the applications can write to the cluster. Prints the statements that make the old
-    source a replica, as a way back.
+    event would fail here or give other results. Afterwards the applications can write to the cluster. Prints the
+    statements that make the old source a replica, as a way back.
 
     Example: raftctl source cutover rds
     """

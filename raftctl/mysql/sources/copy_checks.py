@@ -1,9 +1,10 @@
-"""What would make the copy of an outside source fail, or leave it incomplete. Only reads."""
+"""What would make the copy of an outside source fail, or leave it incomplete. Only reads.
+
+Whether MySQL takes a definition is not listed here: `rehearsal.py` tries each."""
 
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
@@ -12,12 +13,12 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.sources.copy_snapshot import catalogue
+from raftctl.mysql.sources.differences import listed
 from raftctl.mysql.sources.grants import OwnGrants
 from raftctl.mysql.sources.programs import ProgramCheck
 from raftctl.mysql.stored_values import TO_READ_LABELS
 
 SYSTEM_DATABASES: Final = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
-_NAMES_SHOWN: Final = 10
 _BYTES_PER_HOUR: Final = 10 << 30  # a slow load
 # Without SELECT, TRIGGER or EVENT, MySQL hides objects and gives no error.
 _TO_DUMP: Final = frozenset({"SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "LOCK TABLES"})
@@ -32,15 +33,11 @@ USING (TABLE_SCHEMA, TABLE_NAME) WHERE TABLE_SCHEMA IN {copied} AND TABLE_TYPE =
 _ROUTINES: Final = "SELECT ROUTINE_SCHEMA, ROUTINE_NAME FROM ROUTINES WHERE ROUTINE_SCHEMA IN {copied} AND "
 _SIZE: Final = """SELECT COUNT(*), IFNULL(SUM(DATA_LENGTH), 0), IFNULL(SUM(INDEX_LENGTH), 0) FROM TABLES
 WHERE TABLE_SCHEMA IN {copied} AND TABLE_TYPE = 'BASE TABLE'"""
-_PROGRAMS: Final = (
-    "SELECT TABLE_SCHEMA, TABLE_NAME, DEFINER, '' FROM VIEWS WHERE TABLE_SCHEMA IN {copied}",
-    "SELECT ROUTINE_SCHEMA, ROUTINE_NAME, DEFINER, ROUTINE_DEFINITION FROM ROUTINES WHERE ROUTINE_SCHEMA IN {copied}",
-    "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, DEFINER, ACTION_STATEMENT FROM TRIGGERS WHERE TRIGGER_SCHEMA IN {copied}",
-    "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, EVENT_DEFINITION FROM EVENTS WHERE EVENT_SCHEMA IN {copied}",
-)
-_USED_BY_VIEWS: Final = (
-    "SELECT VIEW_SCHEMA, VIEW_NAME, TABLE_SCHEMA FROM VIEW_TABLE_USAGE WHERE VIEW_SCHEMA IN {copied}",
-    "SELECT TABLE_SCHEMA, TABLE_NAME, SPECIFIC_SCHEMA FROM VIEW_ROUTINE_USAGE WHERE TABLE_SCHEMA IN {copied}",
+_DEFINERS: Final = (
+    "SELECT TABLE_SCHEMA, TABLE_NAME, DEFINER FROM VIEWS WHERE TABLE_SCHEMA IN {copied}",
+    "SELECT ROUTINE_SCHEMA, ROUTINE_NAME, DEFINER FROM ROUTINES WHERE ROUTINE_SCHEMA IN {copied}",
+    "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, DEFINER FROM TRIGGERS WHERE TRIGGER_SCHEMA IN {copied}",
+    "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM EVENTS WHERE EVENT_SCHEMA IN {copied}",
 )
 _FOREIGN_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME,
   LOWER(GROUP_CONCAT(REFERENCED_COLUMN_NAME ORDER BY ORDINAL_POSITION)) FROM KEY_COLUMN_USAGE
@@ -48,9 +45,9 @@ WHERE TABLE_SCHEMA IN {copied} AND REFERENCED_TABLE_NAME IS NOT NULL GROUP BY 1,
 _UNIQUE_KEYS: Final = """SELECT TABLE_SCHEMA, TABLE_NAME, LOWER(GROUP_CONCAT(COLUMN_NAME ORDER BY SEQ_IN_INDEX)),
   INDEX_NAME FROM STATISTICS WHERE TABLE_SCHEMA IN {copied} AND NOT NON_UNIQUE GROUP BY 1, 2, 4"""
 _OF_ONLINE_CHANGE: Final = "TABLE_NAME REGEXP '^_.+_(gho|new)$'"  # gh-ost and pt-online-schema-change
-_IN_GENERAL_TABLESPACES: Final = """SELECT REPLACE(NAME, '/', '.') FROM INNODB_TABLES
-WHERE SPACE_TYPE = 'General' AND SUBSTRING_INDEX(NAME, '/', 1) IN {copied}"""
-_RESERVED: Final = "SELECT WORD FROM information_schema.KEYWORDS WHERE RESERVED"
+_ENABLED_EVENTS: Final = (
+    "SELECT EVENT_SCHEMA, EVENT_NAME FROM EVENTS WHERE EVENT_SCHEMA IN {copied} AND STATUS = 'ENABLED'"
+)
 
 
 @dataclasses.dataclass
@@ -73,13 +70,6 @@ def measured(conn: Connection, databases: Sequence[str]) -> CopyPlan:
     conn.execute("SET SESSION information_schema_stats_expiry = 0")
     tables, rows, indexes = map(int, catalogue(conn, _SIZE, databases)[0].values())
     return CopyPlan(bytes=rows + indexes, tables=tables, row_bytes=rows)
-
-
-def listed(names: Iterable[object]) -> str:
-    """Return the first names. A tuple is a qualified name."""
-    ordered = sorted({".".join(name) if isinstance(name, tuple) else str(name) for name in names})
-    more = len(ordered) - _NAMES_SHOWN
-    return ", ".join(ordered[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 class _Server:
@@ -204,33 +194,21 @@ class CopyCheck:
             "MySQL prints a label of {} as '?', and the copy may keep that if few rows use it. Grant {} on the source",
             TO_READ_LABELS,
         )
-        if "PROCESS" in self._source.allows():
-            self._refuse(
-                self._rows(_IN_GENERAL_TABLESPACES),
-                "{} is in a general tablespace. Run ALTER TABLE ... TABLESPACE innodb_file_per_table there",
-            )
         if self._is_8_0:
             odd = (name for name in self._databases if set(name) & set("'\"\\"))
             self._warn(odd, "8.0's mysqldump may fail at the quote or backslash in {}. Then upgrade this cluster first")
-        else:
-            self._refuse(
-                self._rows(_COLUMNS + "DATA_TYPE IN ('float', 'double') AND EXTRA LIKE '%%auto_increment%%'"),
-                "since MySQL 8.4, AUTO_INCREMENT needs an integer. Change the type of {} on the source",
-            )
 
     def _keys(self) -> None:
         foreign, unique = self._rows(_FOREIGN_KEYS), self._rows(_UNIQUE_KEYS)
         outward = [row for row in foreign if row[2] not in self._databases]
-        present = column(self._here.conn, "SHOW DATABASES") | set(self._databases)
-        outward += [row for row in self._rows(*_USED_BY_VIEWS) if row[2] not in present]
-        text = "the view or foreign key of {} needs the database {}. Copy that too"
+        text = "a foreign key of {} needs the database {}. Copy that too"
         self._refuse((row[:2] for row in outward), text, listed(row[2] for row in outward))
         if self._here.has("restrict_fk_on_non_standard_key"):
             keys = {row[:3] for row in unique}
-            self._refuse(
+            self._warn(
                 (row[:2] for row in foreign if row[2] in self._databases and row[2:] not in keys),
-                "a foreign key of {} refers to no unique key, which this cluster refuses. "
-                "Run `raftctl config set mysqld.restrict_fk_on_non_standard_key=OFF`",
+                "a foreign key of {} refers to no unique key. It is copied and works, but a later ALTER TABLE here "
+                "may need SET SESSION restrict_fk_on_non_standard_key = OFF",
             )
         keyed = {row[:2] for row in unique if row[3] == "PRIMARY"}
         keyless = set(self._rows(_TABLES + "TABLE_TYPE = 'BASE TABLE'")) - keyed
@@ -238,39 +216,21 @@ class CopyCheck:
             keyless - {row[:2] for row in unique},
             "{} has no unique key, so the channel may lag, and a large one may not be compared. Add a primary key",
         )
-        if self._here.has("sql_require_primary_key"):
-            self._refuse(keyless, "sql_require_primary_key is ON here. Add a primary key to {} on the source")
 
     def _programs(self) -> None:
-        here, programs = self._here, self._rows(*_PROGRAMS)
+        here, programs = self._here, self._rows(*_DEFINERS)
         if not programs:
             return
-        self._plan.warnings += ProgramCheck(self._source.conn, here.conn, self._databases).before_copy()
+        outside = ProgramCheck(self._source.conn, here.conn, self._databases).before_copy()
+        self._plan.problems += outside.broken
+        self._plan.warnings += outside.warnings
         accounts = column(here.conn, "SELECT CONCAT(user, '@', host) FROM mysql.user")
         orphans = [row for row in programs if row[2] not in accounts]
         text = "the definer {} of {} does not exist here, and accounts are not copied. Create it here, with its grants"
         self._refuse((row[2] for row in orphans), text, listed(row[:2] for row in orphans))
         if not here.allows() & {"SUPER", "SET_USER_ID", "SET_ANY_DEFINER"}:
             self._refuse([here.user], "{} may not name a definer here. Set mysql.admin_user to an account such as root")
-        if not here.has("log_bin_trust_function_creators"):
-            unsafe = "IS_DETERMINISTIC = 'NO' AND SQL_DATA_ACCESS NOT IN ('NO SQL', 'READS SQL DATA')"
-            self._refuse(
-                self._rows(f"{_ROUTINES} ROUTINE_TYPE = 'FUNCTION' AND {unsafe}"),
-                "the function {} is not declared DETERMINISTIC, NO SQL or READS SQL DATA, which this cluster refuses. "
-                "Run `raftctl config set mysqld.log_bin_trust_function_creators=ON`",
-            )
-        for word in sorted(column(here.conn, _RESERVED) - column(self._source.conn, _RESERVED)):
-            users = (row[:2] for row in programs if re.search(rf"(?i)(?<![`'\".@])\b{word}\b", row[3] or ""))
-            self._warn(users, "{} may not load, because {} is a reserved word here. Quote it on the source", word)
-        events = self._rows(
-            "SELECT EVENT_SCHEMA, EVENT_NAME, TIME_ZONE, STATUS FROM EVENTS WHERE EVENT_SCHEMA IN {copied}"
-        )
-        is_unknown = "SELECT CONVERT_TZ(NOW(), '+00:00', %s) IS NULL"
-        self._refuse(
-            (zone for zone in {row[2] for row in events} if here.conn.scalar(is_unknown, (zone,))),
-            "an event uses the time zone {}, which is unknown here. Load the zones with mysql_tzinfo_to_sql",
-        )
         self._warn(
-            (row[:2] for row in events if row[3] == "ENABLED"),
+            self._rows(_ENABLED_EVENTS),
             "the event {} still runs on the source, so its copy is disabled. Enable it here after the cutover",
         )

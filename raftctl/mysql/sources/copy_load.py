@@ -10,17 +10,20 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import erasing, option_files
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection import session_settings
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import end_sessions
+from raftctl.mysql.connection.watching import watched, work_done
 from raftctl.mysql.sources.copy_snapshot import catalogue
 from raftctl.mysql.table_definitions import TableName, quoted
 from raftctl.secret import Secret
+from raftctl.waiting import WATCHED_SECONDS, Deadline
 
 _LOADER: Final = "raftctl source copy"  # a named lock, by which a later run finds the loader's session
 _LOCK_SECONDS: Final = 30
-# The loader takes whatever the source could store: an invalid date, an id of 0, the empty value of an ENUM.
+# The loader takes whatever the source could store: an invalid date, an id of 0, the empty value of an ENUM. Like an
+# applier, it also takes a foreign key to a column that is not unique.
 FIRST_STATEMENTS: Final = f"""{session_settings.BASIC}, explicit_defaults_for_timestamp = ON
-/*!80030 , sql_generate_invisible_primary_key = OFF */;
+/*!80030 , sql_generate_invisible_primary_key = OFF */ /*!80400 , restrict_fk_on_non_standard_key = OFF */;
 SET NAMES utf8mb4;
 SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = OFF, unique_checks = OFF;
 DO GET_LOCK('{_LOADER}', 0);
@@ -51,6 +54,7 @@ _READ: Final = ("--quick", "--unbuffered", "--skip-column-names", "--skip-binary
 
 class SourceEvent(NamedTuple):
     database: str
+    name: str
     statement: str
     settings: tuple[str, ...]  # sql_mode, time_zone, collation_connection
 
@@ -106,13 +110,28 @@ def remove_earlier_copy(conn: Connection, databases: Sequence[str], *, timeout: 
         erasing.erase(conn, clearance, f"DROP DATABASE IF EXISTS {quoted(name)}", timeout=timeout)
 
 
+def compute_in_local_time(conn: Connection, table: TableName, *, stall_seconds: float) -> None:
+    """Compute a table's generated columns and indexes again, in the server's default time zone. Changes the session.
+
+    The rows themselves must be loaded in UTC, because a local time is ambiguous where the clocks go back."""
+    conn.allow_several_statements()
+    conn.execute(f"{FIRST_STATEMENTS}SET SESSION time_zone = DEFAULT")
+
+    def look(deadline: Deadline) -> None:
+        with connect(conn.endpoint, connect_timeout=conn.timeout, timeout=conn.timeout) as other:
+            deadline.note(work_done(other))
+
+    with watched(conn, f"the rebuild of {table}", stall_seconds, look):
+        conn.execute(f"ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY", timeout=WATCHED_SECONDS)
+
+
 def read_events(conn: Connection, databases: Sequence[str]) -> list[SourceEvent]:
     events, listing = [], "SELECT EVENT_SCHEMA, EVENT_NAME FROM EVENTS WHERE EVENT_SCHEMA IN {copied} ORDER BY 1, 2"
     conn.execute("SET SESSION sql_quote_show_create = ON")
     for database, name in map(dict.values, catalogue(conn, listing, databases)):
         (row,) = conn.query(f"SHOW CREATE EVENT {quoted(database)}.{quoted(name)}")
         settings = (row["sql_mode"], row["time_zone"], row["collation_connection"])
-        events.append(SourceEvent(database, row["Create Event"], settings))
+        events.append(SourceEvent(database, name, row["Create Event"], settings))
     return events
 
 

@@ -17,8 +17,8 @@ from raftctl.mysql.sources.copy_snapshot import catalogue
 from raftctl.mysql.sources.grants import OwnGrants, may_allow
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, quoted
 
-_EVENTS: Final = """SELECT 'event', EVENT_SCHEMA, EVENT_NAME, DEFINER, EVENT_DEFINITION, '', STATUS = 'DISABLED'
-FROM EVENTS WHERE EVENT_SCHEMA IN {copied}"""
+_EVENTS: Final = """SELECT 'event', EVENT_SCHEMA, EVENT_NAME, DEFINER, EVENT_DEFINITION, '', STATUS = 'DISABLED',
+TIME_ZONE FROM EVENTS WHERE EVENT_SCHEMA IN {copied}"""
 _PROGRAMS: Final = (
     """SELECT 'view', TABLE_SCHEMA, TABLE_NAME, IF(SECURITY_TYPE = 'DEFINER', DEFINER, ''), VIEW_DEFINITION
     FROM VIEWS WHERE TABLE_SCHEMA IN {copied}""",
@@ -30,6 +30,9 @@ _PROGRAMS: Final = (
 )
 _PARENTS: Final = """SELECT CONSTRAINT_SCHEMA, CONSTRAINT_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME
 FROM REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA IN {copied} AND UNIQUE_CONSTRAINT_SCHEMA NOT IN {copied}"""
+_READ_ONLY: Final = (
+    "SELECT SCHEMA_NAME FROM SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME IN {copied} AND OPTIONS = 'READ ONLY=1'"
+)
 _NAMES: Final = (
     "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = %s",
     "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = %s",
@@ -49,7 +52,9 @@ _VERBS: Final = {
 
 
 class Program(NamedTuple):
-    """`definer`: "" if it runs with its caller's privileges. `table`: a trigger's. `is_off`: a disabled event."""
+    """`definer`: "" if it runs with its caller's privileges. `table`: a trigger's.
+
+    `is_off`: a disabled event. `time_zone`: an event's."""
 
     kind: str
     database: str
@@ -58,6 +63,7 @@ class Program(NamedTuple):
     text: str
     table: str = ""
     is_off: bool = False
+    time_zone: str = ""
 
     def __str__(self) -> str:
         return f"the {self.kind} {TableName(self.database, self.name)}"
@@ -74,6 +80,13 @@ class Findings:
     warnings: list[str] = dataclasses.field(default_factory=list)
     events_on: set[Name] = dataclasses.field(default_factory=set)
     events_off: set[Name] = dataclasses.field(default_factory=set)
+
+    def joined(self, other: Findings) -> Findings:
+        return dataclasses.replace(self, broken=self.broken + other.broken, warnings=self.warnings + other.warnings)
+
+
+def read_programs(conn: Connection, databases: Sequence[str]) -> list[Program]:
+    return [Program(*row.values()) for sql in _PROGRAMS for row in catalogue(conn, sql, databases)]
 
 
 def uses(program: Program) -> Iterator[tuple[Name, str]]:
@@ -93,7 +106,7 @@ def uses(program: Program) -> Iterator[tuple[Name, str]]:
 class _Server:
     def __init__(self, conn: Connection, databases: Sequence[str]) -> None:
         self.conn, self.grants = conn, OwnGrants(conn)
-        self.programs = [Program(*row.values()) for sql in _PROGRAMS for row in catalogue(conn, sql, databases)]
+        self.programs = read_programs(conn, databases)
         self._names = functools.cache(self._read_names)
 
     def has(self, used: Name) -> bool:
@@ -111,13 +124,18 @@ class ProgramCheck:
         self._grants_of = functools.cache(self._read_grants)
         self._found = Findings()
 
-    def before_copy(self) -> list[str]:
-        """Return what the source's programs need outside the copied databases. There is still time to create it."""
+    def before_copy(self) -> Findings:
+        """Find what the source's programs need outside the copied databases.
+
+        A view cannot be created without it. For all others, there is time until the cutover."""
+        found, for_views = self._found, list[str]()
         for program in self._source.programs:
             for used, privilege in uses(program):
                 if used.schema not in self._databases and not program.is_off:
                     self._check_exists(str(program), used, privilege)
-        return list(dict.fromkeys(self._found.broken + self._found.warnings))
+            (for_views if program.kind == "view" else found.warnings).extend(found.broken)
+            found.broken.clear()
+        return Findings(broken=list(dict.fromkeys(for_views)), warnings=list(dict.fromkeys(found.warnings)))
 
     def before_cutover(self) -> Findings:
         found, present = self._found, set(map(str, self._here.programs))
@@ -134,14 +152,21 @@ class ProgramCheck:
                     self._check_exists(str(program), used, privilege)
         for database, name, *parent in map(dict.values, catalogue(self._here.conn, _PARENTS, self._databases)):
             self._check_exists(f"the foreign key {TableName(database, name)}", Name(*parent), "REFERENCES")
+        self._check_writable()
         found.broken, found.warnings = list(dict.fromkeys(found.broken)), list(dict.fromkeys(found.warnings))
         return found
+
+    def _check_writable(self) -> None:
+        """A DBA may close a database of the source by ALTER SCHEMA, which the channel repeats here."""
+        for row in catalogue(self._here.conn, _READ_ONLY, self._databases):
+            name = quoted(row["SCHEMA_NAME"])
+            self._found.broken.append(f"the database {name} is read-only here. Run ALTER SCHEMA {name} READ ONLY = 0")
 
     def _check_exists(self, user: str, used: Name, privilege: str) -> None:
         """What the source lacks too is an alias, a temporary table, or was broken before the move."""
         if self._here.has(used):
             return
-        text = f"{user} uses {TableName(*used)}, which does not exist here. Create it here before the cutover"
+        text = f"{user} uses {TableName(*used)}, which does not exist here. Create it here"
         is_hidden = "SELECT" not in self._source.grants.on(used.schema)
         if self._source.has(used):
             self._found.broken.append(text)

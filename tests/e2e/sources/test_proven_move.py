@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 import json
 import shutil
@@ -14,40 +13,21 @@ import pytest
 
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
+from tests.support import moves
 from tests.support.outside_source import PRIVILEGES, USER, OutsideSource, outside_source
-from tests.support.sources import assert_same_rows, create_ledger, sql, wait_followed, writing_to
+from tests.support.sources import assert_same_rows, create_ledger, wait_followed, writing_to
 from tests.support.stage import CALM, Stage, start_stage
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
 
 
-@dataclasses.dataclass
-class Move:
+class Move(moves.Move):
     """The source has the table shop.t with one row."""
-
-    stage: Stage
-    source: OutsideSource
-
-    def run(self, command: str, *, code: int = 0):
-        done = self.stage.raftctl(*command.split(), timeout=300)
-        print(f"$ {command}\n{done.stderr}{done.stdout}")
-        assert done.returncode == code
-        return done
-
-    def add(self, options: str = "--copy shop", *, code: int = 0):
-        return self.run(f"source add old --defaults-file {self.source.defaults_file} --yes {options}", code=code)
-
-    def cut_over(self, options: str = "", *, code: int = 0):
-        self.source.sql("SET GLOBAL read_only = ON")
-        return self.run(f"source cutover old --yes {options}", code=code)
 
     def differences(self, options: str = "", *, code: int) -> set[tuple[str, str]]:
         report = json.loads(self.run(f"checksum --source old --max-read 30s -o json {options}", code=code).stdout)
         assert (report["source"], report["unsettled"]) == ("old", [])
         return {(one["table"], one["kind"]) for one in report["differences"]}
-
-    def here(self, *statements: str) -> str:
-        return sql(self.stage, self.stage.wait(lambda now: now.primary, "a primary").primary, *statements)
 
     def insert(self, rows: int, value: int) -> None:
         self.source.sql(*[f"INSERT INTO shop.t (v) VALUES ({value})"] * rows)

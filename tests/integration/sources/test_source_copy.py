@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import multiprocessing
 import os
+import re
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +22,7 @@ from raftctl.mysql.sources.copy_snapshot import SourceBusy, changes, definitions
 from raftctl.mysql.sources.login import connect_to_source, read_login
 from raftctl.mysql.table_definitions import quoted
 from raftctl.operations.source_copy import SourceCopy
+from raftctl.operations.source_judge import MoveJudge
 from raftctl.secret import Secret
 from tests.support.outside_source import USER, outside_source
 from tests.support.programs.sshd import sshd
@@ -154,6 +156,8 @@ def test_everything_arrives_and_no_event_runs_even_on_the_next_primary(stage, so
         plan = copy.check()
         assert (plan.problems, plan.tables) == ([], 2)
         assert "PRESERVE ENABLE" in plan.warnings[-1]
+        judge = MoveJudge(stage.cluster, stage.healthy_primary(), *read_login(source.defaults_file))
+        assert not [text for text in judge.before_copy([ODD], 2, print).broken if "cannot be created" in text]
         assert copy.run(print).executed <= stage.executed(stage.healthy_primary())
         assert len(copy.check().problems) == 1  # it exists now
     source.sql(f"DROP EVENT {quoted(ODD)}.`PRESERVE ENABLE`")
@@ -177,10 +181,8 @@ def test_everything_arrives_and_no_event_runs_even_on_the_next_primary(stage, so
         ("CREATE TABLE t (id INT); CREATE VIEW v AS SELECT id FROM t; DROP TABLE t", "bad.v"),
         ("CREATE VIEW v AS SELECT id FROM other.t", "bad.v"),
         ("CREATE TABLE c (id INT, FOREIGN KEY (id) REFERENCES other.t (id))", "bad.c"),
-        ("SET GLOBAL log_bin_trust_function_creators = 1; CREATE FUNCTION f() RETURNS INT RETURN 1", "bad.f"),
         ("SET GLOBAL binlog_expire_logs_seconds = 60", "binlog_expire_logs_seconds"),
         ("SET GLOBAL sql_select_limit = 1000", "sql_select_limit"),
-        ("CREATE TABLESPACE shared; CREATE TABLE t (id INT) TABLESPACE shared", "bad.t"),
         ("REVOKE TRIGGER ON *.* FROM mover", "TRIGGER"),
         ("CREATE PROCEDURE mysql.rds_show_configuration() SELECT 'binlog retention hours' name, NULL value", "rds_set"),
     ],
@@ -200,16 +202,25 @@ def test_the_check_names_what_would_fail(stage, source, statements, named):
         )
 
 
-def test_the_check_knows_what_later_versions_refuse(stage, source):
+def test_the_rehearsal_names_all_that_the_cluster_refuses(stage, source):
     source.sql(
-        "CREATE DATABASE old",
-        "CREATE TABLE old.p (id DOUBLE AUTO_INCREMENT PRIMARY KEY, k INT, KEY (k), u INT UNIQUE)",
-        "CREATE TABLE old.c (k INT, FOREIGN KEY (k) REFERENCES p (k))",
-        "CREATE TABLE old.fine (u INT, FOREIGN KEY (u) REFERENCES p (u))",
+        *("CREATE DATABASE old", "USE old", "SET GLOBAL log_bin_trust_function_creators = 1"),
+        "CREATE TABLE p (id DOUBLE AUTO_INCREMENT PRIMARY KEY, k INT, KEY (k), u INT UNIQUE)",
+        "CREATE TABLE fine (u INT, FOREIGN KEY (u) REFERENCES p (u))",
+        "CREATE VIEW of_p AS SELECT id FROM p",
+        *("CREATE VIEW z AS SELECT u FROM fine", "CREATE VIEW of_z AS SELECT u FROM z"),
+        "CREATE FUNCTION f() RETURNS INT RETURN 1",
+        *("CREATE TABLESPACE shared", "CREATE TABLE t (id INT) TABLESPACE shared"),
+        "CREATE PROCEDURE s() SHOW SLAVE STATUS",
+        "CREATE TRIGGER g BEFORE INSERT ON p FOR EACH ROW SET NEW.k = @@expire_logs_days",
+        "CREATE EVENT e ON SCHEDULE AT '2037-01-01' DO RESET MASTER",
     )
-    with copy_of(stage, source, "old") as copy, on_primary(stage) as conn:
-        named = [word for problem in copy.check().problems for word in problem.split() if word.startswith("old.")]
-        assert named == ([] if conn.scalar("SELECT @@version").startswith("8.0") else ["old.p.id", "old.c"])
+    primary, before = stage.healthy_primary(), stage.executed(stage.healthy_primary())
+    found = MoveJudge(stage.cluster, primary, *read_login(source.defaults_file)).before_copy(["old"], 3, print)
+    with on_primary(stage) as conn:
+        since_8_4 = [] if conn.scalar("SELECT @@version").startswith("8.0") else ["old.e", "old.g", "old.p", "old.s"]
+    assert sorted(re.findall(r"\bold\.\w+", " ".join(found.broken))) == sorted(["old.f", "old.t", *since_8_4])
+    assert (stage.executed(primary), list(stage.sandbox.directory.glob("*/copies/*"))) == (before, [])
 
 
 @pytest.mark.parametrize(

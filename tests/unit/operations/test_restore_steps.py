@@ -16,6 +16,7 @@ from raftctl.backup.event_statuses import Events
 from raftctl.backup.jobs import PlanRestore
 from raftctl.backup.restore import Built
 from raftctl.backup.restore_point import Plan, Target
+from raftctl.bootstrap.checks.startup import Startup
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
@@ -119,6 +120,10 @@ class World:
             "run_on_host": lambda *_, **__: to_json(LogEnd(1, 3, 7)),
             "log_in": lambda _: self.log_in(),
             "read_status": lambda *_: self.status,
+            "located": lambda host: host,
+            "read_startup": lambda _machine, _socket, variables: Startup(
+                places=(), files={}, arguments=tuple(variables)
+            ),
             "revoked_here": lambda _: (),
             "SETTLE_SECONDS": 0.0,
         }
