@@ -41,7 +41,6 @@ def comparison(runs: Sequence[Run], *, systems: Sequence[str], cases: Sequence[s
 
     figures = (
         of_all("killed"),
-        [_of(runs, "killed", names.OLD_KERNEL), [], [], []],
         [_of(runs, "all_behind"), [], [], []],
         of_all("host_lost"),
         of_all("switchover"),

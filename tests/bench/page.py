@@ -147,7 +147,6 @@ _IN_ENGLISH: Final = partial(
     systems=("raftctl", "raftctl, large and busy", "Group Replication, tuned", "Group Replication, default"),
     cases=(
         "primary's mysqld killed",
-        "killed, as on Linux before 6.9 (imitated)",
         "killed, all replicas 6,000 transactions behind",
         "primary's host frozen",
         "planned switchover",
@@ -158,7 +157,6 @@ _IN_CHINESE: Final = partial(
     systems=("raftctl", "大库且有负载的 raftctl", "调优的组复制", "默认的组复制"),
     cases=(
         "主库的 mysqld 被杀",
-        "被杀且模拟 6.9 之前的 Linux",
         "被杀且所有从库落后 6000 个事务",
         "主库的服务器卡死",
         "计划内切换",
