@@ -10,6 +10,46 @@ import pytest
 from docs.reference.generate import DO_NOT_EDIT, HERE, PAGES, ROOT
 from tests.support.programs import recovery_page
 
+# What a DBA searches for, under the guide that answers it.
+SEARCH_TERMS = {
+    "index.md": ("high availability",),
+    "start/move-a-cluster.md": ("migration", "Orchestrator", "MHA", "InnoDB Cluster"),
+    "start/move-from-rds.md": ("RDS", "cutover"),
+    "operate/applications.md": (
+        "service discovery",
+        "virtual IP",
+        "DNS",
+        "Consul",
+        "load balancer",
+        "read/write splitting",
+        "connection pool",
+        "ProxySQL",
+        "MySQL Router",
+    ),
+    "operate/backups.md": ("point-in-time recovery", "PITR", "ransomware"),
+    "operate/fleet.md": ("fleet", "shared witness"),
+    "operate/monitoring.md": ("replication lag", "Prometheus", "Nagios"),
+    "operate/notifications.md": ("webhook", "STONITH"),
+    "operate/operations.md": ("rolling restart", "maintenance mode", "configuration drift"),
+    "operate/recovery.md": ("disaster recovery", "quorum"),
+    "operate/replication.md": (
+        "errant GTID",
+        "errant transaction",
+        "data drift",
+        "pt-table-checksum",
+        "delayed replica",
+        "multi-source replication",
+        "change data capture",
+        "event scheduler",
+    ),
+    "operate/rollback.md": ("downgrade", "roll back"),
+    "operate/security.md": ("TLS", "access control", "firewall"),
+    "operate/upgrade-mysql.md": ("rolling upgrade",),
+    "operate/zones.md": ("read replica", "availability zone", "cross-region", "fails back"),
+    "understand/failures.md": ("RPO", "RTO", "split brain", "fencing", "durability"),
+    "understand/group-replication.md": ("Group Replication", "MGR", "multi-primary"),
+}
+
 
 @pytest.mark.parametrize("name", PAGES)
 def test_a_reference_page_is_what_the_code_says(name: str) -> None:
@@ -45,3 +85,15 @@ def test_the_source_files_that_a_page_names_exist(page: str) -> None:
         if not any(path.exists() and name in path.read_text() for path in (ROOT / file, ROOT / "raftctl" / file)):
             missing.append((file, name))
     assert missing == []
+
+
+def prose_of(page: Path) -> str:
+    """Return the text in one line, without code blocks and the targets of links."""
+    text = re.sub(r"(?ms)^ *```.*?^ *```|\]\([^)]*\)", " ", page.read_text())
+    return " ".join(text.split())
+
+
+@pytest.mark.parametrize("guide", SEARCH_TERMS)
+def test_a_search_for_a_term_of_the_field_finds_its_guide(guide: str) -> None:
+    prose = prose_of(ROOT / "docs" / guide)
+    assert [term for term in SEARCH_TERMS[guide] if not re.search(rf"(?i)\b{re.escape(term)}s?\b", prose)] == []
