@@ -24,7 +24,7 @@ def test_an_option_that_needs_later_data_refuses_the_restore(tmp_path):
         write(stage, "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (1)")
         answer(stage, "backup", "create")
         primary = wait_idle(stage).primary
-        restore = "restore", "--to", timestamp(time.time()), "--yes", "-o", "json"
+        restore = "restore", "--to-time", timestamp(time.time()), "--yes", "-o", "json"
         (replica,) = {"db1", "db2"} - {primary}
         time.sleep(1)  # the point has whole seconds
         load_zones(mysqld_socket(stage.sandbox, primary), "UTC")
