@@ -14,7 +14,7 @@ from tests.support.programs import recovery_page
 SEARCH_TERMS = {
     "index.md": ("high availability",),
     "start/move-a-cluster.md": ("migration", "Orchestrator", "MHA", "InnoDB Cluster"),
-    "start/move-from-rds.md": ("RDS", "cutover"),
+    "start/move-from-rds.md": ("migration", "RDS", "cutover"),
     "operate/applications.md": (
         "service discovery",
         "virtual IP",
