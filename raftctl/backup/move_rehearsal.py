@@ -20,10 +20,11 @@ _TURN_SECONDS: Final = 60.0
 _CALL_SECONDS: Final = 100.0
 _SERVER_BYTES, _TABLE_BYTES = 200 << 20, 160 << 10
 _NICE: Final = 10
-# Nothing has to be durable. An empty server knows no named time zone.
+# Nothing has to be durable or large. An empty server knows no named time zone.
 _THROWAWAY: Final = (
     *("--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=OFF", "--innodb-flush-method=nosync"),
     *("--loose-innodb-redo-log-capacity=64M", "--performance-schema=OFF", "--default-time-zone=SYSTEM"),
+    "--innodb-data-file-path=ibdata1:12M:autoextend",
 )
 _LOGGING: Final = ("--log-bin=binlog", "--sync-binlog=0", "--server-id=1")  # some rules hold only with a binary log
 
@@ -57,6 +58,7 @@ class TryDefinitions(Job[list[Refusal]], frozen=True, kw_only=True):
                     aside.running([*options, *_THROWAWAY, *_LOGGING], keeps_data=False) as stage,
                     connect_to_source(self.login, Secret(self.password), timeout=_CALL_SECONDS) as source,
                 ):
-                    return Rehearsal(source, stage, self.databases).run(self.loading, advance)
+                    rehearsal = Rehearsal(source, stage, self.databases, has_keyring=mysqld.keyring is not None)
+                    return rehearsal.run(self.loading, advance)
             finally:
                 aside.remove()

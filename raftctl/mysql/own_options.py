@@ -5,7 +5,7 @@ The patterns match the names of `option_files.Option`."""
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from raftctl.cluster.variables import is_secret
@@ -23,7 +23,7 @@ DIRECTORIES: Final = re.compile(r"\w*(dir|directory|directories)|secure_file_pri
 
 _FILES: Final = re.compile(
     r"(no_)?defaults.*|login_path|\w+_file_path|log_(?!bin_trust).*|general_log.*|slow_query_log.*"
-    r"|early_plugin_load|keyring.*|innodb_(redo|undo)_log_encrypt"
+    r"|early_plugin_load|keyring.*|innodb_\w*encrypt\w*|default_table_encryption|(audit_log|syseventlog).*"
 )
 _NETWORK: Final = re.compile(r"(admin_|mysqlx_).*|ssl.*|tls_.*|require_secure_transport|telemetry.*|ndb.*|wsrep.*")
 _REPLICATION_AND_EVENTS: Final = re.compile(
@@ -35,15 +35,17 @@ _MODES: Final = re.compile(
     r"\w*read_only|offline_mode|skip_grant_tables|upgrade|innodb_(force_recovery|fast_shutdown)"
     r"|authentication_policy|thread_(handling|pool.*)"
 )
-# The server needs its host's memory and descriptors itself.
+# The server needs its host's memory, descriptors and slots for asynchronous I/O itself.
 _RESOURCES: Final = re.compile(
-    r"innodb_(buffer_pool.*|dedicated_server|log_.*|redo_log_capacity|numa_interleave)|(\w+\.)?key_buffer_size"
-    r"|large_pages|memlock|performance_schema.*|max_connections|table_\w+_cache.*|open_files_limit"
+    r"innodb_(buffer_pool.*|dedicated_server|log_.*|redo_log_capacity|numa_interleave|\w+_io_threads)"
+    r"|(\w+\.)?key_buffer_size|large_pages|memlock|performance_schema.*|max_connections"
+    r"|table_\w+_cache.*|open_files_limit"
 )
 _STAYING: Final = (
     *(OF_THE_PROCESS, ADDRESSES, INPUTS, DIRECTORIES),
     *(_FILES, _NETWORK, _REPLICATION_AND_EVENTS, _MODES, _RESOURCES),
 )
+_LOADING: Final = ("plugin_load", "plugin_load_add")
 _NO_PATHS: Final = ("default_time_zone", "ft_boolean_syntax")
 
 
@@ -51,11 +53,22 @@ def portable(arguments: Iterable[str]) -> Iterator[str]:
     """Yield those of mysqld's arguments that another mysqld may take. They keep their spelling, such as `loose`."""
     for argument in arguments:
         option = of_argument(argument)
-        if option.name in ("plugin_load", "plugin_load_add"):  # the other mysqld gets a copy of the keyring instead
+        if option.name in _LOADING:  # the other mysqld gets a copy of the keyring instead
             if plugins := ";".join(one for one in re.split("[;:]", option.value) if "keyring" not in one):
                 yield f"{argument.partition('=')[0]}={plugins}"
         elif not _stays(option):
             yield argument
+
+
+def for_other_host(arguments: Sequence[str], libraries: Collection[str]) -> tuple[str, ...]:
+    """Return the portable arguments for a host that has these plugin `libraries`.
+
+    If it lacks a plugin, its mysqld cannot know that plugin's options, so unknown ones must not stop it."""
+    found = tuple(portable(arguments))
+    loading = (one.value for one in map(of_argument, found) if one.name in _LOADING)
+    if all(name in libraries for value in loading for name in re.findall(r"[\w.-]+\.so", value)):
+        return found
+    return tuple(re.sub(r"^--(loose[-_])?", "--loose-", argument) for argument in found)
 
 
 def _stays(option: Option) -> bool:

@@ -57,7 +57,7 @@ from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark, RestorePhase
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.observe.server_facts import ServerFacts
-from raftctl.mysql.own_options import portable
+from raftctl.mysql.own_options import for_other_host
 from raftctl.mysql.profile import profile_for
 from raftctl.operations import restore_plan as rules
 from raftctl.operations.backup_jobs import run_on_member
@@ -297,8 +297,8 @@ class ClusterRestore:
         for name, one in facts.items():
             host = located(self._cluster.host(name))
             startup = read_startup(reach(host), host.mysql_socket, one.variables)
-            arguments = portable(startup.as_arguments(ServerVersion.parse(one.version)))
-            members.setdefault(tuple(arguments), []).append(name)
+            arguments = startup.as_arguments(ServerVersion.parse(one.version))
+            members.setdefault(for_other_host(arguments, facts[self.primary].plugin_files or ()), []).append(name)
         for shared, names in members.items():
             self._run(jobs.TryOptions(route=self.plan.route, members=tuple(names), arguments=shared))
 

@@ -66,6 +66,6 @@ def assert_same_rows(stage: Stage, source: OutsideSource, *tables: str) -> None:
     gtids, checksum = source.executed(), f"CHECKSUM TABLE {', '.join(tables)}"
     expected = [str(value) for row in source.sql(checksum) for value in row.values()]
     assert not {"0", "None"} & set(expected)
-    for member in stage.sandbox.layout.names:
+    for member in (one.name for one in stage.sandbox.layout.members if not one.witness):
         wait_until(lambda m=member: gtids <= stage.executed(m), what=f"{member} has {gtids}", timeout=120)
         assert sql(stage, member, checksum).split() == expected, member

@@ -50,7 +50,10 @@ class Startup(msgspec.Struct, frozen=True, kw_only=True):
     def as_arguments(self, version: tuple[int, int, int]) -> list[str]:
         """Return the same options as the DBA has spelt them."""
         found = self._read(read_arguments, version, self.files)
-        return found + [word for word in self.arguments if word.startswith("--")]
+        for word, following in zip(self.arguments, (*self.arguments[1:], "-"), strict=False):
+            if word.startswith("--"):
+                found.append(word if "=" in word or following.startswith("-") else f"{word}={following}")
+        return found
 
     def _read(
         self, reader: Callable[..., Iterable[T]], version: tuple[int, int, int], files: Mapping[str, bytes]

@@ -184,7 +184,7 @@ class Connection:
         self.listener = (0, 0, 0)  # for a session at the administrative port: who listens at the unix socket
         self._awaits_answer = False
 
-    def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
+    def execute(self, sql: str | bytes, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
         """Run a statement and return the number of affected rows.
 
         `%s` stands for an escaped argument. Raises the errors of `errors.py`. They never show a Secret."""

@@ -25,6 +25,11 @@ def create_database(conn: Connection, name: str) -> str:
     return f"{_show_create(conn, f'DATABASE {quoted(name)}')};\n"
 
 
+def create_table_as_printed(conn: Connection, table: TableName) -> str:
+    """Unlike `table_order`, this reads no row and makes no temporary table. So some labels may be question marks."""
+    return f"USE {quoted(table.database)};\n{_show_create(conn, 'TABLE ' + '.'.join(map(quoted, table)))};\n"
+
+
 def table_order(conn: Connection, table: TableName) -> dict[str, object]:
     """Return a table's part of the order for pipe_dump.py."""
     name, rows = ".".join(map(quoted, table)), conn.query(_COLUMNS, table)

@@ -35,6 +35,8 @@ _OTHER_ENGINES: Final = (
 _ORDER: Final = ("BASE TABLE", "FUNCTION", "PROCEDURE", "TRIGGER", "VIEW")
 # A database, table or function is missing. It has failed itself, or other checks look for it on the real servers.
 _MISSING: Final = frozenset({1049, 1109, 1146, 1305, 1356})
+_OF_LABELS: Final = (1067, 1291)  # an invalid default, a duplicate: the copy reads the exact labels
+_HIDDEN_LABEL: Final = r"\b(enum|set)\(.*\?"
 _UNKNOWN_DIRECTORY: Final = 3121  # the throwaway server knows none of the member's
 _CHANGE: Final = "Change it on the source"
 _REPLACE_FUNCTION: Final = (
@@ -96,8 +98,9 @@ def libraries(member: Connection) -> tuple[str, ...]:
 class Rehearsal:
     """Only reads at the `source`. `stage` is a session on an empty server. Raises MySQLError."""
 
-    def __init__(self, source: Connection, stage: Connection, databases: Sequence[str]) -> None:
+    def __init__(self, source: Connection, stage: Connection, databases: Sequence[str], *, has_keyring: bool) -> None:
         self._source, self._stage, self._databases = source, stage, databases
+        self._has_keyring = has_keyring
         self._refusals: list[Refusal] = []
 
     def run(self, loading: Iterable[str], progress: Callable[[float], object]) -> list[Refusal]:
@@ -133,11 +136,18 @@ class Rehearsal:
     def _try_object(self, one: SchemaObject) -> bool:
         if one.kind == "BASE TABLE":
             table = TableName(one.database, one.name)
-            return self._try("table", *table, lambda: [str(copy_tables.table_order(self._source, table)["create"])])
+            return self._try("table", *table, partial(self._statements_of_table, table))
         return self._try(one.kind.lower(), one.database, one.name, lambda: self._statements_of(one))
 
     def _statements_of_database(self, name: str) -> list[str]:
-        return [copy_tables.create_database(self._source, name)]
+        return [self._without_keys(copy_tables.create_database(self._source, name))]
+
+    def _statements_of_table(self, table: TableName) -> list[str]:
+        return [self._without_keys(copy_tables.create_table_as_printed(self._source, table))]
+
+    def _without_keys(self, statement: str) -> str:
+        """The first encrypted table would store a new master key, perhaps in the members' key server."""
+        return statement.replace("ENCRYPTION='Y'", "ENCRYPTION='N'") if self._has_keyring else statement
 
     def _statements_of(self, one: SchemaObject) -> list[str]:
         """Return what mysqldump would write: the text in its own character set, under its own sql_mode."""
@@ -174,9 +184,10 @@ class Rehearsal:
             return True
         try:
             for statement in statements:
-                self._stage.execute(statement)
+                self._stage.execute(statement.encode(errors="surrogateescape"))
         except MySQLError as error:
-            self._note(kind, database, name, error)
+            if error.code not in _OF_LABELS or not re.search(_HIDDEN_LABEL, statement):
+                self._note(kind, database, name, error)
             return error.code not in _MISSING
         return True
 

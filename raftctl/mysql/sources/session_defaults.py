@@ -2,20 +2,39 @@
 
 from __future__ import annotations
 
+import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from raftctl.mysql.sources.differences import Difference, Kind
-from raftctl.mysql.sources.expressions import STATEMENT, Expressions
+from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions
+
+
+def _has(*words: str) -> Callable[[Definition], bool]:
+    return lambda definition: not definition.words.isdisjoint(words)
+
+
+def _counts_weeks(definition: Definition) -> bool:
+    return any(call.name == "WEEK" and len(call.arguments) == 1 for call in definition.calls)
+
+
+def _names_days(definition: Definition) -> bool:
+    formats = (call.arguments[-1] for call in definition.calls if call.name == "DATE_FORMAT" and call.arguments)
+    may_name = (re.search(r"%[abMW]", one) or not re.fullmatch(r"\w*\s*'[^']*'", one) for one in formats)
+    return any(may_name) or any(call.name in ("DAYNAME", "MONTHNAME") for call in definition.calls)
+
+
+def _calls_itself(definition: Definition) -> bool:
+    return definition.program.kind == "procedure" and {"CALL", definition.program.name.upper()} <= definition.words
 
 
 class _Effect(NamedTuple):
-    """`words`: what a definition has if its results depend on the variable. `is_limit`: a higher value does no harm.
+    """`concerns`: whether a definition's results depend on the variable. `is_limit`: a higher value does no harm.
 
     `needs_user`: without such a definition, the variable has no effect."""
 
-    words: tuple[str, ...] = ()
+    concerns: Callable[[Definition], bool] = _has()
     is_limit: bool = False
     needs_user: bool = False
 
@@ -25,14 +44,14 @@ _OF_FULL_TEXT: Final = ("innodb_ft_min_token_size", "innodb_ft_max_token_size", 
 _EFFECTS: Final = {
     **dict.fromkeys(("sql_mode", "autocommit", "transaction_isolation", "foreign_key_checks"), _Effect()),
     **dict.fromkeys(("explicit_defaults_for_timestamp", "sql_safe_updates", "sql_auto_is_null"), _Effect()),
-    **dict.fromkeys((*_OF_FULL_TEXT, "ngram_token_size"), _Effect(("FULLTEXT",), needs_user=True)),
-    "div_precision_increment": _Effect(("/", "AVG")),
-    "default_week_format": _Effect(("WEEK",)),
-    "lc_time_names": _Effect(("DAYNAME", "MONTHNAME", "DATE_FORMAT")),
-    "block_encryption_mode": _Effect(("AES_ENCRYPT", "AES_DECRYPT")),
-    "group_concat_max_len": _Effect(("GROUP_CONCAT",), is_limit=True),
-    "cte_max_recursion_depth": _Effect(("RECURSIVE",), is_limit=True),
-    "max_sp_recursion_depth": _Effect(("CALL",), is_limit=True),
+    **dict.fromkeys((*_OF_FULL_TEXT, "ngram_token_size"), _Effect(_has("FULLTEXT"), needs_user=True)),
+    "div_precision_increment": _Effect(_has("/", "AVG")),
+    "default_week_format": _Effect(_counts_weeks),
+    "lc_time_names": _Effect(_names_days),
+    "block_encryption_mode": _Effect(_has("AES_ENCRYPT", "AES_DECRYPT")),
+    "group_concat_max_len": _Effect(_has("GROUP_CONCAT"), is_limit=True),
+    "cte_max_recursion_depth": _Effect(_has("RECURSIVE"), is_limit=True),
+    "max_sp_recursion_depth": _Effect(_calls_itself, is_limit=True),
 }
 
 
@@ -44,7 +63,8 @@ def variable_differences(
         there, here = source.get(name), member.get(name)
         if there is None or here is None or _is_as_good(there, here, effect):
             continue
-        users = [one for one in found.definitions if not one.words.isdisjoint(effect.words)]
+        # A definition that names the variable sets it for itself.
+        users = [one for one in found.definitions if effect.concerns(one) and name.upper() not in one.words]
         if users or not effect.needs_user:
             yield Difference(
                 Kind.VARIABLE,

@@ -25,8 +25,15 @@ _OFFSETS: Final = "SELECT CONCAT_WS(',', {}) FROM (SELECT %s AS zone) AS one".fo
     ", ".join(f"TIMESTAMPDIFF(MINUTE, '{at:%F}', CONVERT_TZ('{at:%F}', '{UTC}', zone))" for at in _MOMENTS)
 )
 _NAMES: Final = "SELECT Name FROM mysql.time_zone_name WHERE Name NOT REGEXP '^(posix|right)/'"
+_IS_INDEXED: Final = """SELECT COUNT(*) FROM information_schema.STATISTICS
+WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND COLUMN_NAME = %s"""
 _COMMON: Final = ("UTC", "America/New_York", "Asia/Tokyo", "Europe/Berlin")  # for an account that cannot list the zones
 _STRING: Final = r"""(?:_\w+\s*)?['"]([^'"]*)['"]"""
+# It matches tokens with spaces between them. A column may have the same name.
+_SETS_ZONE: Final = re.compile(
+    r"(?i)(?:(?:^|; |\b(?:BEGIN|THEN|ELSE|DO|LOOP|REPEAT) )SET |\b(?:SESSION|LOCAL) |@ @ (?:(?:SESSION|LOCAL) \. )?)"
+    rf"time_zone (?:: )?= {_STRING}"
+)
 _LOCAL_TIME: Final = frozenset(
     {"NOW", "SYSDATE", "CURDATE", "CURTIME", "CURRENT_TIMESTAMP", "CURRENT_DATE", "CURRENT_TIME"}
     | {"LOCALTIME", "LOCALTIMESTAMP", "FROM_UNIXTIME", "UNIX_TIMESTAMP", "TIME_ZONE"}
@@ -86,7 +93,7 @@ def _zones_in(definition: Definition) -> Iterator[str | None]:
             yield SYSTEM if string[1].upper() == SYSTEM else string[1]
         elif not argument.startswith("@@"):
             yield None
-    yield from re.findall(rf"(?i)\btime_zone\s*:?=\s*{_STRING}", program.text)
+    yield from _SETS_ZONE.findall(" ".join(token.text for token in tokens(program.text)))
 
 
 def _missing(
@@ -164,13 +171,22 @@ def computed_in_local_time(source: Connection, databases: Sequence[str]) -> list
         words = {token.word for token in tokens(one.expression)}
         if words.isdisjoint(_LOCAL_TIME | found.timestamps.get(one.table, set())):
             return False
-        return not one.stored_in or _misfits(source, one, zones.default) <= _misfits(source, one, UTC)
+        if one.is_stored:
+            return _misfits(source, one, zones.default) <= _misfits(source, one, UTC)
+        return not one.column or _feeds_stored_values(source, one, found)
 
     return sorted({one.table for one in found.generated if is_local(one)})
 
 
+def _feeds_stored_values(source: Connection, virtual: Generated, found: Expressions) -> bool:
+    """Whether an index or another generated column of its table uses a virtual column."""
+    others = (one.expression for one in found.generated if one.table == virtual.table)
+    is_used = any(token.word == virtual.column.upper() for text in others for token in tokens(text))
+    return is_used or bool(source.scalar(_IS_INDEXED, (*virtual.table, virtual.column)))
+
+
 def _misfits(source: Connection, one: Generated, zone: str) -> int:
-    differs = f"NOT ({quoted(one.stored_in)} <=> ({one.expression}))"
+    differs = f"NOT ({quoted(one.column)} <=> ({one.expression}))"
     rows = f"SELECT {differs} AS differs FROM {'.'.join(map(quoted, one.table))} LIMIT {_SAMPLE_ROWS}"  # noqa: S608
     with temporarily(source, "SET SESSION time_zone = %s", (zone,), (UTC,)):
         return int(source.scalar(f"SELECT SUM(differs) FROM ({rows}) AS sample") or 0)  # noqa: S608 (the source's own)

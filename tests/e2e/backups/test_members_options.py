@@ -37,7 +37,7 @@ def test_an_option_that_needs_later_data_refuses_the_restore(tmp_path):
             with as_root(stage, primary) as session:  # a fence would end it
                 done = stage.raftctl(*restore, timeout=400)
                 assert (done.returncode, "(options)" in done.stderr) == (1, True), done.stderr
-                assert (cause in done.stderr, f"options of {member}:" in done.stderr) == (True, True), done.stderr
+                assert (cause in done.stderr, f"options of {member} " in done.stderr) == (True, True), done.stderr
                 assert session.scalar("SELECT COUNT(*) FROM app.t") == 2
             file.unlink()
         assert not outside.exists()

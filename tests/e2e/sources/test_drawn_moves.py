@@ -46,7 +46,7 @@ def session(socket) -> Iterator:
             try:
                 with conn.cursor() as cursor:
                     cursor.execute(statement)
-                    return cursor.fetchall()
+                    return tuple(cursor.fetchall())
             except pymysql.MySQLError as error:
                 if not conn.open:
                     raise

@@ -71,8 +71,30 @@ def test_an_ordinary_move_is_quiet(moving) -> None:
         "CREATE PROCEDURE p(n INT) INSERT INTO t (id, a) VALUES (n, CAST(n AS CHAR(9)))",
         "CREATE TABLE md5 (id INT PRIMARY KEY)",
         "CREATE PROCEDURE q() INSERT INTO md5 (id) VALUES (1)",
+        "CREATE TABLE moods (id INT PRIMARY KEY, mood ENUM('😀', '😐') DEFAULT '😐')",
+        *("SET NAMES latin1", "CREATE PROCEDURE greet() SELECT 'grüezi'".encode("latin1")),
     )
     assert warnings(move.add().stderr + move.cut_over().stderr) == []
+
+
+def test_a_word_alone_is_no_reason_to_refuse(moving) -> None:
+    move = moving(
+        "CREATE TABLE t (id INT PRIMARY KEY, time_zone VARCHAR(40), b VARCHAR(80))",
+        TRIGGER("g", "DATE_FORMAT('2024-01-01' + INTERVAL 1 WEEK, '%Y-%m'), NEW.time_zone = 'Europe/Oslo'"),
+        "CREATE PROCEDURE p() BEGIN SET group_concat_max_len = 5000; SELECT GROUP_CONCAT(b) FROM t; END",
+        "CREATE PROCEDURE q() BEGIN CALL p(); UPDATE t SET time_zone = 'Europe/Oslo'; END",
+        "SET GLOBAL default_week_format = 1, GLOBAL lc_time_names = 'de_DE'",
+        "SET GLOBAL max_sp_recursion_depth = 9, GLOBAL group_concat_max_len = 9000",
+        zones=("Europe/Oslo",),
+    )
+    assert named(move.add("--copy shop --dry-run").stderr) == set()
+    move.source.sql(
+        "CREATE PROCEDURE shop.zoned() SET time_zone = 'Europe/Oslo'",
+        "CREATE PROCEDURE shop.deep(n INT) IF n THEN CALL deep(n - 1); END IF",
+        "CREATE VIEW shop.monthly AS SELECT DATE_FORMAT('2024-01-01', '%M') AS name",
+        "CREATE PROCEDURE shop.weekly() SELECT WEEK('2024-01-01')",
+    )
+    assert named(refusal(move)) == {"zoned", "deep", "monthly", "weekly"}
 
 
 def test_a_trigger_needs_the_time_zone_tables(moving) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftctl.bootstrap.checks.startup import Startup
-from raftctl.mysql.own_options import portable
+from raftctl.mysql.own_options import for_other_host, portable
 
 
 @pytest.mark.parametrize(
@@ -17,6 +17,7 @@ from raftctl.mysql.own_options import portable
         *("--server-id=1", "--skip-slave-start=0", "--group-replication-start-on-boot", "--event-scheduler=ON"),
         *("--innodb-buffer-pool-size=1T", "--super-read-only", "--keyring-file-data=keys", "--defaults-file=my.cnf"),
         *("--plugin-load=keyring_file.so", "--authentication-ldap-simple-bind-root-pwd=secret", "--user=root"),
+        *("--innodb-read-io-threads=64", "--audit-log-handler=SYSLOG", "--default-table-encryption=ON"),
     ],
 )
 def test_what_stays_with_the_member(argument) -> None:
@@ -33,3 +34,14 @@ def test_the_others_keep_their_spelling_and_order() -> None:
         *("--ansi", "--loose-validate_password.length=4", "--default-time-zone=Asia/Tokyo", "--plugin-load-add=a.so"),
         *("--log_bin_trust_function_creators", "--skip-innodb-strict-mode"),
     ]
+
+
+def test_a_value_on_the_command_line_may_be_a_word_of_its_own() -> None:
+    startup = Startup(places=(), files={}, arguments=("--character-set-server", "latin1", "--ansi", "--core-file"))
+    assert startup.as_arguments((8, 4, 0)) == ["--character-set-server=latin1", "--ansi", "--core-file"]
+
+
+def test_the_options_of_a_plugin_that_the_host_lacks_stop_nothing() -> None:
+    arguments = ("--plugin-load-add=x=x.so", "--x-limit=1", "--loose-y=2")
+    assert for_other_host(arguments, {"x.so"}) == arguments
+    assert for_other_host(arguments, ()) == ("--loose-plugin-load-add=x=x.so", "--loose-x-limit=1", "--loose-y=2")
