@@ -8,10 +8,10 @@ import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.sources import retention
 from raftctl.mysql.sources.copy_snapshot import catalogue
 from raftctl.mysql.sources.differences import listed
 from raftctl.mysql.sources.grants import OwnGrants
@@ -19,7 +19,6 @@ from raftctl.mysql.sources.programs import ProgramCheck
 from raftctl.mysql.stored_values import TO_READ_LABELS
 
 SYSTEM_DATABASES: Final = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
-_BYTES_PER_HOUR: Final = 10 << 30  # a slow load
 # Without SELECT, TRIGGER or EVENT, MySQL hides objects and gives no error.
 _TO_DUMP: Final = frozenset({"SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "LOCK TABLES"})
 _ON_ROUTINES: Final = frozenset({"CREATE ROUTINE", "ALTER ROUTINE"})
@@ -133,28 +132,10 @@ class CopyCheck:
             self._refuse(_TO_LOAD - here.allows(name), text, here.user, name)
 
     def _retention(self) -> None:
-        variables, needed = self._source.variables, max(1.0, self._plan.bytes / _BYTES_PER_HOUR)
-        advised = max(24, round(3 * needed))
-        seconds = int(variables.get("binlog_expire_logs_seconds", 0)) or 86400 * int(
-            variables.get("expire_logs_days", 0)
-        )
-        hours = seconds / 3600 if seconds and variables.get("binlog_expire_logs_auto_purge") != "OFF" else advised
-        fix = f"Set binlog_expire_logs_seconds there to {advised * 3600} or more"
-        on_rds = f"Run CALL mysql.rds_set_configuration('binlog retention hours', {advised}) there"
-        try:
-            for row in self._source.conn.query("CALL mysql.rds_show_configuration()"):
-                if row.get("name") == "binlog retention hours":
-                    hours, fix = float(row["value"] or 0), on_rds
-        except MySQLError:
-            if not self._source.conn.is_open:
-                raise
-            if "rdsdb" in variables["basedir"]:
-                self._warn([on_rds], "the account cannot read RDS's binary log retention, which is none by default. {}")
-        if hours < advised:
-            text = (
-                "the source's binary log retention is {:.3g} h, but its logs must last until the cluster has caught up"
-            )
-            (self._plan.problems if hours < needed else self._plan.warnings).append(f"{text.format(hours)}. {fix}")
+        found = retention.read(self._source.conn, self._source.variables)
+        problems, warnings = retention.judge(found, self._plan.bytes)
+        self._plan.problems += problems
+        self._plan.warnings += warnings
 
     def _settings(self) -> None:
         there, here = self._source.variables, self._here.variables
