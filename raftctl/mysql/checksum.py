@@ -19,7 +19,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, AccessDenied
-from raftctl.mysql.stored_values import json_types, may_hide_labels
+from raftctl.mysql.stored_values import json_types_digest, may_hide_labels
 from raftctl.mysql.table_definitions import PRIMARY, Column, Definition, Index, TableName, quoted, shown
 from raftctl.waiting import WATCHED_SECONDS
 
@@ -42,6 +42,15 @@ _SESSION: Final = (
 
 class TooMuch(MySQLError):
     """A read ran out of time or space. One of fewer rows may succeed."""
+
+
+class TooLong(TooMuch):
+    """A document in one of these `columns` exceeds max_allowed_packet, so MySQL cannot hash it."""
+
+    def __init__(self, columns: Sequence[str]) -> None:
+        what = f"a value of {' or '.join(map(shown, columns))}" if columns else "a row"
+        super().__init__(f"the text of {what} is longer than max_allowed_packet", code=_TRUNCATED)
+        self.columns = tuple(columns)
 
 
 def prepare(conn: Connection) -> None:
@@ -171,7 +180,7 @@ class Reader:
 
     def _cell(self, column: Column) -> str:
         if column.kind == "json" and self.is_from_dump:
-            return f"{_exact(column)}, {_hashed(json_types(f'compared.{quoted(column.name)}'))}"
+            return f"{_exact(column)}, {_hashed(json_types_digest(f'compared.{quoted(column.name)}'))}"
         if self.is_from_dump and may_hide_labels(column):
             return f"{_exact(column)}, {_hashed(quoted(column.name))}"
         return _exact(column)
@@ -193,15 +202,22 @@ class Reader:
         except MySQLError as error:
             if error.code in _ENDED:
                 raise TooMuch(f"a read takes more than {self.limit_seconds * 1000:g} ms", code=error.code) from None
+            if error.code == _TRUNCATED:
+                raise self._too_long(str(error)) from None
             raise
         ended = time.monotonic()
         warnings = self.conn.query("SHOW WARNINGS")
         self.busy_seconds = max(0.0, (ended - started) - (time.monotonic() - ended))
-        if any(row["Code"] == _TRUNCATED for row in warnings):  # MySQL has hashed an empty string instead
-            raise TooMuch("the text of a JSON value or a row exceeds max_allowed_packet", code=_TRUNCATED)
+        if said := [row["Message"] for row in warnings if row["Code"] == _TRUNCATED]:
+            raise self._too_long(" ".join(said))  # MySQL has hashed an empty string instead
         [answer] = self.conn.query("SELECT @n AS n, @text AS text")
         text = answer["text"].decode() if isinstance(answer["text"], bytes) else answer["text"]
         return int(answer["n"]), None if text is None else str(text)
+
+    def _too_long(self, said: str) -> TooLong:
+        """MySQL names either the column or one of its own functions."""
+        documents = [column.name for column in self.columns if column.kind == "json"]
+        return TooLong([name for name in documents if f" {name}() " in said] or documents)
 
 
 def digest_at_rest(conn: Connection, name: TableName, columns: Sequence[Column]) -> tuple[int, str]:

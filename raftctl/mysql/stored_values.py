@@ -14,20 +14,30 @@ _FIRST_ROWS: Final = 1_000_000
 _PLAIN_TYPES: Final = "'OBJECT', 'ARRAY', 'STRING', 'BOOLEAN', 'NULL'"
 
 
-def json_types(column: str) -> str:
-    """Return an expression for the types that a document's text does not tell, such as DECIMAL and DATE.
+def json_types(column: str) -> list[str]:
+    """Return expressions for the types that a document's text does not tell, such as DECIMAL and DATE.
 
-    It gives three lists of `position:TYPE`, with `/` between them: for the document itself, for the members of all its
-    objects, and for the cells of all its arrays. A long integer is listed, because its text would become unsigned."""
+    They give three lists of `position:TYPE`: for the document itself, for the members of all its objects, and for the
+    cells of all its arrays. Joining them in SQL would limit them to max_allowed_packet."""
+    return _over_types(column, "GROUP_CONCAT(part.n, ':', JSON_TYPE(part.v) ORDER BY part.n)")
+
+
+def json_types_digest(column: str) -> str:
+    """Return an expression for a short text that changes with `json_types`, however long those are."""
+    sums = _over_types(column, "SUM(CRC32(CRC32(CONCAT(part.n, ':', JSON_TYPE(part.v)))))")
+    return f"CONCAT_WS('/', {', '.join(sums)})"
+
+
+def _over_types(column: str, aggregate: str) -> list[str]:
+    """A long integer counts too, because its text would become unsigned."""
     is_short_integer = "JSON_TYPE(part.v) = 'INTEGER' AND LENGTH(part.v) < 10"
-    lists = [
-        "IFNULL((SELECT GROUP_CONCAT(part.n, ':', JSON_TYPE(part.v) ORDER BY part.n)"  # noqa: S608 (a quoted name)
+    nested = [
+        f"IFNULL((SELECT {aggregate}"  # noqa: S608 (a quoted name)
         f" FROM JSON_TABLE({column}, '{path}' COLUMNS (n FOR ORDINALITY, v JSON PATH '$')) AS part"
         f" WHERE JSON_TYPE(part.v) NOT IN ({_PLAIN_TYPES}) AND NOT ({is_short_integer})), '')"
         for path in ("$**.*", "$**[*]")
     ]
-    root = f"IF(JSON_TYPE({column}) NOT IN ({_PLAIN_TYPES}), CONCAT('1:', JSON_TYPE({column})), '')"
-    return f"CONCAT_WS('/', {root}, {', '.join(lists)})"
+    return [f"IF(JSON_TYPE({column}) NOT IN ({_PLAIN_TYPES}), CONCAT('1:', JSON_TYPE({column})), '')", *nested]
 
 
 def may_hide_labels(column: Column) -> bool:

@@ -25,7 +25,7 @@ from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, InventoryHost
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.variables import gtid_executed, read
-from raftctl.mysql.sources import copy_load, copy_tables
+from raftctl.mysql.sources import copy_load, copy_tables, large_values
 from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES, CopyCheck, existing, measured
 from raftctl.mysql.sources.copy_checks import CopyPlan as CopyPlan  # noqa: PLC0414 (offered here, too)
 from raftctl.mysql.sources.copy_snapshot import (
@@ -94,6 +94,7 @@ class SourceCopy:
         self._admin, self._admin_password = cluster.inventory.admin, admin_secret(cluster.inventory.admin)
         self._open = contextlib.ExitStack()
         self._expected_bytes = 0
+        self._limits: dict[str, int] = {}
 
     def __enter__(self) -> SourceCopy:
         return self
@@ -130,6 +131,9 @@ class SourceCopy:
             copy_load.remove_earlier_copy(here, self._replaces, timeout=LOAD_SECONDS)
             if taken := existing(here, self._databases):
                 raise RaftctlError(f"the database {listed(taken)} exists here already", hint="drop it, or leave it out")
+            inventory = self._cluster.inventory
+            hosts = [inventory.host(name) for name, one in inventory.members().items() if one.mysql]
+            self._limits = large_values.limits(here, [partial(self._member, host) for host in hosts])
         with self._open:
             pipe, snapshot = self._start_dump(progress)
             try:
@@ -175,6 +179,7 @@ class SourceCopy:
                 "after_table": copy_load.AFTER_TABLE,
                 "dumps": copy_load.dump_orders(self._login, self._password, databases, _tables(found)),
                 "load": copy_load.load_order(self._admin.user, self._admin_password, self._host.mysql_socket),
+                "limits": self._limits,
                 "first": copy_load.FIRST_STATEMENTS + created,
             }
             what = "cannot start the copy"

@@ -8,6 +8,7 @@ import contextlib
 import fcntl
 import json
 import os
+import re
 import select
 import socket
 import subprocess
@@ -16,9 +17,9 @@ import tempfile
 import threading
 import time
 from pathlib import Path
-from typing import IO, Any, Dict, Iterator, List
+from typing import IO, Any, Dict, Iterator, List, Tuple
 
-from raftctl.hosts.programs.inserts import inserts
+from raftctl.hosts.programs.inserts import Inserts, TooLarge, encoded
 from raftctl.hosts.programs.mysqld_process import MysqldProcess
 from raftctl.socket_owner import require_mysqld
 
@@ -56,11 +57,13 @@ def nameless(text: str) -> int:
 
 
 class Failed(Exception):
-    """A client has ended before its work was done."""
+    """The copy cannot go on."""
 
 
 class Client:
-    """A running client. `order` has its `arguments`, and in `files` the content for each option that names a file."""
+    """A running client. `order` has its `arguments`, and in `files` the content for each option that names a file.
+
+    mysql works behind what it is sent, so only the line number in its error tells which table has failed."""
 
     def __init__(self, command: List[str], order: Dict[str, Any], news: threading.Event, output: int) -> None:
         files = [(option, nameless(text)) for option, text in order["files"]]
@@ -80,10 +83,16 @@ class Client:
         with contextlib.suppress(OSError):
             fcntl.fcntl(self.process.stdout or self._input, F_SETPIPE_SZ, CHUNK_BYTES)
         self._name, self.error = order["name"], ""
+        self._lines_sent = 0
+        self._tables: List[Tuple[int, str]] = [(0, "")]  # each with the number of lines before its statements
         self.listener = threading.Thread(target=self._listen, args=(news,), daemon=True)
         self.listener.start()
 
-    def send(self, data: bytes) -> None:
+    def send(self, data: bytes, table: str) -> None:
+        """`table`: the one that these statements belong to, or ""."""
+        if table != self._tables[-1][1]:
+            self._tables.append((self._lines_sent, table))
+        self._lines_sent += data.count(b"\n")
         try:
             self._input.write(data)
             self._input.flush()
@@ -106,7 +115,13 @@ class Client:
 
     def _failure(self) -> Failed:
         self.listener.join()
-        return Failed(self.error or "%s has ended too early" % self._name)
+        return Failed(self.error or "%s has ended too early" % self._activity([]))
+
+    def _activity(self, said: List[str]) -> str:
+        """Return the client's name, with the table that it was at."""
+        lines = re.findall(r"(?m)^ERROR \d+ (?:\(\w+\) )?at line (\d+)", "\n".join(said))
+        tables = [name for start, name in self._tables if not lines or start < int(lines[-1])]
+        return "%s (%s)" % (self._name, tables[-1]) if tables and tables[-1] else self._name
 
     def _listen(self, news: threading.Event) -> None:
         said: List[str] = []
@@ -114,7 +129,8 @@ class Client:
             if not line.lstrip().startswith(b"--") and b"[Warning]" not in line:
                 said = [*said[-3:], line[:500].decode(errors="replace").strip()]
         if self.process.wait():
-            self.error = "%s: %s" % (self._name, " ".join(said).strip() or "status %d" % self.process.returncode)
+            why = " ".join(said).strip() or "status %d" % self.process.returncode
+            self.error = "%s: %s" % (self._activity(said), why)
             news.set()
 
 
@@ -135,13 +151,13 @@ class Copy:
 
     def run(self) -> None:
         try:
-            list(self._read(self._order["snapshot"]))
+            list(self._read(self._order["snapshot"], ""))
             self._report["has_snapshot"] = True
             self.news.set()
             self.may_load.wait()
             loader = self._start("mysql", self._order["load"], subprocess.DEVNULL)
-            for data in self._statements():
-                loader.send(data)
+            for data, table in self._statements():
+                loader.send(data, table)
                 self._report["bytes"] += len(data)
             loader.finish()  # never after an error: mysql would execute half a statement
             self._report["is_done"] = True
@@ -149,30 +165,31 @@ class Copy:
             self._report["error"] = str(error) or type(error).__name__
         self.news.set()
 
-    def _statements(self) -> Iterator[bytes]:
-        yield encoded(self._order["first"])
+    def _statements(self) -> Iterator[Tuple[bytes, str]]:
+        """Yield them with their table's name."""
+        yield encoded(self._order["first"]), ""
         for table in self.tables:
-            yield encoded(table["create"])
+            yield encoded(table["create"]), table["name"]
         for table in self.tables:
-            lines = self._read(table["select"] + self._order["after_table"])
-            yield from inserts(encoded(table["insert"]), table["forms"], lines)
+            lines = self._read(table["select"] + self._order["after_table"], table["name"])
+            try:
+                for data in Inserts(table, self._order["limits"]).statements(lines):
+                    yield data, table["name"]
+            except TooLarge as error:
+                raise Failed("%s: %s" % (table["name"], error)) from None
         self._reader.finish()
         for order in self._order["dumps"]:
             dump = self._start("mysqldump", order)
-            yield from dump.process.stdout or ()
+            yield from ((line, "") for line in dump.process.stdout or ())
             dump.finish()
 
-    def _read(self, statements: str) -> Iterator[bytes]:
-        self._reader.send(encoded(statements + ASK_FOR_END))
+    def _read(self, statements: str, table: str) -> Iterator[bytes]:
+        self._reader.send(encoded(statements + ASK_FOR_END), table)
         return self._reader.lines_before(END)
 
     def _start(self, program: str, order: Dict[str, Any], output: int = subprocess.PIPE) -> Client:
         self.clients.append(Client(self._commands[program], order, self.news, output))
         return self.clients[-1]
-
-
-def encoded(text: str) -> bytes:
-    return text.encode(errors="surrogateescape")
 
 
 def next_line() -> bytes:

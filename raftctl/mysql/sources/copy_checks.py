@@ -11,7 +11,7 @@ from typing import Any, Final
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.connection.version import ServerVersion
-from raftctl.mysql.sources import retention
+from raftctl.mysql.sources import large_values, retention
 from raftctl.mysql.sources.copy_snapshot import catalogue
 from raftctl.mysql.sources.differences import listed
 from raftctl.mysql.sources.grants import OwnGrants
@@ -143,8 +143,9 @@ class CopyCheck:
             self._refuse(
                 [limit], "the source's sql_select_limit would hide all but {} tables from mysqldump. Set it to DEFAULT"
             )
-        if int(packet := there["max_allowed_packet"]) > int(here["max_allowed_packet"]):
-            self._warn([packet], "max_allowed_packet is smaller here, so a large row would not load. Raise it to {}")
+        large = large_values.search(self._source.conn, self._databases, int(here["max_allowed_packet"]))
+        self._refuse(large.found, large_values.FOUND, here["max_allowed_packet"])
+        self._warn(large.possible, large_values.POSSIBLE, here["max_allowed_packet"], there["max_allowed_packet"])
         if int(pairs(self._source.conn, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").get("Com_xa_prepare", 0)):
             self._warn(
                 [self._source.user],

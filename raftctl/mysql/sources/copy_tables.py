@@ -12,7 +12,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.sources.grants import OwnGrants
 from raftctl.mysql.stored_values import LABEL, TO_READ_LABELS, json_types, labels, labels_in_use, may_hide_labels
-from raftctl.mysql.table_definitions import Column, TableName, column_of, quoted
+from raftctl.mysql.table_definitions import Column, TableName, column_of, quoted, shown
 
 _COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, COLUMN_TYPE AS type, COLLATION_NAME AS collation,
 IS_NULLABLE AS nullable, GENERATION_EXPRESSION <> '' AS is_generated FROM information_schema.COLUMNS
@@ -37,13 +37,15 @@ def table_order(conn: Connection, table: TableName) -> dict[str, object]:
             create = _with_exact_default(conn, name, create, column)
     columns = [column_of(row) for row in rows if not row["is_generated"]]
     cells = [_cell(column) for column in columns]
-    types = [json_types(f"copied.{quoted(column.name)}") for column in columns if column.kind == "json"]
+    types = [one for column in columns if column.kind == "json" for one in json_types(f"copied.{quoted(column.name)}")]
     nulls = "".join(f", ISNULL({quoted(column.name)})" for column in columns)
     selected = ", ".join([*(expression for expression, _ in cells), *types, f"CONCAT(''{nulls})"])
     return {
+        "name": str(table),
         "create": f"USE {quoted(table.database)};\n{create};\n",
         "select": f"SELECT {selected} FROM {name} AS copied;\n",  # noqa: S608 (quoted names)
         "insert": f"INSERT INTO {name} ({', '.join(quoted(column.name) for column in columns)}) VALUES ",  # noqa: S608
+        "columns": [shown(column.name) for column in columns],
         "forms": [form for _, form in cells],
     }
 
