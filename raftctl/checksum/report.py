@@ -23,6 +23,20 @@ class Kind(enum.StrEnum):
     TABLE_EXTRA = "table-extra"
 
 
+class CauseCode(enum.StrEnum):
+    TIME_ZONE = "time-zone"  # a stored generated column, computed in another zone
+    COMPUTED = "computed"  # any other stored generated column
+    NOT_REPLICATED = "not-replicated"
+
+
+class Cause(msgspec.Struct, frozen=True):
+    """The likely cause of a difference from a source. `columns`: those that it explains."""
+
+    code: CauseCode
+    text: str
+    columns: tuple[str, ...] = ()
+
+
 class KeyRange(msgspec.Struct, frozen=True):
     """Keys in the order of the index, such as `id = 7`. None is the table's start or end."""
 
@@ -47,6 +61,7 @@ class Difference(msgspec.Struct, frozen=True):
     keys: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
     parts: tuple[str, ...] = ()
+    cause: Cause | None = None
 
 
 class Reason(enum.StrEnum):
@@ -65,13 +80,16 @@ class Reason(enum.StrEnum):
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """Something that was not compared. A field is None if the gap is not limited to one member, table or range."""
+    """Something that was not compared. A field is None if the gap is not limited to one member, table or range.
+
+    `columns`: those with a value that exceeds max_allowed_packet."""
 
     reason: Reason
     text: str
     member: str | None = None
     table: str | None = None
     range: KeyRange | None = None
+    columns: tuple[str, ...] = ()
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):

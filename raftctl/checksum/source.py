@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
 
+from msgspec.structs import replace
+
+from raftctl.checksum.causes import with_causes
 from raftctl.checksum.members import Limits, Members, Roles
 from raftctl.checksum.report import Report
 from raftctl.checksum.run import choose_tables
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.source_findings import Compared
 from raftctl.cluster.state import OutsideSource
-from raftctl.errors import UsageError
+from raftctl.errors import RaftctlError, UsageError
 from raftctl.mysql.checksum import set_up_session
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.stored_values import TO_READ_LABELS, labels, may_hide_labels
@@ -63,6 +67,13 @@ class WithSource(Members):
         ):
             rules.add((f"labels of {shown(column.name)}", repr(labels(self.sessions[member], table, column))))
         return dataclasses.replace(found, rules=frozenset(rules))
+
+    def explained(self, report: Report) -> Report:
+        """Add the likely causes, unless the source has stopped answering."""
+        if report.differences:
+            with contextlib.suppress(RaftctlError), self._log_in(self.primary) as conn:
+                return replace(report, differences=with_causes(conn, report.differences, self._chosen))
+        return report
 
     def added_to(self, earlier: Compared, report: Report, primary: str) -> Compared:
         """A table counts as equal without a replica that was lost, but not without the cluster's `primary`."""

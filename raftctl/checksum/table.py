@@ -12,7 +12,7 @@ from raftctl.backoff import Backoff
 from raftctl.checksum.members import Disturbed, Members, ReadFailed
 from raftctl.checksum.report import Difference, Gap, KeyRange, Kind, Reason
 from raftctl.checksum.suspects import Mismatch, Suspects, Version
-from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooMuch
+from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooLong, TooMuch
 from raftctl.mysql.table_definitions import Definition, TableName
 from raftctl.waiting import Deadline
 
@@ -37,6 +37,7 @@ class _TooSlow(Exception):
     def __init__(self, failed: ReadFailed) -> None:
         super().__init__(str(failed.error))
         self.member = failed.member
+        self.too_long = failed.error.columns if isinstance(failed.error, TooLong) else ()
 
 
 class _Portion:
@@ -254,10 +255,11 @@ class _Scan:
 
     def _give_up(self, slow: _TooSlow, bounds: _Bounds) -> None:
         how = "even for a single row" if self._order.unique else "and no index cuts this range into smaller ones"
-        self._add_gap(Reason.TOO_SLOW, f"{slow}, {how}", slow.member, bounds)
+        text = str(slow) if slow.too_long else f"{slow}, {how}"
+        self._add_gap(Reason.TOO_SLOW, text, slow.member, bounds, slow.too_long)
 
-    def _add_gap(self, reason: Reason, text: str, member: str, bounds: _Bounds) -> None:
-        self._table.unsettled.append(Gap(reason, text, member, str(self._table.name), self._range(bounds)))
+    def _add_gap(self, reason: Reason, text: str, member: str, bounds: _Bounds, columns: tuple[str, ...] = ()) -> None:
+        self._table.unsettled.append(Gap(reason, text, member, str(self._table.name), self._range(bounds), columns))
 
     def _range(self, bounds: _Bounds) -> KeyRange:
         return KeyRange(*(self._order.text(key) if key else None for key in bounds))

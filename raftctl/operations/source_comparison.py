@@ -50,7 +50,7 @@ def compare_source(
 
     with access.source(primary) as conn:
         sides = WithSource(names, log_in, ask, limits, _readable(conn, source))
-    report = compare(sides, patterns, progress, skipped, sides.choose)
+    report = sides.explained(compare(sides, patterns, progress, skipped, sides.choose))
     latest = SourceAccess(cluster, cluster.status(), source)  # another comparison may have ended meanwhile
     latest.keep(source, sides.added_to(latest.compared, report, primary))
     members = tuple(name for name in report.members if name != side)

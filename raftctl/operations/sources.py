@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backup.scratch_server import Progress as Checking
+from raftctl.checksum.causes import findings
 from raftctl.checksum.members import Limits
 from raftctl.client.api import in_parallel
 from raftctl.client.cluster import Cluster, requester
@@ -258,8 +259,9 @@ class Addition(SourceChange):
             return
         if tables := listed(one.table for one in report.differences):
             hint = f"the cluster follows it, but refuses a cutover. {again} shows the rows"
-            raise RefusedError(f"the copy differs from the source in {tables}", reason="source-differs", hint=hint)
-        if gaps := listed(gap.table or gap.text for gap in report.unsettled):
+            text = f"the copy differs from the source in {tables}"
+            raise RefusedError(text, reason="source-differs", causes=findings(report), hint=hint)
+        if gaps := listed(": ".join(filter(None, (gap.table, gap.member, gap.text))) for gap in report.unsettled):
             self.unproven = f"a part of the copy is not compared with the source ({gaps}). Run {again}"
         else:
             self.proof = f"equal to the source: {count(report.rows, 'row')} in {count(report.tables, 'table')}"

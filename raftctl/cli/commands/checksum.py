@@ -65,6 +65,7 @@ _HINTS = {
     "lagging": "see `raftctl status`; --max-lag sets how long to wait for a replica",
     "changing": "compare these tables again when they get fewer writes",
     "too-slow": "if the table was not locked, compare it again with --max-read 1m, at a time without DDL",
+    "too-long": "raise max_allowed_packet on that server, and compare the table again",
     "timeout": "raise --timeout, or name fewer tables",
 }
 
@@ -119,6 +120,8 @@ def _show(report: Report) -> None:
 
     for one in report.differences:
         render.line(_difference(one, report.source), "red", label=f"{one.member}: ")
+    for table, cause in dict.fromkeys((one.table, one.cause.text) for one in report.differences if one.cause):
+        render.line(f"{table}: {cause}", "yellow", label="likely cause: ")
     for label, style, gaps in (("unsettled: ", "yellow", report.unsettled), ("skipped: ", "cyan", report.skipped)):
         for gap in gaps:
             place = ", ".join(str(part) for part in (gap.member, gap.table, gap.range) if part)
@@ -127,7 +130,8 @@ def _show(report: Report) -> None:
     style = "green" if report.result == "equal" else "red"
     sides = count(len(report.members), "member") + (f" and the source {report.source}" if report.source else "")
     render.line(f"compared {compared} on {sides}", style, label=f"{report.result}: ")
-    for text in (*report.cure, *dict.fromkeys(_HINTS[gap.reason] for gap in report.unsettled if gap.reason in _HINTS)):
+    reasons = dict.fromkeys("too-long" if gap.columns else gap.reason for gap in report.unsettled)
+    for text in (*report.cure, *(_HINTS[reason] for reason in reasons if reason in _HINTS)):
         render.line(text, "cyan", label="hint: ")
 
 

@@ -1,0 +1,93 @@
+"""Name the likely cause of rows that differ from those of a source. Only reads."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.checksum.report import Cause, CauseCode, Difference, Kind, Report
+from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.table_definitions import TableName, quoted, shown
+
+_LINES_SHOWN: Final = 10
+_COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, EXTRA LIKE '%%STORED GENERATED%%' AS is_stored,
+CONVERT(GENERATION_EXPRESSION USING utf8mb4) AS expression FROM information_schema.COLUMNS
+WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION"""
+_ZONE: Final = """SELECT @@GLOBAL.time_zone AS zone, @@system_time_zone AS host_zone,
+TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(), CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@GLOBAL.time_zone)) AS minutes"""
+_USES_A_ZONE: Final = re.compile(r"\b(from_unixtime|unix_timestamp|convert_tz)\(", re.IGNORECASE)
+_NOT_REPLICATED: Final = Cause(
+    CauseCode.NOT_REPLICATED,
+    "something has written to the table here, or on the source without the binary log (sql_log_bin = 0)",
+)
+
+
+def with_causes(
+    source: Connection, differences: Sequence[Difference], tables: Iterable[TableName]
+) -> tuple[Difference, ...]:
+    """`tables`: those that were compared. Raises MySQLError."""
+    of_rows = {one.table for one in differences if one.rows}
+    named = {str(table): table for table in tables if str(table) in of_rows}
+    columns = {name: source.query(_COLUMNS, table) for name, table in named.items()}
+    kinds = {(one.member, one.table, one.kind) for one in differences}
+    zone = _zone(source)
+
+    def cause(one: Difference) -> Cause:
+        stored = [column["name"] for column in columns[one.table] if column["is_stored"]]
+        # If the column is a part of the key, or there is no key, a changed row shows as a missing and an extra one.
+        is_replaced = {(one.member, one.table, kind) for kind in (Kind.ROWS_MISSING, Kind.ROWS_EXTRA)} <= kinds
+        suspects = [name for name in stored if (name in one.columns if one.columns else is_replaced)]
+        if zoned := [name for name in suspects if name in _depending_on_the_zone(columns[one.table])]:
+            return _other_zone(named[one.table], zoned, zone)
+        return _computed(suspects) if suspects else _NOT_REPLICATED
+
+    return tuple(replace(one, cause=cause(one)) if one.rows else one for one in differences)
+
+
+def findings(report: Report) -> list[str]:
+    """Return a line for each table that differs, with its columns and the likely cause."""
+    lines = []
+    for one in report.differences:
+        what = ", ".join((*map(shown, one.columns), *one.parts)) or one.kind
+        lines.append(f"{one.table} ({what})" + (f", likely cause: {one.cause.text}" if one.cause else ""))
+    return list(dict.fromkeys(lines))[:_LINES_SHOWN]
+
+
+def _depending_on_the_zone(columns: Sequence[Row]) -> set[str]:
+    """An expression can use only those generated columns that stand before it."""
+    found = {column["name"] for column in columns if column["kind"] == "timestamp"}
+    for column in columns:
+        expression = column["expression"].lower()
+        if _USES_A_ZONE.search(expression) or any(quoted(name).lower() in expression for name in found):
+            found.add(column["name"])
+    return found
+
+
+def _zone(conn: Connection) -> str:
+    """Return the zone of a new session, such as `SYSTEM (JST, now +09:00)`."""
+    (row,) = conn.query(_ZONE)
+    if row["zone"].startswith(("+", "-")) or row["minutes"] is None:
+        return str(row["zone"])
+    hours, minutes = divmod(abs(row["minutes"]), 60)
+    offset = f"now {'-' if row['minutes'] < 0 else '+'}{hours:02}:{minutes:02}"
+    return f"SYSTEM ({row['host_zone']}, {offset})" if row["zone"] == "SYSTEM" else f"{row['zone']} ({offset})"
+
+
+def _other_zone(table: TableName, columns: Sequence[str], zone: str) -> Cause:
+    text = (
+        f"the time zone. A copy computes the stored generated column {', '.join(map(shown, columns))} in UTC, but the "
+        f"source did so in the zone of each writer, by default {zone}. To compute it again, run on the primary: "
+        f"SET time_zone = '<that zone>'; ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY"
+    )
+    return Cause(CauseCode.TIME_ZONE, text, tuple(columns))
+
+
+def _computed(columns: Sequence[str]) -> Cause:
+    text = (
+        f"the expression of the stored generated column {', '.join(map(shown, columns))}. A copy computes it again, "
+        "and the result can depend on MySQL's version and on settings of the session, such as sql_mode"
+    )
+    return Cause(CauseCode.COMPUTED, text, tuple(columns))
