@@ -73,6 +73,7 @@ def compared(source: OutsideSource, target: OutsideSource, database: str) -> Rep
 @contextlib.contextmanager
 def memory_growth(server: OutsideSource) -> Iterator[list[float]]:
     """Restart it, so that it has no freed memory to use again. After the block, the list has its peak growth in MB."""
+    server.sql("FLUSH BINARY LOGS")  # a start reads the last log, and would keep the memory of its largest event
     server.server.restart(signal.SIGTERM)
     status, growth = Path(f"/proc/{server.server.pid}/status"), []
 
