@@ -23,7 +23,8 @@ SYSTEM_DATABASES: Final = frozenset({"mysql", "sys", "information_schema", "perf
 _TO_DUMP: Final = frozenset({"SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "LOCK TABLES"})
 _ON_ROUTINES: Final = frozenset({"CREATE ROUTINE", "ALTER ROUTINE"})
 _TO_LOAD: Final = _ON_ROUTINES | {
-    *("SELECT", "INSERT", "CREATE", "DROP", "ALTER", "REFERENCES", "CREATE VIEW", "TRIGGER", "EVENT")
+    *("SELECT", "INSERT", "CREATE", "DROP", "ALTER", "REFERENCES", "CREATE VIEW", "TRIGGER", "EVENT"),
+    "CREATE TEMPORARY TABLES",  # for the parts of a large document
 }
 
 _TABLES: Final = "SELECT TABLE_SCHEMA, TABLE_NAME FROM TABLES WHERE TABLE_SCHEMA IN {copied} AND "
