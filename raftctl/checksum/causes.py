@@ -10,14 +10,13 @@ from msgspec.structs import replace
 
 from raftctl.checksum.report import Cause, CauseCode, Difference, Kind, Report
 from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.sources.zones import Zones
 from raftctl.mysql.table_definitions import TableName, quoted, shown
 
 _LINES_SHOWN: Final = 10
 _COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, EXTRA LIKE '%%STORED GENERATED%%' AS is_stored,
 CONVERT(GENERATION_EXPRESSION USING utf8mb4) AS expression FROM information_schema.COLUMNS
 WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION"""
-_ZONE: Final = """SELECT @@GLOBAL.time_zone AS zone, @@system_time_zone AS host_zone,
-TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(), CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@GLOBAL.time_zone)) AS minutes"""
 _USES_A_ZONE: Final = re.compile(r"\b(from_unixtime|unix_timestamp|convert_tz)\(", re.IGNORECASE)
 _NOT_REPLICATED: Final = Cause(
     CauseCode.NOT_REPLICATED,
@@ -33,7 +32,7 @@ def with_causes(
     named = {str(table): table for table in tables if str(table) in of_rows}
     columns = {name: source.query(_COLUMNS, table) for name, table in named.items()}
     kinds = {(one.member, one.table, one.kind) for one in differences}
-    zone = _zone(source)
+    zones = Zones(source)
 
     def cause(one: Difference) -> Cause:
         stored = [column["name"] for column in columns[one.table] if column["is_stored"]]
@@ -41,7 +40,7 @@ def with_causes(
         is_replaced = {(one.member, one.table, kind) for kind in (Kind.ROWS_MISSING, Kind.ROWS_EXTRA)} <= kinds
         suspects = [name for name in stored if (name in one.columns if one.columns else is_replaced)]
         if zoned := [name for name in suspects if name in _depending_on_the_zone(columns[one.table])]:
-            return _other_zone(named[one.table], zoned, zone)
+            return _other_zone(named[one.table], zoned, zones.shown(zones.default))
         return _computed(suspects) if suspects else _NOT_REPLICATED
 
     return tuple(replace(one, cause=cause(one)) if one.rows else one for one in differences)
@@ -66,20 +65,11 @@ def _depending_on_the_zone(columns: Sequence[Row]) -> set[str]:
     return found
 
 
-def _zone(conn: Connection) -> str:
-    """Return the zone of a new session, such as `SYSTEM (JST, now +09:00)`."""
-    (row,) = conn.query(_ZONE)
-    if row["zone"].startswith(("+", "-")) or row["minutes"] is None:
-        return str(row["zone"])
-    hours, minutes = divmod(abs(row["minutes"]), 60)
-    offset = f"now {'-' if row['minutes'] < 0 else '+'}{hours:02}:{minutes:02}"
-    return f"SYSTEM ({row['host_zone']}, {offset})" if row["zone"] == "SYSTEM" else f"{row['zone']} ({offset})"
-
-
 def _other_zone(table: TableName, columns: Sequence[str], zone: str) -> Cause:
     text = (
-        f"the time zone. A copy computes the stored generated column {', '.join(map(shown, columns))} in UTC, but the "
-        f"source did so in the zone of each writer, by default {zone}. To compute it again, run on the primary: "
+        f"the time zone. The source computed the stored generated column {', '.join(map(shown, columns))} in the zone "
+        f"of the session that wrote each row, which need not be its default, {zone}. "
+        "If all writers use one zone, run on the primary: "
         f"SET time_zone = '<that zone>'; ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY"
     )
     return Cause(CauseCode.TIME_ZONE, text, tuple(columns))

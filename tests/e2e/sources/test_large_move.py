@@ -43,14 +43,14 @@ def test_a_row_that_one_replica_would_not_receive_fails_the_copy(move: Move) -> 
 
 
 def test_a_column_that_was_computed_in_another_zone_is_named_and_can_be_mended(move: Move) -> None:  # noqa: F811
-    move.source.sql("SET GLOBAL time_zone = '+09:00'")
+    """The writer has set its own zone, so no check before the copy can know it."""
     move.source.sql(
-        "SET time_zone = DEFAULT",
+        "SET time_zone = '+09:00'",
         "CREATE TABLE shop.z (id SERIAL, at TIMESTAMP, day DATE AS (DATE(at)) STORED)",
         "INSERT INTO shop.z (at) VALUES ('2024-03-01 03:00')",
     )
-    assert re.search(r"shop\.z \(day\).*\+09:00", move.add(code=1).stderr)
-    assert "+09:00" in move.run("checksum --source old --max-read 30s", code=1).stdout
+    assert re.search(r"shop\.z \(day\).*SET time_zone", move.add(code=1).stderr)
+    assert "SET time_zone" in move.run("checksum --source old --max-read 30s", code=1).stdout
     report = json.loads(move.run("checksum --source old --max-read 30s -o json", code=1).stdout)
     (cause,) = {(one["cause"]["code"], *one["cause"]["columns"], one["cause"]["text"]) for one in report["differences"]}
     assert cause[:2] == ("time-zone", "day")
