@@ -23,7 +23,9 @@ def json_types(column: str) -> list[str]:
 
 
 def json_types_digest(column: str) -> str:
-    """Return an expression for a short text that changes with `json_types`, however long those are."""
+    """Return an expression for a short text that changes with `json_types`, however long those are.
+
+    CRC32 is linear, so two swapped types could cancel out in the sum. The second one, of its digits, prevents that."""
     sums = _over_types(column, "SUM(CRC32(CRC32(CONCAT(part.n, ':', JSON_TYPE(part.v)))))")
     return f"CONCAT_WS('/', {', '.join(sums)})"
 
