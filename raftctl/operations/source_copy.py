@@ -134,12 +134,14 @@ class SourceCopy:
             inventory = self._cluster.inventory
             hosts = [inventory.host(name) for name, one in inventory.members().items() if one.mysql]
             self._limits = large_values.limits(here, [partial(self._member, host) for host in hosts])
+        with self._source() as source:
+            local = computed_in_local_time(source, self._databases)
         with self._open:
             pipe, snapshot = self._start_dump(progress)
             try:
                 with self._source() as source:
                     for table in _tables(snapshot.objects):
-                        self._ask(pipe, json.dumps(copy_tables.table_order(source, table)))
+                        self._ask(pipe, json.dumps(copy_tables.table_order(source, table, is_local=table in local)))
                 self._load(pipe, progress)
             except RaftctlError:
                 pipe.close()
@@ -147,7 +149,6 @@ class SourceCopy:
                     self._require_same_schema(snapshot)  # the clients' own errors do not name this cause
                 raise
         self._require_same_schema(snapshot)
-        self._compute_in_local_time(progress)
         with self._member(self._host) as here:
             if differing := listed(map(str, objects(here, self._databases) ^ snapshot.objects)):
                 raise RaftctlError(f"only one of the source and its copy has {differing}", hint=_AGAIN)
@@ -211,14 +212,6 @@ class SourceCopy:
                 if self._cluster.status().primary not in (None, self._host.name):
                     raise RaftctlError(f"{self._host.name} lost its role as the primary during the copy", hint=_AGAIN)
                 stall.renew()
-
-    def _compute_in_local_time(self, progress: Callable[[str], None]) -> None:
-        with self._source() as source:
-            tables = computed_in_local_time(source, self._databases)
-        for table in tables:
-            progress(f"computing the generated columns of {table} in local time")
-            with self._member(self._host) as here:
-                copy_load.compute_in_local_time(here, table, stall_seconds=LOAD_SECONDS)
 
     def _require_same_schema(self, snapshot: _Snapshot) -> None:
         with self._source() as source:

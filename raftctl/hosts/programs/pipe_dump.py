@@ -171,6 +171,7 @@ class Copy:
         for table in self.tables:
             yield encoded(table["create"]), table["name"]
         for table in self.tables:
+            yield encoded(table["session"]), table["name"]
             lines = self._read(table["select"] + self._order["after_table"], table["name"])
             try:
                 for data in Inserts(table, self._order["limits"]).statements(lines):

@@ -10,13 +10,11 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import erasing, option_files
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection import session_settings
-from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
-from raftctl.mysql.connection.watching import watched, work_done
 from raftctl.mysql.sources.copy_snapshot import catalogue
 from raftctl.mysql.table_definitions import TableName, quoted
 from raftctl.secret import Secret
-from raftctl.waiting import WATCHED_SECONDS, Deadline
 
 _LOADER: Final = "raftctl source copy"  # a named lock, by which a later run finds the loader's session
 _LOCK_SECONDS: Final = 30
@@ -108,21 +106,6 @@ def remove_earlier_copy(conn: Connection, databases: Sequence[str], *, timeout: 
     clearance = erasing.clear(erasing.NOTHING, accepted=True)  # the confirmed plan of `source add` names them
     for name in databases:
         erasing.erase(conn, clearance, f"DROP DATABASE IF EXISTS {quoted(name)}", timeout=timeout)
-
-
-def compute_in_local_time(conn: Connection, table: TableName, *, stall_seconds: float) -> None:
-    """Compute a table's generated columns and indexes again, in the server's default time zone. Changes the session.
-
-    The rows themselves must be loaded in UTC, because a local time is ambiguous where the clocks go back."""
-    conn.allow_several_statements()
-    conn.execute(f"{FIRST_STATEMENTS}SET SESSION time_zone = DEFAULT")
-
-    def look(deadline: Deadline) -> None:
-        with connect(conn.endpoint, connect_timeout=conn.timeout, timeout=conn.timeout) as other:
-            deadline.note(work_done(other))
-
-    with watched(conn, f"the rebuild of {table}", stall_seconds, look):
-        conn.execute(f"ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY", timeout=WATCHED_SECONDS)
 
 
 def read_events(conn: Connection, databases: Sequence[str]) -> list[SourceEvent]:

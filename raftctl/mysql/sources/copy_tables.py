@@ -30,8 +30,10 @@ def create_table_as_printed(conn: Connection, table: TableName) -> str:
     return f"USE {quoted(table.database)};\n{_show_create(conn, 'TABLE ' + '.'.join(map(quoted, table)))};\n"
 
 
-def table_order(conn: Connection, table: TableName) -> dict[str, object]:
-    """Return a table's part of the order for pipe_dump.py."""
+def table_order(conn: Connection, table: TableName, *, is_local: bool = False) -> dict[str, object]:
+    """Return a table's part of the order for pipe_dump.py.
+
+    `is_local`: its generated columns and indexes are to be computed in the member's default time zone, not in UTC."""
     name, rows = ".".join(map(quoted, table)), conn.query(_COLUMNS, table)
     create = _show_create(conn, f"TABLE {name}")
     for column in map(column_of, rows):
@@ -41,13 +43,14 @@ def table_order(conn: Connection, table: TableName) -> dict[str, object]:
         elif column.kind == "float":
             create = _with_exact_default(conn, name, create, column)
     columns = [column_of(row) for row in rows if not row["is_generated"]]
-    cells = [_cell(column) for column in columns]
+    cells = [_instant(column) if is_local and column.kind == "timestamp" else _cell(column) for column in columns]
     types = [one for column in columns if column.kind == "json" for one in json_types(f"copied.{quoted(column.name)}")]
     nulls = "".join(f", ISNULL({quoted(column.name)})" for column in columns)
     selected = ", ".join([*(expression for expression, _ in cells), *types, f"CONCAT(''{nulls})"])
     return {
         "name": str(table),
         "create": f"USE {quoted(table.database)};\n{create};\n",
+        "session": f"SET SESSION time_zone = {'DEFAULT' if is_local else repr('+00:00')};\n",
         "select": f"SELECT {selected} FROM {name} AS copied;\n",  # noqa: S608 (quoted names)
         "insert": f"INSERT INTO {name} ({', '.join(quoted(column.name) for column in columns)}) VALUES ",  # noqa: S608
         "columns": [shown(column.name) for column in columns],
@@ -67,6 +70,12 @@ def _cell(column: Column) -> tuple[str, str]:
     if column.collation.startswith("utf8mb4_") and column.kind != "json":
         return name, "utf8mb4"  # the loader's own character set, which MySQL parses faster than bytes
     return name, "json" if column.kind == "json" else "bytes"
+
+
+def _instant(column: Column) -> tuple[str, str]:
+    """A local time is ambiguous where the clocks go back, so it needs its offset. The zero date can have none."""
+    name = quoted(column.name)
+    return f"CONCAT({name}, IF(UNIX_TIMESTAMP({name}) > 0, '+00:00', ''))", "utf8mb4"
 
 
 def _show_create(conn: Connection, what: str) -> str:

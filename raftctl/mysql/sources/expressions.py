@@ -18,13 +18,13 @@ from raftctl.mysql.table_definitions import TableName
 
 STATEMENT: Final = "statement"  # the kind of what an application has sent
 
+# The fourth column is the name of a stored generated column. A TIMESTAMP's default is the same instant in every zone.
 _OF_TABLES: Final = (
-    """SELECT TABLE_SCHEMA, TABLE_NAME, GENERATION_EXPRESSION, COLUMN_NAME, EXTRA LIKE 'STORED%%' FROM COLUMNS
+    """SELECT TABLE_SCHEMA, TABLE_NAME, GENERATION_EXPRESSION, IF(EXTRA LIKE 'STORED%%', COLUMN_NAME, '') FROM COLUMNS
     WHERE TABLE_SCHEMA IN {copied} AND GENERATION_EXPRESSION <> ''""",
-    """SELECT TABLE_SCHEMA, TABLE_NAME, EXPRESSION, '', 0 FROM STATISTICS
+    """SELECT TABLE_SCHEMA, TABLE_NAME, EXPRESSION, '' FROM STATISTICS
     WHERE TABLE_SCHEMA IN {copied} AND EXPRESSION <> ''""",
 )
-# A TIMESTAMP's default is the same instant in every zone.
 _OF_WRITES: Final = (
     """SELECT TABLE_SCHEMA, TABLE_NAME, CONCAT_WS(' ', COLUMN_DEFAULT, EXTRA) FROM COLUMNS JOIN TABLES
     USING (TABLE_SCHEMA, TABLE_NAME) WHERE TABLE_SCHEMA IN {copied} AND TABLE_TYPE = 'BASE TABLE'
@@ -66,12 +66,11 @@ class Call(NamedTuple):
 
 
 class Generated(NamedTuple):
-    """An expression whose results a table or its index may keep. `column` is "" for a functional index."""
+    """An expression whose results a table or its index may keep. `stored_in`: the column, "" if it is virtual."""
 
     table: TableName
     expression: str
-    column: str
-    is_stored: bool
+    stored_in: str
 
 
 @functools.lru_cache(maxsize=1024)
@@ -124,8 +123,8 @@ class Expressions:
     def __init__(self, source: Connection, databases: Sequence[str]) -> None:
         self._source, self._databases = source, list(databases) or [""]
         self.generated = [
-            Generated(TableName(database, table), _unescaped(text), column, bool(is_stored))
-            for database, table, text, column, is_stored in self._rows(*_OF_TABLES)
+            Generated(TableName(database, table), _unescaped(text), column)
+            for database, table, text, column in self._rows(*_OF_TABLES)
         ]
         of_tables = defaultdict(list)
         for one in self.generated:

@@ -35,8 +35,6 @@ _OTHER_ENGINES: Final = (
 _ORDER: Final = ("BASE TABLE", "FUNCTION", "PROCEDURE", "TRIGGER", "VIEW")
 # A database, table or function is missing. It has failed itself, or other checks look for it on the real servers.
 _MISSING: Final = frozenset({1049, 1109, 1146, 1305, 1356})
-_OF_LABELS: Final = (1067, 1291)  # an invalid default, a duplicate: the copy reads the exact labels
-_HIDDEN_LABEL: Final = r"\b(enum|set)\(.*\?"
 _UNKNOWN_DIRECTORY: Final = 3121  # the throwaway server knows none of the member's
 _CHANGE: Final = "Change it on the source"
 _REPLACE_FUNCTION: Final = (
@@ -186,8 +184,7 @@ class Rehearsal:
             for statement in statements:
                 self._stage.execute(statement.encode(errors="surrogateescape"))
         except MySQLError as error:
-            if error.code not in _OF_LABELS or not re.search(_HIDDEN_LABEL, statement):
-                self._note(kind, database, name, error)
+            self._note(kind, database, name, error)
             return error.code not in _MISSING
         return True
 

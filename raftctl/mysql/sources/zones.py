@@ -25,8 +25,6 @@ _OFFSETS: Final = "SELECT CONCAT_WS(',', {}) FROM (SELECT %s AS zone) AS one".fo
     ", ".join(f"TIMESTAMPDIFF(MINUTE, '{at:%F}', CONVERT_TZ('{at:%F}', '{UTC}', zone))" for at in _MOMENTS)
 )
 _NAMES: Final = "SELECT Name FROM mysql.time_zone_name WHERE Name NOT REGEXP '^(posix|right)/'"
-_IS_INDEXED: Final = """SELECT COUNT(*) FROM information_schema.STATISTICS
-WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND COLUMN_NAME = %s"""
 _COMMON: Final = ("UTC", "America/New_York", "Asia/Tokyo", "Europe/Berlin")  # for an account that cannot list the zones
 _STRING: Final = r"""(?:_\w+\s*)?['"]([^'"]*)['"]"""
 # It matches tokens with spaces between them. A column may have the same name.
@@ -158,35 +156,28 @@ def _names(definitions: list[Definition]) -> tuple[str, ...]:
     return tuple(sorted(set(map(str, definitions))))
 
 
-def computed_in_local_time(source: Connection, databases: Sequence[str]) -> list[TableName]:
+def computed_in_local_time(source: Connection, databases: Sequence[str]) -> set[TableName]:
     """Return the tables whose generated columns or indexes the source has computed in another zone than UTC.
 
     That is the zone of the session that wrote a row. The first rows tell whether it was the default one."""
     zones = Zones(source)
     if not any(zones.offsets(zones.default)):
-        return []
+        return set()
     found = Expressions(source, databases)
 
-    def is_local(one: Generated) -> bool:
+    def depends_on_zone(one: Generated) -> bool:
         words = {token.word for token in tokens(one.expression)}
-        if words.isdisjoint(_LOCAL_TIME | found.timestamps.get(one.table, set())):
-            return False
-        if one.is_stored:
-            return _misfits(source, one, zones.default) <= _misfits(source, one, UTC)
-        return not one.column or _feeds_stored_values(source, one, found)
+        return not words.isdisjoint(_LOCAL_TIME | found.timestamps.get(one.table, set()))
 
-    return sorted({one.table for one in found.generated if is_local(one)})
-
-
-def _feeds_stored_values(source: Connection, virtual: Generated, found: Expressions) -> bool:
-    """Whether an index or another generated column of its table uses a virtual column."""
-    others = (one.expression for one in found.generated if one.table == virtual.table)
-    is_used = any(token.word == virtual.column.upper() for text in others for token in tokens(text))
-    return is_used or bool(source.scalar(_IS_INDEXED, (*virtual.table, virtual.column)))
+    lead = dict.fromkeys((one.table for one in found.generated if depends_on_zone(one)), 0)  # of the default over UTC
+    for one in found.generated:
+        if one.stored_in and one.table in lead:
+            lead[one.table] += _misfits(source, one, UTC) - _misfits(source, one, zones.default)
+    return {table for table, rows in lead.items() if rows >= 0}
 
 
 def _misfits(source: Connection, one: Generated, zone: str) -> int:
-    differs = f"NOT ({quoted(one.column)} <=> ({one.expression}))"
+    differs = f"NOT ({quoted(one.stored_in)} <=> ({one.expression}))"
     rows = f"SELECT {differs} AS differs FROM {'.'.join(map(quoted, one.table))} LIMIT {_SAMPLE_ROWS}"  # noqa: S608
     with temporarily(source, "SET SESSION time_zone = %s", (zone,), (UTC,)):
         return int(source.scalar(f"SELECT SUM(differs) FROM ({rows}) AS sample") or 0)  # noqa: S608 (the source's own)

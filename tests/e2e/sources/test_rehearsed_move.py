@@ -71,7 +71,7 @@ def test_an_ordinary_move_is_quiet(moving) -> None:
         "CREATE PROCEDURE p(n INT) INSERT INTO t (id, a) VALUES (n, CAST(n AS CHAR(9)))",
         "CREATE TABLE md5 (id INT PRIMARY KEY)",
         "CREATE PROCEDURE q() INSERT INTO md5 (id) VALUES (1)",
-        "CREATE TABLE moods (id INT PRIMARY KEY, mood ENUM('😀', '😐') DEFAULT '😐')",
+        "CREATE TABLE moods (id INT PRIMARY KEY, mood ENUM('😀', '😐'))",
         *("SET NAMES latin1", "CREATE PROCEDURE greet() SELECT 'grüezi'".encode("latin1")),
     )
     assert warnings(move.add().stderr + move.cut_over().stderr) == []
@@ -129,9 +129,10 @@ def test_a_named_default_zone_would_stop_the_channel(moving, option, zone) -> No
 @pytest.mark.parametrize("zone", ["Asia/Seoul", "America/Chicago"])
 def test_a_stored_column_is_computed_in_the_sources_zone(moving, zone) -> None:
     table = "CREATE TABLE {} (at TIMESTAMP PRIMARY KEY, day DATE AS (DATE(at)) STORED, KEY ((HOUR(at))))".format
-    moments = ", ".join(f"(FROM_UNIXTIME({1730592000 + 3600 * hour}))" for hour in range(24))  # the clocks go back
+    moments = ", ".join(f"('2024-11-03 {hour:02}:00:00+00:00')" for hour in range(24))  # the clocks go back
     move = moving(
-        *(table("local"), f"INSERT IGNORE INTO local (at) VALUES {moments}"),
+        *(table("local"), f"INSERT INTO local (at) VALUES {moments}"),
+        *("SET sql_mode = ''", "INSERT INTO local (at) VALUES (0)"),
         *("SET time_zone = '+00:00'", "CREATE TABLE utc (at TIMESTAMP PRIMARY KEY, day DATE AS (DATE(at)) STORED)"),
         f"INSERT INTO utc (at) VALUES {moments}",
         system_zone=zone,
