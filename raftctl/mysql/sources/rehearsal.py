@@ -35,6 +35,8 @@ _OTHER_ENGINES: Final = (
 _ORDER: Final = ("BASE TABLE", "FUNCTION", "PROCEDURE", "TRIGGER", "VIEW")
 # A database, table or function is missing. It has failed itself, or other checks look for it on the real servers.
 _MISSING: Final = frozenset({1049, 1109, 1146, 1305, 1356})
+_NAMED_ELSEWHERE: Final = frozenset({1044, 1045, 1142, 1143, 1227, 1345, 1360, 1449})  # a privilege or a definer
+_UNREADABLE: Final = 0  # in the place of an error's code: the source does not show the definition
 _UNKNOWN_DIRECTORY: Final = 3121  # the throwaway server knows none of the member's
 _CHANGE: Final = "Change it on the source"
 _REPLACE_FUNCTION: Final = (
@@ -76,6 +78,9 @@ def summary(refusals: Iterable[Refusal]) -> Findings:
         if code == _UNKNOWN_DIRECTORY:
             fix = "Each member needs that directory, and innodb_directories must name it"
             found.warnings.append(f"the table {listed(names)} has a DATA DIRECTORY. {fix}")
+        elif code == _UNREADABLE:
+            fix = "Create it again there, in a session with the default collation of utf8mb4, or drop it"
+            found.broken.append(f"the source cannot show the {kind} {listed(names)} to mysqldump: {error}. {fix}")
         else:
             found.broken.append(
                 f"the {kind} {listed(names)} cannot be created here: {error}. {_FIXES.get(code, _CHANGE)}"
@@ -121,6 +126,7 @@ class Rehearsal:
     def _prepare(self, loading: Iterable[str]) -> None:
         """The real servers judge the accounts, so here each definer may do everything."""
         stage = self._stage
+        self._source.execute("SET NAMES utf8mb4")  # like mysqldump: whether a view opens can depend on the collation
         for row in catalogue(self._source, _DEFINERS, self._databases):
             account = "@".join(map(quoted, row["DEFINER"].rpartition("@")[::2]))
             stage.execute(f"CREATE USER IF NOT EXISTS {account} ACCOUNT LOCK")
@@ -177,8 +183,10 @@ class Rehearsal:
         """Return False if the definition needs something that is missing."""
         try:
             statements = read()
-        except MySQLError as error:  # it is dropped by now, or another check names the missing privilege
+        except MySQLError as error:
             self._require_source(error)
+            if error.code not in _MISSING | _NAMED_ELSEWHERE:
+                self._refusals.append(Refusal(kind, database, name, _UNREADABLE, _said(error, self._source)))
             return True
         try:
             for statement in statements:
@@ -192,10 +200,13 @@ class Rehearsal:
         if not self._stage.is_open:
             raise error
         if error.code not in _MISSING:
-            text = " ".join(str(error).removeprefix(f"{self._stage.endpoint}: ").split())
-            text = re.sub(r"; check the manual .* to use near ", " near ", text)
-            self._refusals.append(Refusal(kind, database, name, error.code, text))
+            self._refusals.append(Refusal(kind, database, name, error.code, _said(error, self._stage)))
 
     def _require_source(self, error: MySQLError) -> None:
         if not self._source.is_open:
             raise error
+
+
+def _said(error: MySQLError, server: Connection) -> str:
+    text = " ".join(str(error).removeprefix(f"{server.endpoint}: ").split())
+    return re.sub(r"; check the manual .* to use near ", " near ", text)

@@ -71,7 +71,7 @@ def test_an_ordinary_move_is_quiet(moving) -> None:
         "CREATE PROCEDURE p(n INT) INSERT INTO t (id, a) VALUES (n, CAST(n AS CHAR(9)))",
         "CREATE TABLE md5 (id INT PRIMARY KEY)",
         "CREATE PROCEDURE q() INSERT INTO md5 (id) VALUES (1)",
-        "CREATE TABLE moods (id INT PRIMARY KEY, mood ENUM('😀', '😐'))",
+        *("SET sql_mode = ''", "CREATE TABLE moods (id INT PRIMARY KEY, mood ENUM('😀', '😐'))"),
         *("SET NAMES latin1", "CREATE PROCEDURE greet() SELECT 'grüezi'".encode("latin1")),
     )
     assert warnings(move.add().stderr + move.cut_over().stderr) == []
@@ -157,9 +157,11 @@ def test_all_callers_of_a_removed_function_are_named_at_once(moving) -> None:
         "CREATE FUNCTION etag(a TEXT) RETURNS TEXT DETERMINISTIC RETURN 'mine'",
         "CREATE PROCEDURE shadowed() SELECT etag('a')",
         "CREATE PROCEDURE qualified() SELECT shop.etag('a')",
+        *("SET NAMES utf8mb4 COLLATE utf8mb4_general_ci", "CREATE VIEW mixed AS SELECT HEX(a) REGEXP 'a' AS c FROM t"),
     )
     said = refusal(move)
-    assert named(said) == {"of_text", "of_number", "f", "v", "made", "shadowed"}
+    assert named(said) == {"of_text", "of_number", "f", "v", "made", "shadowed", "mixed"}
+    move.source.sql("DROP VIEW shop.mixed")
 
     (install,) = set(re.findall(r"`(INSTALL\s+COMPONENT[^`]+)`", said))
     (replica,) = {"db1", "db2"} - {move.primary}
