@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import re
+import socket
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -89,6 +92,16 @@ def test_azure(source, seconds, expected):
     source.sql(f"SET GLOBAL binlog_expire_logs_seconds = {seconds}")
     found = read(source, version="8.0.42-azure")
     assert (found, verdict(found)[0]) == (Retention(Keeper.AZURE, seconds / 3600), expected)
+
+
+def test_the_check_of_a_copy_refuses_azure_with_its_default(source):
+    """The name only tells the service. The connection goes to the local server."""
+    source.sql("SET GLOBAL binlog_expire_logs_seconds = 0")
+    dial = partial(socket.create_connection, (source.endpoint.host, source.endpoint.port))
+    endpoint = dataclasses.replace(source.endpoint, host="shop.mysql.database.azure.invalid", dial=dial)
+    with connect(endpoint, connect_timeout=30, timeout=30) as there, source.root() as here:
+        (problem,) = CopyCheck(there, here, ["shop"]).plan(["shop"]).problems
+    assert re.findall(r"binlog_expire_logs_seconds to (\d+)", problem) == ["86400"]
 
 
 def test_zero_means_for_ever_until_something_else_purges_the_logs(source):
