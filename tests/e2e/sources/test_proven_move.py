@@ -256,7 +256,8 @@ def test_a_copy_that_differs_fails(move: Move) -> None:
     move.source.sql(f"REVOKE CREATE TEMPORARY TABLES ON *.* FROM {USER}")  # the labels then come from the rows
     move.source.sql("CREATE TABLE shop.e (e ENUM('a', '😀'), s SET('😀', '😁'))", "INSERT INTO shop.e VALUES (2, 3)")
     move.source.sql("SET time_zone = '+05:00'", table, "INSERT INTO shop.z (at) VALUES (NOW())")
-    assert "the source in shop.z: shop.z (hour), " in move.add(code=1).stderr
+    said = move.add(code=1).stderr
+    assert ("the source in shop.z (" in said, "cause: shop.z (hour), " in said) == (True, True), said
     assert move.here("TABLE shop.e") == "😀 😀,😁"
     move.run("checksum --source old", code=1)
     move.cut_over(code=1)
