@@ -11,12 +11,10 @@ from msgspec.structs import replace
 from raftctl.checksum.report import Cause, CauseCode, Difference, Kind, Report
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.sources.zones import Zones
+from raftctl.mysql.stored_values import how_computed
 from raftctl.mysql.table_definitions import TableName, quoted, shown
 
 _LINES_SHOWN: Final = 10
-_COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, EXTRA LIKE '%%STORED GENERATED%%' AS is_stored,
-CONVERT(GENERATION_EXPRESSION USING utf8mb4) AS expression FROM information_schema.COLUMNS
-WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION"""
 _USES_A_ZONE: Final = re.compile(r"\b(from_unixtime|unix_timestamp|convert_tz)\(", re.IGNORECASE)
 _NOT_REPLICATED: Final = Cause(
     CauseCode.NOT_REPLICATED,
@@ -30,7 +28,7 @@ def with_causes(
     """`tables`: those that were compared. Raises MySQLError."""
     of_rows = {one.table for one in differences if one.rows}
     named = {str(table): table for table in tables if str(table) in of_rows}
-    columns = {name: source.query(_COLUMNS, table) for name, table in named.items()}
+    columns = {name: how_computed(source, table) for name, table in named.items()}
     kinds = {(one.member, one.table, one.kind) for one in differences}
     zones = Zones(source)
 

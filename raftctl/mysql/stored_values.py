@@ -5,13 +5,21 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftctl.mysql.connection.client import Connection, temporarily
+from raftctl.mysql.connection.client import Connection, Row, temporarily
 from raftctl.mysql.table_definitions import Column, TableName, quoted
 
 LABEL: Final = r"x?'(?:[^']|'')*'"  # of an ENUM or SET, as MySQL prints it
 TO_READ_LABELS: Final = "CREATE TEMPORARY TABLES"
 _FIRST_ROWS: Final = 1_000_000
 _PLAIN_TYPES: Final = "'OBJECT', 'ARRAY', 'STRING', 'BOOLEAN', 'NULL'"
+_COMPUTED: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, EXTRA LIKE '%%STORED GENERATED%%' AS is_stored,
+CONVERT(GENERATION_EXPRESSION USING utf8mb4) AS expression FROM information_schema.COLUMNS
+WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION"""
+
+
+def how_computed(conn: Connection, table: TableName) -> list[Row]:
+    """Return each column's `name`, `kind`, `is_stored` and `expression`, which is empty unless it is generated."""
+    return conn.query(_COMPUTED, table)
 
 
 def json_types(column: str) -> list[str]:
