@@ -17,6 +17,10 @@ BY_CANCELLATION: Final = "cancellation"  # the author of a CompleteRebuild after
 STOPS_ACKNOWLEDGING: Final = "stops acknowledging"  # follows the member's name, which begins the reason of a Lockout
 IN_ONE_ZONE: Final = "only in one zone"  # ends the reason of a GrowSyncSet
 NO_OTHER_ZONE: Final = "no replica in another zone is left to acknowledge"  # ends the reason of a Promote
+BY_RAFTCTL: Final = "raftctl"  # the author of what nobody has requested
+WHEN_SLOW: Final = "failover.when_slow"  # the author of a switchover from a slow primary
+IS_RESTART: Final = "restart"  # in the details of a planned stop
+ANNOUNCEMENT: Final = "announcement"  # in the details of a planned stop's end: the index of the entry that it ends
 
 
 class StoredResult(enum.Enum):
@@ -36,6 +40,11 @@ def result_of(entry: HistoryEntry) -> StoredResult | None:
     if entry.kind in (Event.GROW_SYNC_SET, Event.PROMOTE) and entry.why.endswith((IN_ONE_ZONE, NO_OTHER_ZONE)):
         return StoredResult.ONE_ZONE
     return None
+
+
+def planned_stop(member: str) -> str:
+    """Return the author of the switchover before this member's mysqld stops."""
+    return f"planned stop of {member}"
 
 
 def asks_for_primary(why: str) -> bool:

@@ -24,6 +24,11 @@ def by_zone(members: Iterable[Member]) -> dict[str, tuple[str, ...]]:
     return found
 
 
+def is_in_preferred_zone(state: ClusterState, name: str) -> bool:
+    zone = state.settings.failover_prefer_zone
+    return bool(zone) and name in state.members and state.members[name].zone == zone
+
+
 def zones_of(state: ClusterState, names: Iterable[str]) -> set[str]:
     return {state.members[name].zone for name in names}
 

@@ -18,13 +18,13 @@ from raftctl.cluster.durability import can_commit
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import members_needed
+from raftctl.cluster.history_questions import announced_stops
 from raftctl.cluster.observation import ReceiverState
-from raftctl.cluster.state import ClusterState, HistoryEntry, Phase
+from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.stored_results import ANNOUNCEMENT, IS_RESTART
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
 
-_IS_RESTART: Final = "restart"  # in the details of an announcement
-_ANNOUNCEMENT: Final = "announcement"  # in the details of its end: the index of the entry that it ends
 _UPTIME_ERROR_SECONDS: Final = 1.0  # MySQL counts whole seconds
 
 
@@ -50,7 +50,7 @@ class Absence(NamedTuple):
 
 def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
     """Return the absences of data members. Commits wait for no other member."""
-    stops, found = announced(state), []
+    stops, found = announced_stops(state), []
     for name in state.data_members:
         if name in (state.leaving, *state.retiring) and name not in state.sync_set:
             continue  # it has gone, and the cluster is smaller
@@ -60,7 +60,7 @@ def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
             found.append(Absence(name, Kind.RETIREMENT))
         elif name in state.rebuilds:
             found.append(Absence(name, Kind.REBUILD))
-        elif name in stops and stops[name].detail.get(_IS_RESTART):
+        elif name in stops and stops[name].is_restart:
             found.append(Absence(name, Kind.RESTART, stops[name].by))
         elif _is_returning(state, view, name):
             found.append(Absence(name, Kind.RETURN))
@@ -147,31 +147,8 @@ def _is_returning(state: ClusterState, view: ClusterView, name: str) -> bool:
 
 def announcement(state: ClusterState, name: str, *, by: str, is_restart: bool) -> Record:
     why = f"restart requested by {by}" if is_restart else "its service stops"
-    detail: dict[str, str | int | float | bool] = {_IS_RESTART: is_restart}
+    detail: dict[str, str | int | float | bool] = {IS_RESTART: is_restart}
     return Record(kind=Event.PLANNED_STOP, member=name, epoch=state.epoch, why=why, by=by, detail=detail)
-
-
-def announced(state: ClusterState) -> dict[str, HistoryEntry]:
-    """Return the stops that have not ended, by member."""
-    stops: dict[str, HistoryEntry] = {}
-    for entry in state.history:
-        if entry.kind == Event.PLANNED_STOP:
-            stops[entry.member] = entry
-        elif entry.member in stops and _ends(entry, stops[entry.member]):
-            del stops[entry.member]
-    return stops
-
-
-def _ends(entry: HistoryEntry, stop: HistoryEntry) -> bool:
-    if entry.kind == Event.PLANNED_STOP_ENDED:
-        return entry.detail.get(_ANNOUNCEMENT) == stop.index  # a late one must not end the member's next stop
-    return entry.kind == Event.REMOVE_MEMBER
-
-
-def is_being_restarted(state: ClusterState, name: str) -> bool:
-    """Whether `raftctl restart` has announced the member's stop."""
-    stop = announced(state).get(name)
-    return stop is not None and bool(stop.detail.get(_IS_RESTART))
 
 
 def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record | None:
@@ -180,7 +157,7 @@ def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record |
     `now_ms` is the cluster's time. If that steps, a stop ends early or late; no rule against loss depends on it."""
     if state.phase is not Phase.STEADY:
         return None
-    for name, stop in announced(state).items():
+    for name, stop in announced_stops(state).items():
         is_back = _works(state, view, name) if name in state.data_members else _fills_its_role(state, view, name)
         if not is_back or (seen := view.observation(state, name)) is None:
             continue
@@ -191,6 +168,6 @@ def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record |
             why = "mysqld has not stopped"
         else:
             continue
-        detail: dict[str, str | int | float | bool] = {_ANNOUNCEMENT: stop.index}
+        detail: dict[str, str | int | float | bool] = {ANNOUNCEMENT: stop.entry_index}
         return Record(kind=Event.PLANNED_STOP_ENDED, member=name, epoch=state.epoch, why=why, detail=detail)
     return None

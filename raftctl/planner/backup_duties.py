@@ -14,12 +14,17 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftctl.cluster.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import (
+    founded_ms,
+    has_history,
+    last_completed_rebuild,
+    lossy_failovers,
+    survived_losses,
+)
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.cluster.stored_results import BY_CANCELLATION
 
 Reports = Mapping[str, MemberReport]  # only of the members that answer
 
@@ -29,38 +34,18 @@ _NEEDS_NO_DONOR: Final = (MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.DOW
 
 
 def lineage_of(state: ClusterState, cluster_id: str) -> Lineage:
-    losses = _lossy_failovers(state)
-    founded = next((entry.at_ms for entry in state.history if entry.kind == Event.INIT_CLUSTER), 0)
-    return Lineage(cluster_id=cluster_id, founded=founded, branch=state.branch, loss_epoch=max(losses, default=0))
-
-
-def _lossy_failovers(state: ClusterState) -> set[int]:
-    return {entry.epoch for entry in state.history if entry.kind == Event.LOSS_ACCEPTED and "failover" in entry.detail}
-
-
-def _survived(state: ClusterState) -> dict[int, GTIDSet]:
-    found = dict.fromkeys(_lossy_failovers(state), GTIDSet())
-    for entry in state.history:
-        if entry.kind == Event.FORCE_MEMBERS or (entry.epoch in found and entry.kind == Event.PROMOTE):
-            found[entry.epoch] = GTIDSet.parse(entry.detail.get("certificate", ""))
-    return found
+    loss_epoch = max(lossy_failovers(state), default=0)
+    return Lineage(cluster_id=cluster_id, founded=founded_ms(state), branch=state.branch, loss_epoch=loss_epoch)
 
 
 def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
     """Return the member and the time of the last rebuild that a person asked for: ("", 0) if there was none.
 
     The state that a controller gives to commands has no history, so these take it from the reports."""
-    if not state.history:
-        told = (
-            (report.backup.rebuilt_member, report.backup.rebuilt_at) for report in reports.values() if report.backup
-        )
-        return max(told, key=lambda pair: pair[1], default=("", 0.0))
-    ends = (
-        entry
-        for entry in reversed(state.history)
-        if entry.kind == Event.COMPLETE_REBUILD and entry.by != BY_CANCELLATION
-    )
-    return next(((entry.member, entry.at_ms / 1000) for entry in ends), ("", 0.0))
+    if has_history(state):
+        return last_completed_rebuild(state)
+    told = ((report.backup.rebuilt_member, report.backup.rebuilt_at) for report in reports.values() if report.backup)
+    return max(told, key=lambda pair: pair[1], default=("", 0.0))
 
 
 class Unrestorable(enum.Enum):
@@ -151,7 +136,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         may_copy=not is_needed and me not in state.rebuilds,
         lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
         required=state.required_gtids,
-        survived=_survived(state),
+        survived=survived_losses(state),
         rebuilt=rebuilt_at,
         covers_rebuild=rebuilt in (me, state.primary) or is_rebuilt_unfit,
         unrestorable=origin if origin and why_unrestorable(origin, state, reports) else None,

@@ -12,9 +12,9 @@ import msgspec
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.stored_results import planned_stop
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.requests import RequestPlan, plan_stop
-from raftctl.planner.switch_back import planned_stop
 from raftctl.planner.view import ClusterView, Seen, receives
 
 

@@ -8,12 +8,11 @@ A donor goes on receiving and acknowledging. Commits do not wait for its CLONE, 
 
 from __future__ import annotations
 
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import must_copy_primary
 from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.stored_results import asks_for_primary
 from raftctl.planner.backup_duties import Reports, whole_replicas
 from raftctl.planner.view import version_of
 
@@ -23,10 +22,7 @@ def neighbours(state: ClusterState, me: str) -> list[str]:
     zone = state.members[me].zone if me in state.members else ""
     if not zone or state.phase is not Phase.STEADY or state.members[state.primary].zone == zone:
         return []
-    requests = (
-        entry.why for entry in reversed(state.history) if (entry.kind, entry.member) == (Event.BEGIN_REBUILD, me)
-    )
-    if me in state.rebuilds and asks_for_primary(next(requests, "")):  # no GTID shows that rows differ
+    if must_copy_primary(state, me):  # no GTID shows that rows differ
         return []
     # An async member beside a MySQL group is not set up like the members in it.
     takes_async = state.engine.traits.uses_channel or me not in state.data_members

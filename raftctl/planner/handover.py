@@ -10,14 +10,14 @@ import msgspec
 
 from raftctl.backoff import doubled
 from raftctl.cluster.commands import BeginSwitchover
-from raftctl.cluster.events import Event
+from raftctl.cluster.history_questions import handover_attempts
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.stored_results import WHEN_SLOW
 from raftctl.cluster.vitals import Part
 from raftctl.cluster.zones import is_too_near, rank
 from raftctl.planner.local.vitals import is_far_above
 from raftctl.planner.membership import Membership
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.switch_back import WHEN_SLOW, is_by_a_person
 from raftctl.planner.verdict import HANDOVER_SECONDS, Slow, Well, hands_over, judge, replicas_needed
 from raftctl.planner.view import ClusterView
 
@@ -71,12 +71,7 @@ def _proof_seconds(state: ClusterState) -> float:
     """Return how long the cluster must have been unchanged before this primary became slow.
 
     The time doubles with each handover since a person last chose the primary, or set `failover.when_slow`."""
-    attempts = 0
-    for entry in state.history:
-        if entry.kind == Event.BEGIN_SWITCHOVER:
-            attempts = 0 if is_by_a_person(entry) else attempts + (entry.by == WHEN_SLOW)
-        elif entry.kind == Event.CHANGE_SETTINGS and "when_slow" in entry.detail:
-            attempts = 0
+    attempts = handover_attempts(state)
     return doubled(HELPED_SECONDS, attempts - 1, most=HELPED_SECONDS_MAX) if attempts else float("-inf")
 
 

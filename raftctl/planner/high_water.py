@@ -6,18 +6,17 @@ cause. The leader remembers what the primary has committed, and promotes nobody 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from itertools import takewhile
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.accepted_loss import FLAG
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet, Interval
+from raftctl.cluster.history_questions import has_promoted_since, kept_at_accepted_loss
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, Phase
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
@@ -27,32 +26,6 @@ replace = msgspec.structs.replace
 FRESH_SECONDS: Final = 2.0  # a receiver that could not connect this recently has received nothing since
 _SHOWN_MAX: Final = 200  # characters of a GTID set in a message
 _CHANGE_THE_RELAY_LOG: Final = (do.PointTo, do.ForgetSource, do.ClearDelay, do.DiscardRelayLog, do.Rebuild)
-
-
-def has_promoted_since(state: ClusterState, then: tuple[int, int]) -> bool:
-    """Whether a promotion after this incarnation and epoch has decided anew what the primary must have.
-
-    A cancelled switchover and an election in a MySQL group begin an epoch, too, but decide nothing about data."""
-    incarnation, epoch = then
-    if state.incarnation != incarnation:
-        return state.incarnation > incarnation
-    since = [entry.kind for entry in takewhile(lambda entry: entry.epoch > epoch, reversed(state.history))]
-    return Event.PROMOTE in since or len(since) == HISTORY_LIMIT
-
-
-def _kept_at_accepted_loss(state: ClusterState, then: tuple[int, int]) -> GTIDSet | None:
-    """Return what the cluster went on with at the first accepted loss after this incarnation and epoch, if any."""
-    incarnation, epoch = then
-    since = (
-        list(takewhile(lambda entry: entry.epoch > epoch, reversed(state.history)))
-        if incarnation == state.incarnation
-        else []
-    )
-    accepted = {entry.detail.get("failover") for entry in since if entry.kind == Event.LOSS_ACCEPTED}
-    for entry in reversed(since):
-        if entry.kind == Event.PROMOTE and entry.epoch in accepted:
-            return GTIDSet.parse(entry.detail["certificate"])  # empty if the history has trimmed it
-    return None
 
 
 def _primary_epoch(state: ClusterState) -> tuple[int, int]:
@@ -100,7 +73,7 @@ class HighWater:
         received = seen.gtid_received if seen.semi_sync.replica_enabled else held.received - dropped
         forgot = held.forgot or bool(lost or dropped) or is_broken
         given_up, all_lost = held.given_up, held.lost | lost
-        if (kept := _kept_at_accepted_loss(state, held.promoted)) is not None:
+        if (kept := kept_at_accepted_loss(state, held.promoted)) is not None:
             more = (seen.holds if me in state.data_members else executed) - kept
             given_up |= more - more.restrict(seen.server_uuid)  # no other server uses this one's numbers
             if state.engine.traits.needs_all_reports:  # the next attempt to bootstrap must not ask again

@@ -11,10 +11,9 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
-from raftctl.cluster.events import Event
+from raftctl.cluster.history_questions import announced_stops, was_last_switchover_aborted
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.zones import rank
-from raftctl.planner.absences import announced
 from raftctl.planner.handover import hand_over
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
@@ -43,7 +42,8 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     if isinstance(handover := hand_over(state, view, rules), BeginSwitchover):
         return Verdict(handover, reshape=reshape)
     refusals = (*waits, *(repairs or ()), *filter(None, [handover]))
-    if state.phase is Phase.STEADY and state.primary in state.drains and _was_aborted(state):
+    if state.phase is Phase.STEADY and state.primary in state.drains and was_last_switchover_aborted(state):
+        # Each further try would interrupt writes again.
         text = f"{state.primary} is drained, but the switchover from it was aborted: run `raftctl switchover`"
         return Verdict(refusals=(*refusals, Refusal(Reason.DRAINED, text, state.primary)), reshape=reshape)
     if not (refusals or reshape) and isinstance(back := switch_back(state, view, rules), BeginSwitchover):
@@ -60,12 +60,6 @@ def _relieve_drained(state: ClusterState, view: ClusterView, rules: Membership) 
     decided = rules.request_switchover(state, view, by="raftctl")
     why = f"{state.primary} is drained"
     return msgspec.structs.replace(decided, why=why) if isinstance(decided, BeginSwitchover) else None
-
-
-def _was_aborted(state: ClusterState) -> bool:
-    """Whether the last switchover failed. Each further try would interrupt writes again."""
-    ends = (Event.ABORT_SWITCHOVER, Event.PROMOTE, Event.GROUP_ELECTED)
-    return next((e.kind for e in reversed(state.history) if e.kind in ends), None) == Event.ABORT_SWITCHOVER
 
 
 def _repair(
@@ -141,5 +135,5 @@ def switchover_target(
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
     drawbacks = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
-    stopping = announced(state)
+    stopping = announced_stops(state)
     return min(fit, key=lambda m: (m in stopping, drawbacks[m], rank(state, m), m))

@@ -4,21 +4,16 @@ The controller adds what only its host knows, such as its certificates. The simu
 
 from __future__ import annotations
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from raftctl import __version__
-from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts, RecentFailover
+from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.sources import in_brief
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.reports import ReportBook
-
-RECENT_SECONDS: Final = 3600.0
 
 
 def member_facts(
@@ -40,13 +35,3 @@ def member_facts(
         still_seconds=round(now - memory.moved_at, 1) if memory else None,
         wait=memory.waiting.wait(now) if memory else None,
     )
-
-
-def recent_failover(state: ClusterState, now_ms: int) -> RecentFailover | None:
-    """An entry without a primary before it only continues a change that had begun."""
-    for entry in reversed(state.history):
-        if (seconds := (now_ms - entry.at_ms) / 1000) > RECENT_SECONDS:
-            break
-        if entry.kind in (Event.BEGIN_FAILOVER, Event.GROUP_ELECTED) and entry.before:
-            return RecentFailover(entry.before, round(max(seconds, 0.0)), entry.why)
-    return None

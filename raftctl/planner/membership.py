@@ -14,7 +14,7 @@ from typing import Protocol
 
 import msgspec
 
-from raftctl.cluster.accepted_loss import accepts_rebuild, rebuild_acceptance
+from raftctl.cluster.accepted_loss import rebuild_acceptance
 from raftctl.cluster.commands import (
     AddMember,
     Admit,
@@ -32,6 +32,7 @@ from raftctl.cluster.commands import (
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import shows_invalid_certificate
+from raftctl.cluster.history_questions import accepts_rebuild
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase

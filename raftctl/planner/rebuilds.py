@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.commands import CompleteRebuild, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.history_questions import accepts_rebuild, is_rebuild_cancelled
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.planner.refusal import Reason, Refusal
@@ -55,15 +55,6 @@ def _to_keep_it(name: str) -> str:
     return f"to keep its data as they are, run `raftctl member remove {name}`"
 
 
-def is_cancelled(state: ClusterState, member: str) -> bool:
-    """Whether the last request for this member's rebuild was cancelled, and no person has asked again."""
-    kinds = (Event.BEGIN_REBUILD, Event.LOSS_ACCEPTED, Event.REBUILD_CANCELLED)
-    for entry in reversed(state.history):
-        if entry.member == member and entry.kind in kinds:
-            return entry.kind == Event.REBUILD_CANCELLED
-    return False
-
-
 def may_cancel_itself(state: ClusterState, me: str, reports: Mapping[str, MemberReport]) -> bool:
     """raftctl would repeat a request of its own. And a leader before 1.4.0 would not end a cancelled one."""
     knows_cancellations = all(report.leaving is not None for name, report in reports.items() if name in state.members)
@@ -73,6 +64,6 @@ def may_cancel_itself(state: ClusterState, me: str, reports: Mapping[str, Member
 def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> CompleteRebuild | None:
     """Wait for an attempt that is under way: the cancellation may have reached it too late."""
     report = view.report(state, member)
-    if not is_cancelled(state, member) or report is None or report.incomplete:
+    if not is_rebuild_cancelled(state, member) or report is None or report.incomplete:
         return None
     return CompleteRebuild(based_on=state.version, member=member, by=BY_CANCELLATION)

@@ -11,9 +11,9 @@ from typing import Final
 from raftctl.cluster.clients import drain_seconds
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import has_promoted_since
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_zoned
-from raftctl.planner.high_water import has_promoted_since
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.switch_back import is_well
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, disk_stall, proof, receives

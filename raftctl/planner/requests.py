@@ -7,6 +7,7 @@ import msgspec
 from raftctl import __version__
 from raftctl.cluster.accepted_loss import failover_acceptance
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, RaiseVersion, Record, Undrain
+from raftctl.cluster.history_questions import is_being_restarted
 from raftctl.cluster.names import is_long
 from raftctl.cluster.request_bodies import (
     AddRequest,
@@ -63,7 +64,7 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
 
 
 def _unless_target_restarts(state: ClusterState, plan: RequestPlan) -> RequestPlan | list[Refusal]:
-    if not absences.is_being_restarted(state, plan.target):
+    if not is_being_restarted(state, plan.target):
         return plan
     text = f"{plan.target} {absences.Kind.RESTART.value}"
     return [Refusal(Reason.ANOTHER_ABSENCE, text, plan.target, "try again when it is back")]
@@ -82,7 +83,7 @@ def plan_turn(state: ClusterState, view: ClusterView, name: str) -> RequestPlan 
     """Plan the announcement of a stop by the service manager."""
     if refusal := absences.refuse_absence(state, view, name, is_forced=True):
         return [refusal]
-    if absences.is_being_restarted(state, name):
+    if is_being_restarted(state, name):
         return RequestPlan(None, ("`raftctl restart` has announced this stop",))
     return RequestPlan(absences.announcement(state, name, by=name, is_restart=False), (), name)
 

@@ -13,19 +13,16 @@ from raftctl.backoff import doubled
 from raftctl.cluster.commands import BeginSwitchover, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, HistoryEntry, Phase, Settings
-from raftctl.cluster.zones import rank
+from raftctl.cluster.history_questions import has_person_chosen_another_zone, switch_back_attempts
+from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.zones import is_in_preferred_zone, rank
 from raftctl.planner.membership import Membership
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
 
 WELL_SECONDS_MIN: Final = 10.0
 WELL_SECONDS_MAX: Final = 6 * 3600.0  # the wait doubles up to this
-FORGIVEN_SECONDS: Final = 86_400.0  # a primary that has stayed in the zone for this long makes up for earlier attempts
 BROKEN_WAITS: Final = 10  # a member that is unwell for this many of the shortest waits is not merely restarting
-WHEN_SLOW: Final = "failover.when_slow"  # who asks for a handover. Histories store it: never change it
-
-_NEW_PRIMARY: Final = (Event.PROMOTE, Event.GROUP_ELECTED, Event.FORCE_MEMBERS)
 
 
 def switch_back(state: ClusterState, view: ClusterView, rules: Membership) -> BeginSwitchover | str:
@@ -40,7 +37,8 @@ def switch_back(state: ClusterState, view: ClusterView, rules: Membership) -> Be
     if view.version_seconds < wait:
         return f"the cluster must be unchanged for {wait:g} s"
     reasons = []
-    for name in sorted((m for m in state.data_members if _is_inside(state, m)), key=lambda m: rank(state, m)):
+    preferred = [m for m in state.data_members if is_in_preferred_zone(state, m)]
+    for name in sorted(preferred, key=lambda m: rank(state, m)):
         if why := _why_doubtful(state, view, name, wait) or _why_restless(state, view, name):
             reasons.append(why)
         elif isinstance(decided := rules.request_switchover(state, view, target=name, by="raftctl"), list):
@@ -51,7 +49,7 @@ def switch_back(state: ClusterState, view: ClusterView, rules: Membership) -> Be
 
 
 def is_away(state: ClusterState) -> bool:
-    return bool(state.settings.failover_prefer_zone) and not _is_inside(state, state.last_primary)
+    return bool(state.settings.failover_prefer_zone) and not is_in_preferred_zone(state, state.last_primary)
 
 
 def why_off(state: ClusterState) -> str:
@@ -59,11 +57,6 @@ def why_off(state: ClusterState) -> str:
     if is_overruled(state):
         return "a person has put the primary elsewhere. To bring it back, set failover.prefer_zone again"
     return "" if state.is_failover_automatic else "automatic failover is paused or off"
-
-
-def _is_inside(state: ClusterState, name: str) -> bool:
-    zone = state.settings.failover_prefer_zone
-    return bool(zone) and name in state.members and state.members[name].zone == zone
 
 
 # --- what the members report --------------------------------------------------------------------------
@@ -76,8 +69,9 @@ def is_well(state: ClusterState, report: MemberReport) -> bool:
         return True
     if seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA) or mysql.disk_stalled:
         return False
-    lags = _is_inside(state, report.member) and (seen.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX
-    if _is_inside(state, report.member) and any(gauge.raised_seconds is not None for gauge in report.gauges):
+    is_preferred = is_in_preferred_zone(state, report.member)
+    lags = is_preferred and (seen.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX
+    if is_preferred and any(gauge.raised_seconds is not None for gauge in report.gauges):
         return False
     return not (lags or report.errant or report.damage or report.unfit or report.forgot)
 
@@ -116,7 +110,7 @@ def _why_restless(state: ClusterState, view: ClusterView, target: str) -> str:
     return ""
 
 
-# --- what the history says ----------------------------------------------------------------------------
+# --- earlier switchovers ------------------------------------------------------------------------------
 
 
 def shortest_wait(settings: Settings) -> float:
@@ -124,52 +118,14 @@ def shortest_wait(settings: Settings) -> float:
 
 
 def wait_seconds(state: ClusterState) -> float:
-    """Return how long the zone must be well: twice as long after each switch back that failed or did not last.
-
-    The entries' wall-clock times can only put the wait back to the shortest one."""
-    attempts, began_ms = 0, 0
-    for entry in state.history:
-        has_lasted = _is_inside(state, entry.before) and entry.at_ms - began_ms >= 1000 * FORGIVEN_SECONDS
-        if _sets_zone(entry) or has_lasted:
-            attempts = 0
-        elif entry.kind == Event.BEGIN_SWITCHOVER and not is_by_a_person(entry):
-            is_attempt = _is_inside(state, entry.member) and not _is_inside(state, entry.before)
-            attempts, began_ms = (attempts + 1, entry.at_ms) if is_attempt else (attempts, began_ms)
+    """Return how long the zone must be well: twice as long after each switch back that failed or did not last."""
     first = shortest_wait(state.settings)
-    return doubled(first, attempts, most=max(first, WELL_SECONDS_MAX))
+    return doubled(first, switch_back_attempts(state), most=max(first, WELL_SECONDS_MAX))
 
 
 def is_overruled(state: ClusterState) -> bool:
-    """Whether a person has chosen a primary outside the zone, since it was set and since the primary was last there.
-
-    If the history no longer shows how the primary left, that may have been a person, too."""
-    if not is_away(state):
-        return False
-    oldest = next((entry.before for entry in state.history if entry.before), "")
-    overruled = before = len(state.history) >= HISTORY_LIMIT and not _is_inside(state, oldest)
-    for entry in state.history:
-        if _sets_zone(entry) or (entry.kind in _NEW_PRIMARY and _is_inside(state, entry.after)):
-            overruled = before = False
-        elif entry.kind in (Event.BEGIN_SWITCHOVER, Event.FORCE_MEMBERS):
-            before = overruled
-            overruled = not _is_inside(state, entry.member) if is_by_a_person(entry) else overruled
-        elif entry.kind == Event.ABORT_SWITCHOVER:
-            overruled = before
-    return overruled
-
-
-def _sets_zone(entry: HistoryEntry) -> bool:
-    is_changed = entry.kind == Event.CHANGE_SETTINGS and "failover_prefer_zone" in entry.detail
-    return is_changed or entry.kind == Event.ZONE_PREFERRED
-
-
-def is_by_a_person(entry: HistoryEntry) -> bool:
-    return entry.by not in ("raftctl", WHEN_SLOW, planned_stop(entry.before))
-
-
-def planned_stop(member: str) -> str:
-    """Return who asks for the switchover before this member's mysqld stops. Histories store it: never change it."""
-    return f"planned stop of {member}"
+    """Whether the primary stays outside the preferred zone, because a person has put it there."""
+    return is_away(state) and has_person_chosen_another_zone(state)
 
 
 def renewal(state: ClusterState, *, by: str) -> Record | None:
@@ -182,7 +138,7 @@ def renewal(state: ClusterState, *, by: str) -> Record | None:
 
 def steps_of_leaving(state: ClusterState, target: str) -> tuple[str, ...]:
     """Return what the plan of a person's switchover says about the preferred zone."""
-    if not (zone := state.settings.failover_prefer_zone) or _is_inside(state, target):
+    if not (zone := state.settings.failover_prefer_zone) or is_in_preferred_zone(state, target):
         return ()
     until = "until you set failover.prefer_zone again, or the primary has been there again"
     return (f"{target} is outside the preferred zone {zone}: raftctl does not switch back {until}",)

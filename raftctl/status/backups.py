@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from raftctl.cluster.backups import Outcome, Summary, Verified
-from raftctl.cluster.events import Event
+from raftctl.cluster.history_questions import primary_change_times
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.backup_duties import (
@@ -30,12 +30,6 @@ MAINTENANCE_SECONDS: Final = 1800.0
 FOREIGN_SECONDS: Final = 600.0  # to begin the restore for which a new cluster was set up
 NO_MEMBER_SECONDS: Final = 3600.0
 OVERDUE_SECONDS: Final = 86400.0
-_CHANGES: Final = (
-    Event.BEGIN_FAILOVER,
-    Event.BEGIN_SWITCHOVER,
-    Event.GROUP_ELECTED,
-    Event.COMPLETE_PROMOTION,
-)
 _UNRESTORABLE: Final = {
     Unrestorable.KEY_HOLDER_LOST: "needs the keyring of {0.key_holder}, which does not answer",
     Unrestorable.KEY_HOLDER_REPLACED: "needs the keyring that {0.key_holder} had before it was rebuilt or replaced",
@@ -156,8 +150,7 @@ class _Backups:
         limit = 2 * self._main.interval_seconds + SLACK_SECONDS + (MAINTENANCE_SECONDS if row.maintaining else 0.0)
         maintained = max(one.base.changed_at + self._now - one.now for one in self._told.values())
         worked = max(self._summary.complete_to if self._summary else self._since, maintained)
-        state = self._state
-        change = [one.at_ms / 1000 for one in state.history if one.epoch == state.epoch and one.kind in _CHANGES]
+        change = primary_change_times(self._state)
         if self._summary and change and change[0] - worked > limit:
             return True  # it was so before the primary changed
         # Nobody archives without a primary, and that is another problem.

@@ -301,6 +301,7 @@ MUTANTS = [
 ]
 RULES = "tests/unit/planner/test_four_rules.py"
 MARKS, STUCK = "tests/unit/planner/test_high_water.py", "tests/unit/planner/test_promotion.py"
+HISTORY = "cluster/history_questions.py"
 HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py", "planner/reports.py"
 STALLS, PROMOTION = "planner/local/stalls.py", "planner/semi_sync/leader.py"
 MUTANTS += [
@@ -317,9 +318,9 @@ MUTANTS += [
     Mutant("R16: trust a member again at the next look", HIGH_WATER, "forgot = held.forgot or ", "forgot = ", RULES),
     Mutant("R16: forget what the primary has committed", HIGH_WATER, "(heard | told)", "told", RULES),
     Mutant("R16: ignore what only the primary has", HIGH_WATER, " | seen.report.unreplicated if", " if", RULES),
-    Mutant("R16: take every epoch for a promotion", HIGH_WATER, "Event.PROMOTE in since or", "bool(since) or", MARKS),
-    Mutant("R16: keep the mark after a promotion", HIGH_WATER, "Event.PROMOTE in since or ", "", MARKS),
-    Mutant("R16: keep the mark after force-members", HIGH_WATER, "state.incarnation > incarnation", "False", MARKS),
+    Mutant("R16: take every epoch for a promotion", HISTORY, "Event.PROMOTE in since or", "bool(since) or", MARKS),
+    Mutant("R16: keep the mark after a promotion", HISTORY, "Event.PROMOTE in since or ", "", MARKS),
+    Mutant("R16: keep the mark after force-members", HISTORY, "state.incarnation > incarnation", "False", MARKS),
     Mutant(
         "R16: take a replayed promotion for a new one",
         HIGH_WATER,
@@ -545,7 +546,6 @@ NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
 ERRANT = "planner/semi_sync/errant.py"
 NOTICE, RETRIES = "controller/mysqld_unit/pre_start_protocol.py", "tests/unit/controller/test_fencing_retries.py"
 ABSENT, ABSENCE = "planner/semi_sync/absence.py", "tests/unit/planner/semi_sync/test_absence.py"
-AS_REPLICA = "planner/semi_sync/replica.py"
 MUTANTS += [
     Mutant("R14: ignore the watchdog's proof", STEP, "if takes_its_word else", "if False else", STEP_MODEL),
     Mutant("R14: trust the watchdog against a look", STEP, "> self.permit.refutes_until", "> 0", NO_HARM),
@@ -573,14 +573,14 @@ MUTANTS += [
     Mutant("R23: kill a read-only primary without a lease", STEP, " and not stays_closed)", ")", NO_HARM),
     Mutant("R14: await a restart without a failsafe", FAILOVER, " and _failsafe_can_hold(state, hearers)", "", NO_HARM),
     Mutant("R14: await a restart for ever", FAILOVER, "max(patience, ANNOUNCED_SECONDS)", "1e9", NO_HARM),
-    Mutant("R23: keep a former primary's tail", AS_REPLICA, "me in (entry.before, entry.after) or ", "", NO_HARM),
-    Mutant("R23: keep what force-members gave up", AS_REPLICA, " or entry.kind == Event.FORCE_MEMBERS", "", NO_HARM),
+    Mutant("R23: keep a former primary's tail", HISTORY, "me in (entry.before, entry.after) or ", "", NO_HARM),
+    Mutant("R23: keep what force-members gave up", HISTORY, " or entry.kind == Event.FORCE_MEMBERS", "", NO_HARM),
     Mutant("R23: rebuild an errant replica that applies", ERRANT, " in DIVERGED", " >= 0", NO_HARM),
     Mutant("R23: rebuild for harmless transactions", ERRANT, "bool(report.errant) and ", "", NO_HARM),
     Mutant("R23: rebuild two errant replicas", ERRANT, " or state.rebuilds or ", " or ", NO_HARM),
     Mutant("R23: rebuild an errant replica in a pause", ERRANT, "state.paused is not None or ", "", NO_HARM),
     Mutant("R23: rebuild a drained errant replica", ERRANT, "name in state.drains or ", "", NO_HARM),
-    Mutant("R23: repeat a cancelled rebuild", ERRANT, " or is_cancelled(state, name)", "", NO_HARM),
+    Mutant("R23: repeat a cancelled rebuild", ERRANT, " or is_rebuild_cancelled(state, name)", "", NO_HARM),
     Mutant("R23: rebuild one that commits need", ERRANT, "others_suffice and ", "", NO_HARM),
     Mutant("R23: rebuild beside an absence", ERRANT, " and refuse_absence(state, view, name) is None", "", NO_HARM),
     Mutant("R23: copy a damaged primary", ERRANT, "primary.damage or ", "", NO_HARM),

@@ -19,13 +19,13 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, RaftFacts
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
+from raftctl.cluster.history_questions import accepts_failover
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase

@@ -19,7 +19,6 @@ import msgspec
 from raftctl.backoff import doubled
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import NO_QUORUM, MemberRequest, OperationResult, WriteHistory
 from raftctl.controller.process.tasks import wait_for
@@ -143,13 +142,6 @@ class History:
             request = WriteHistory(self.waiting.popleft())
             while (await ask(request)).reason == NO_QUORUM:  # noqa: ASYNC110 (no event to wait for)
                 await asyncio.sleep(RETRY_SECONDS)
-
-
-def saved_as_unacknowledged(state: ClusterState, member: str) -> str:
-    """Return the file of the member's last removed transactions, if some may have been acknowledged after all."""
-    kinds = (Event.UNACKNOWLEDGED_REMOVED, Event.ERRANT_SAVED)
-    last = next((one for one in reversed(state.history) if one.member == member and one.kind in kinds), None)
-    return str(last.detail.get("saved", "")) if last and last.kind == kinds[0] and state.may_lack_writes else ""
 
 
 def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:  # noqa: C901 (a flat table)

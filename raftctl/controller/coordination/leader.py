@@ -17,6 +17,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberReport, MySQLState
 from raftctl.cluster.request_bodies import FailoverRequest, PlannedRequest, RestartRequest
 from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.stored_results import planned_stop
 from raftctl.cluster.timers import asked_for, version_for, with_times
 from raftctl.cluster.zones import is_too_near
 from raftctl.consensus.types import ChangeRefused, NotLeader
@@ -49,7 +50,7 @@ from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, plan_
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.semi_sync.sync_set import able_without
-from raftctl.planner.switch_back import planned_stop, renewal, switch_back
+from raftctl.planner.switch_back import renewal, switch_back
 from raftctl.planner.timers import next_step, refuse_change
 from raftctl.planner.variables import refuse_variables, take_back
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView

@@ -19,13 +19,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from raftctl.cluster.accepted_loss import accepts_rebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import accepts_rebuild, is_rebuild_cancelled, saved_as_unacknowledged
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.controller.coordination.history import saved_as_unacknowledged
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.rebuild_pauses import RebuildPauses
@@ -53,7 +52,7 @@ from raftctl.planner.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
-from raftctl.planner.rebuilds import is_cancelled, may_cancel_itself
+from raftctl.planner.rebuilds import may_cancel_itself
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
@@ -375,7 +374,8 @@ class Rebuilder:
         """Raise MySQLError if the reason for this attempt has gone while it was being prepared."""
         if self._aborted:
             raise MySQLError(self._aborted)
-        if is_requested and not self.clone_watch.is_marked and is_cancelled(self.context.log.state, self.context.me):
+        state, me = self.context.log.state, self.context.me
+        if is_requested and not self.clone_watch.is_marked and is_rebuild_cancelled(state, me):
             raise MySQLError("the rebuild is cancelled")
 
     async def _near_donor(self, primary: str, epoch: int) -> str:

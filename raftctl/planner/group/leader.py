@@ -6,13 +6,11 @@ commit any more, the leader chooses the member that bootstraps the group again."
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from itertools import takewhile
 from typing import Final
 
 import msgspec
 
 from raftctl.backoff import doubled
-from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.commands import (
     AbortSwitchover,
     Admit,
@@ -24,11 +22,11 @@ from raftctl.cluster.commands import (
     Promote,
     Proof,
 )
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needed_reporters, needs_others
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import accepts_failover, founding_attempts
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import rank
 from raftctl.planner.explanation import work_seconds
@@ -332,10 +330,7 @@ def _founding_seconds(state: ClusterState) -> float:
     """Return the time limit of this attempt to bootstrap the group. It doubles from the third attempt on."""
     if state.epoch == 1:
         return FIRST_FOUNDING_SECONDS
-    kinds = (entry.kind for entry in reversed(state.history))
-    since_it_worked = takewhile(lambda kind: kind not in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED), kinds)
-    attempts = sum(kind == Event.PROMOTE for kind in since_it_worked)
-    return doubled(FOUNDING_SECONDS, attempts - 2, most=FOUNDING_SECONDS_MAX)
+    return doubled(FOUNDING_SECONDS, founding_attempts(state) - 2, most=FOUNDING_SECONDS_MAX)
 
 
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:

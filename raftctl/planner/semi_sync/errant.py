@@ -12,11 +12,11 @@ import msgspec
 
 from raftctl.cluster.commands import BeginRebuild
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.history_questions import is_rebuild_cancelled
 from raftctl.cluster.observation import DIVERGED
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.absences import refuse_absence
 from raftctl.planner.membership import Membership
-from raftctl.planner.rebuilds import is_cancelled
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import ClusterView
 
@@ -50,7 +50,7 @@ def _is_stopped_by_conflict(state: ClusterState, view: ClusterView, name: str) -
 
 
 def _is_left_to_a_person(state: ClusterState, name: str) -> bool:
-    return state.paused is not None or name in state.drains or is_cancelled(state, name)
+    return state.paused is not None or name in state.drains or is_rebuild_cancelled(state, name)
 
 
 def _can_do_without(state: ClusterState, view: ClusterView, name: str) -> bool:

@@ -6,11 +6,12 @@ from __future__ import annotations
 
 import msgspec
 
-from raftctl.cluster.accepted_loss import FLAG, accepts_failover
+from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import BeginFailover, Cause, Promote, Proof
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import accepts_failover
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.stored_results import NO_OTHER_ZONE

@@ -12,9 +12,9 @@ import math
 
 from msgspec.structs import replace
 
-from raftctl.cluster.accepted_loss import accepts_failover
 from raftctl.cluster.commands import BeginFailover, Promote
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.history_questions import accepts_failover
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait

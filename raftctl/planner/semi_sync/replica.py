@@ -6,8 +6,8 @@ import msgspec
 
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.durability import acknowledges_ahead
-from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import has_stayed_a_replica
 from raftctl.cluster.observation import DIVERGED, Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
@@ -332,24 +332,6 @@ def _mend(
     # before mysqld's start is whole, and no acknowledged write may come to lie behind a tear.
     is_inherited = seen.channel is not None and seen.channel.heard_seconds is None and me not in state.sync_set
     return _apply_first(seen, context) if seen.backlog and is_inherited and not is_held else None
-
-
-def has_stayed_a_replica(state: ClusterState, me: str) -> bool:
-    """Whether the history shows that this member can have no unacknowledged writes from a time as the primary (R9).
-
-    That holds if it was a replica of the cluster's present data after it last was the primary."""
-    if me in state.joining:
-        return False
-    for entry in reversed(state.history):
-        if me in (entry.before, entry.after) or entry.kind == Event.FORCE_MEMBERS:
-            return False
-        if entry.kind == Event.INIT_CLUSTER:
-            return True
-        if entry.kind == Event.PROMOTE and me in entry.detail.get("sync_set", ()):
-            return True
-        if entry.member == me and entry.kind in (Event.GROW_SYNC_SET, Event.LOCKOUT, Event.COMPLETE_JOIN):
-            return True
-    return False
 
 
 def _apply_first(seen: MySQLObservation, context: LocalContext) -> LocalPlan:

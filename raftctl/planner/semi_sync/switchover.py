@@ -14,9 +14,9 @@ from raftctl.cluster.commands import (
     StopWrites,
 )
 from raftctl.cluster.durability import can_commit, wanted_acks
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history_questions import was_switchover_just_aborted
 from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
@@ -35,7 +35,6 @@ PASSIVE_SECONDS = 0.3  # the longest wait for the word of a replica that becomes
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if it takes this long, including the drain of the sessions
 _FSYNCS = 20  # so many of a slow disk get their time on top
 _LATE_REPORTS = 3  # a replica may skip every second one
-_RECENT_ENTRIES = 3  # of the history: so many can be committed between two reports
 
 
 def request_switchover(
@@ -68,8 +67,7 @@ def request_switchover(
 def _predates_abort(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
     """Since a report from before a switchover's cancellation, the member may have begun to follow that target."""
     report = view.report(state, member)
-    is_recent = any(entry.kind == Event.ABORT_SWITCHOVER for entry in state.history[-_RECENT_ENTRIES:])
-    if report is None or report.version == state.version or not is_recent:
+    if report is None or report.version == state.version or not was_switchover_just_aborted(state):
         return None
     return Refusal(Reason.CHANGE_UNDER_WAY, f"{member} has yet to report after the cancelled switchover", member)
 

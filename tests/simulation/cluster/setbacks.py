@@ -11,8 +11,9 @@ import random
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from raftctl.cluster.accepted_loss import FLAG, accepts_failover
+from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import ForceMembers
+from raftctl.cluster.history_questions import accepts_failover
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.requests import RequestPlan, plan_request

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.history_questions import announced_stops
 from raftctl.cluster.request_bodies import (
     FailoverRequest,
     RebuildRequest,
@@ -22,7 +23,7 @@ from raftctl.cluster.request_bodies import (
 )
 from raftctl.cluster.state import Engine, MemberRole, Phase, Settings
 from raftctl.controller.coordination.leader import Leader
-from raftctl.planner.absences import announced, announcement, end_of_stop, refuse_absence
+from raftctl.planner.absences import announcement, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.requests import plan_request, plan_stop, plan_turn
@@ -178,13 +179,13 @@ def test_the_end_of_a_stop(seconds, uptime, mysql, ends):
     report = a_report("db2", state=state, seen=a_replica(uptime_seconds=uptime), mysql=mysql)
     end = end_of_stop(state, view_of(state, reports=[report]), round(1000 * seconds))
     assert (end is not None) is ends
-    assert bool(announced(then(state, end) if end else state)) is not ends
+    assert bool(announced_stops(then(state, end) if end else state)) is not ends
 
 
 def test_a_late_end_does_not_end_the_next_stop():
     state = stopping(cluster(), "db2")
     end = end_of_stop(state, view_of(state), 10**9)
-    assert list(announced(then(stopping(then(state, end), "db2"), end))) == ["db2"]
+    assert list(announced_stops(then(stopping(then(state, end), "db2"), end))) == ["db2"]
 
 
 class SlowLog(InstantLog):

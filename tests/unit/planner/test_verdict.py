@@ -10,6 +10,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import HistoryEntry, Pause, Phase, Settings
+from raftctl.cluster.stored_results import WHEN_SLOW
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner import semi_sync
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
@@ -19,7 +20,6 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.vitals import Meter, ProbeWait, Sample, Signs
 from raftctl.planner.refusal import Reason
-from raftctl.planner.switch_back import WHEN_SLOW
 from raftctl.planner.verdict import is_worth_waiting, judge
 from tests.support.builders import member_facts
 from tests.support.builders.leader_views import FAILOVER, SWITCHOVER, WITNESSED, fenced

@@ -170,6 +170,35 @@ def test_all_sql_is_in_the_mysql_package() -> None:
     assert {path for path in senders if room(path) not in {"mysql", "migrations"}} == set()
 
 
+HISTORY_QUESTIONS = PACKAGE / "cluster/history_questions.py"
+
+
+def test_one_module_answers_the_questions_to_the_history() -> None:
+    """No decision reads the entries itself. The others here write them, or pass them on to people."""
+    readers = {
+        str(path.relative_to(PACKAGE))
+        for path, node in uses_of({"history"})
+        if room(path) in _DECISIONS or ast.unparse(node.value).endswith("state")
+    }
+    assert readers == {
+        "cluster/history_questions.py",
+        "cluster/apply.py",
+        "controller/api/metrics.py",
+        "controller/api/routes.py",
+        "controller/notifications/notifier.py",
+    }
+
+
+def test_no_planner_gets_an_entry_of_the_history() -> None:
+    """An answer is a value of its own, so the meaning of an entry's fields stays in one place."""
+    entry = "raftctl.cluster.state.HistoryEntry"
+    assert [path for path in modules() if room(path) == "planner" and entry in imports(path)] == []
+    functions = [node for node in nodes(HISTORY_QUESTIONS) if isinstance(node, ast.FunctionDef)]
+    answers = {one.name: ast.unparse(one.returns) for one in functions if not one.name.startswith("_")}
+    assert answers["accepts_failover"] == "bool"
+    assert [name for name, answer in answers.items() if "HistoryEntry" in answer] == []
+
+
 def test_only_the_verified_kill_kills_mysqld() -> None:
     """Every use of a signal outside `MysqldKiller` is listed here. The sandbox injects faults, so it is exempt."""
     found = set()

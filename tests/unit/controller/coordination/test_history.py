@@ -8,6 +8,7 @@ import itertools
 import pytest
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.history_questions import saved_as_unacknowledged
 from raftctl.cluster.state import ClusterState, HistoryEntry
 from raftctl.controller.coordination import history as module
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -17,7 +18,6 @@ from raftctl.controller.coordination.history import (
     FREE_REPEATS,
     HOLD_SECONDS_MAX,
     History,
-    saved_as_unacknowledged,
 )
 from raftctl.controller.coordination.messages import MemberRequest, OperationResult, WriteHistory, no_quorum
 
