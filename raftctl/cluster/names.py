@@ -54,7 +54,7 @@ def replication_user(member: str) -> str:
 
 
 def is_long(name: str, *, runs_mysql: bool) -> bool:
-    """Whether only controllers that report `long_names` can work with a member of this name."""
+    """Whether only releases since 1.1.0 can work with a member of this name."""
     return ":" in name or len(name) > (_ACCOUNT_ROOM if runs_mysql else _WITNESS_ROOM)
 
 

@@ -18,8 +18,9 @@ from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.cluster.peer_releases import knows_members_without_vote
 from raftctl.cluster.request_bodies import AddRequest, RebuildRequest, SwitchoverRequest
-from raftctl.cluster.state import ZONES_VERSION, ClusterState, HistoryEntry, Member, Phase
+from raftctl.cluster.state import ClusterState, HistoryEntry, Member, Phase
 from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
@@ -171,7 +172,7 @@ class MemberRequest(Request):
     def plan(self) -> list[str]:
         body = self.body
         names_vote = not body.vote if isinstance(body, AddRequest) else getattr(body, "vote", None) is not None
-        if names_vote and (old := [m for m, one in self.facts().items() if one.report.knows_version < ZONES_VERSION]):
+        if names_vote and (old := [m for m, one in self.facts().items() if not knows_members_without_vote(one.report)]):
             text = f"the raftctl on {', '.join(sorted(old))} is too old for members that do not vote"
             raise RefusedError(text, reason=Rejection.NEEDS_UPGRADE, hint="upgrade it with `raftctl bootstrap`")
         plan = super().plan()

@@ -35,6 +35,7 @@ from raftctl.cluster.group import shows_invalid_certificate
 from raftctl.cluster.history_questions import accepts_rebuild
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
+from raftctl.cluster.peer_releases import may_report_filters
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.cluster.stored_results import FROM_PRIMARY, asks_for_primary
 from raftctl.planner import donors, layout, rebuilds
@@ -453,7 +454,7 @@ def _unfit_as_data(state: ClusterState, view: ClusterView, name: str) -> Refusal
         return Refusal(Reason.INVALID_ROLE, f"{name} would be unfit as a data member: {why}", name)
     own = _filters(view, name)
     if own is None:
-        if report.timers is None:  # release 1.0.0 never tells
+        if not may_report_filters(report):
             return None
         text = f"{name}'s controller has not checked the settings of mysqld yet"
         return Refusal(Reason.NOT_REPORTING, text, name, "try again in some seconds")

@@ -12,6 +12,7 @@ from raftctl.cluster.commands import CompleteRebuild, Record
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.history_questions import accepts_rebuild, is_rebuild_cancelled
+from raftctl.cluster.peer_releases import ends_cancelled_rebuilds
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.planner.refusal import Reason, Refusal
@@ -56,9 +57,9 @@ def _to_keep_it(name: str) -> str:
 
 
 def may_cancel_itself(state: ClusterState, me: str, reports: Mapping[str, MemberReport]) -> bool:
-    """raftctl would repeat a request of its own. And a leader before 1.4.0 would not end a cancelled one."""
-    knows_cancellations = all(report.leaving is not None for name, report in reports.items() if name in state.members)
-    return me in state.rebuilds and accepts_rebuild(state, me) and knows_cancellations
+    """Only a person's request, because raftctl would repeat one of its own. The leader must be able to end it."""
+    any_leader_can = all(ends_cancelled_rebuilds(report) for name, report in reports.items() if name in state.members)
+    return me in state.rebuilds and accepts_rebuild(state, me) and any_leader_can
 
 
 def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> CompleteRebuild | None:

@@ -9,6 +9,7 @@ from raftctl.cluster.accepted_loss import failover_acceptance
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, RaiseVersion, Record, Undrain
 from raftctl.cluster.history_questions import is_being_restarted
 from raftctl.cluster.names import is_long
+from raftctl.cluster.peer_releases import accepts_long_names, knows_cluster_version
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
@@ -264,7 +265,7 @@ def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: s
             text = f"{name} does not answer, and this change needs every member to know cluster version {version}"
             hint = f"start it. If it is lost for good, run `raftctl member remove {name}`"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, hint))
-        elif report.knows_version < version:
+        elif not knows_cluster_version(report, version):
             text = f"the raftctl on {name} is too old for cluster version {version}, which this change needs"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
     why = f"a change needs cluster version {version}"
@@ -282,5 +283,5 @@ def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Ref
     return [
         Refusal(Reason.NEEDS_UPGRADE, f"{name} does not answer, or its raftctl is too old for this name", name, hint)
         for name in state.members
-        if not ((report := view.report(state, name)) and report.long_names)
+        if not ((report := view.report(state, name)) and accepts_long_names(report))
     ]

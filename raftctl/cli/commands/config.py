@@ -39,7 +39,6 @@ _REMOVABLE = (
     "rebuild.max_bandwidth=",
 )
 UNCHANGED = "nothing to do: the cluster already uses these settings"
-_EARLIER_RELEASES = {"1.0.0": 2, "1.1.0": 3, "1.2.0": 4}  # with the highest cluster version that each knows
 
 Changes = Annotated[
     list[str],
@@ -362,6 +361,7 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
 def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
     """Return what the administrator must know before the change. Raises RefusedError, also in a dry run."""
     from raftctl.cluster.durability import describe_storage
+    from raftctl.cluster.peer_releases import releases_without
     from raftctl.cluster.timers import version_for
 
     is_new = wanted.acknowledge_from != state.settings.acknowledge_from
@@ -372,7 +372,7 @@ def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> 
         text = "acknowledge_from has no effect with `durability: async`: no replica acknowledges"
         raise RefusedError(text, reason="invalid-settings", hint="set it together with another durability")
     # As the leader, an earlier release would drop a setting that it does not know, and report success.
-    too_old = [release for release, knows in _EARLIER_RELEASES.items() if knows < version]
+    too_old = releases_without(version)
     for release in too_old:
         if old := [row.name for row in now.members if row.raftctl_version == release]:
             text = f"this change needs cluster version {version}, but raftctl {release} runs on {', '.join(old)}"

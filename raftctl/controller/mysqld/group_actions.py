@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FENCER_USER, join_address
+from raftctl.cluster.peer_releases import can_lead_read_only_group
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -227,9 +228,9 @@ class GroupRecordFile:
     def may_hold_writes(self) -> bool:
         """Whether the leader can work with a read-only primary. Call this on the event loop.
 
-        A leader of release 1.0.0 (no `long_names`) would wait for it for ever, and admit no member meanwhile."""
+        A leader of release 1.0.0 would wait for it for ever, and admit no member meanwhile."""
         report = self._context.reports().get(self._context.leader())
-        return report is None or report.long_names or report.member == self._context.me
+        return report is None or can_lead_read_only_group(report) or report.member == self._context.me
 
     def judged(self, probe: ProbeResult, *, confirmed: bool, may_hold_writes: bool) -> ProbeResult:
         """Record which group mysqld is in. Return the probe with what the record says about that group."""

@@ -16,6 +16,7 @@ import msgspec
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation
+from raftctl.cluster.peer_releases import knows_harmless_transactions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Closure, Commits, LocalContext, LocalPlan
@@ -115,7 +116,7 @@ def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, repor
 
     That release does not know `harmless`. Unless they are reported as errant, it wants a new primary to have them."""
     others = [reports.get(name) for name in state.voting_members if name != me]
-    if not harmless or me == state.primary or all(report and report.timers is not None for report in others):
+    if not harmless or me == state.primary or all(report and knows_harmless_transactions(report) for report in others):
         return GTIDSet()
     return harmless - state.required_gtids - GTIDSet.union_of(report.transactions for report in others if report)
 

@@ -14,7 +14,8 @@ from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState
+from raftctl.cluster.peer_releases import follows_with_backlog
+from raftctl.cluster.state import ClusterState
 from raftctl.cluster.zones import is_zoned, zones_of
 from raftctl.planner.estimates import about
 from raftctl.planner.explanation import (
@@ -101,13 +102,13 @@ def awaited_appliers(state: ClusterState, view: ClusterView, loss: Explanation) 
 def _follows_at_once(state: ClusterState, report: MemberReport) -> bool:
     """Whether this replica would acknowledge to a new primary before it has applied its backlog (rule R5)."""
     channel = report.observation.channel if report.observation else None
-    keeps_relay_log = report.knows_version >= CATCH_UP_VERSION or report.member in state.drains
+    keeps_relay_log = follows_with_backlog(report) or report.member in state.drains
     return keeps_relay_log and channel is not None and not channel.applier_error_code
 
 
 def _only_lags(report: MemberReport) -> bool:
     slow = why_not_ready(report)
-    return slow is not None and slow.reason is Reason.LAGGING and report.knows_version >= CATCH_UP_VERSION
+    return slow is not None and slow.reason is Reason.LAGGING and follows_with_backlog(report)
 
 
 def _unlucky(state: ClusterState, view: ClusterView, promoted: str) -> list[str]:

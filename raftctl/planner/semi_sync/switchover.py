@@ -17,7 +17,8 @@ from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.history_questions import was_switchover_just_aborted
-from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
+from raftctl.cluster.peer_releases import follows_with_backlog
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.member_changes import switchover_target, too_busy
@@ -107,7 +108,7 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
 
 def _follows_at_once(state: ClusterState, view: ClusterView, member: str) -> bool:
     refusal, report = unfit(state, view, member), view.members[member].report
-    return refusal is None or (refusal.reason is Reason.LAGGING and report.knows_version >= CATCH_UP_VERSION)
+    return refusal is None or (refusal.reason is Reason.LAGGING and follows_with_backlog(report))
 
 
 def request_failover(
