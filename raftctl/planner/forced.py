@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -85,6 +85,21 @@ class ForceRules(Protocol):
         """Whether `replicas` together surely have every write that the last primary acknowledged."""
 
 
+class _Candidates(NamedTuple):
+    """The survivors that could become the primary, by the state of their data. Each is a part of the one before it."""
+
+    running: dict[str, MySQLObservation]  # mysqld answers
+    held: dict[str, GTIDSet]  # its GTIDs count, because no CLONE is half done
+    sound: dict[str, GTIDSet]  # neither damaged nor unfit
+
+
+def _sift(eligible: list[str], probes: Mapping[str, SurvivorProbe]) -> _Candidates:
+    running = {m: seen for m in eligible if (seen := probes[m].mysql)}
+    held = {m: seen.holds for m, seen in running.items() if not probes[m].is_half_copied}
+    sound = {m: gtids for m, gtids in held.items() if not (probes[m].damage or probes[m].unfit)}
+    return _Candidates(running, held, sound)
+
+
 class _Survey:
     """What the probes say about the cluster, and whom `force-members` would promote: `chosen`, "" if nobody."""
 
@@ -109,13 +124,8 @@ class _Survey:
         self.excluded = tuple(sorted(set(self.members) - set(survivors) - self.readers))
         self.fence = tuple(m for m in self.excluded if m in probes and probes[m].answers)
         self.serving = [m for m, found in probes.items() if _accepts_writes(self.state, m, found.mysql)]
-
-        # Each of these is a part of the one before it.
         self.eligible = [m for m in self.survivors if _may_become_primary(self.members, m, target)]
-        self.running = {m: seen for m in self.eligible if (seen := probes[m].mysql)}
-        self.held = {m: seen.holds for m, seen in self.running.items() if not probes[m].is_half_copied}
-        self.sound = {m: gtids for m, gtids in self.held.items() if not (probes[m].damage or probes[m].unfit)}
-
+        self.running, self.held, self.sound = _sift(self.eligible, probes)
         self.still_serving = [m for m in self.serving if m in self.held]
         self.chosen = target or next(iter(self.still_serving), "") or _choose(self)
 

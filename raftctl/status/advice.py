@@ -262,26 +262,35 @@ def _losses(lost: dict[str, MemberRow], status: ClusterStatus) -> set[Loss]:
     dead = {name for name in data & lost.keys() if _lacks_mysqld(lost[name])}
     silent = sum(row.raft.state is None and row.is_voter for row in lost.values())
     spare_votes = status.quorum.voters - status.quorum.required - silent
-    unable = {row.name for row in status.members if row.passive}
-    unable |= {str(issue.member) for issue in status.issues if issue.code is IssueCode.UNFIT}
     zones_left = {row.zone for row in status.members if row.name in data - dead}
-    spare_replicas = len(data - dead - unable - {status.primary}) - (status.durability.required_acks or 0)
+    spare_replicas = _spare_replicas(data - dead, status)
     lacks_replica = bool(dead - {status.primary})
-    are_others_well = not any(
-        Topic.REPLICATION in issue.code.entry.topics and Loss.REDUNDANCY not in issue.code.entry.follows
-        for issue in status.issues
-        if issue.member not in lost
-    )
     applies = {
         Loss.QUORUM: spare_votes < 0,
         Loss.PRIMARY: status.primary in dead if status.primary else any(lost[name].in_sync_set for name in dead),
         Loss.REQUIRED_REPLICAS: lacks_replica and spare_replicas < 0,
         Loss.SPARE_REPLICAS: lacks_replica and spare_replicas <= 0,
-        Loss.REDUNDANCY: (silent and not spare_votes) or (data & lost.keys() and are_others_well),
+        Loss.REDUNDANCY: (silent and not spare_votes) or (data & lost.keys() and _are_others_well(lost, status)),
         Loss.VOTER: any(row.is_voter for row in lost.values()),
         Loss.OTHER_ZONES: dead and len(zones_left) < 2,
     }
     return {loss for loss, is_lost in applies.items() if is_lost}
+
+
+def _spare_replicas(living: set[str], status: ClusterStatus) -> int:
+    """Return how many more of these data members can acknowledge than a commit needs. Below 0, commits wait."""
+    unable = {row.name for row in status.members if row.passive}
+    unable |= {str(issue.member) for issue in status.issues if issue.code is IssueCode.UNFIT}
+    return len(living - unable - {status.primary}) - (status.durability.required_acks or 0)
+
+
+def _are_others_well(lost: dict[str, MemberRow], status: ClusterStatus) -> bool:
+    """Whether replication has no problem that the lost members do not explain."""
+    return not any(
+        Topic.REPLICATION in issue.code.entry.topics and Loss.REDUNDANCY not in issue.code.entry.follows
+        for issue in status.issues
+        if issue.member not in lost
+    )
 
 
 def _has_own_fault(row: MemberRow, losses: set[Loss]) -> bool:
@@ -295,28 +304,12 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
     """Name the one command that helps if the members do not come back."""
     logs = f"If that does not help, {LOGS.format(member=' '.join(lost))}"
     codes = {issue.code for issue in status.issues}
-    if not any(row.raft.state for row in status.members):
+    if not (answering := [row for row in status.members if row.raft.state]):
         return "The fault may also be on this machine: run `raftctl doctor`"
-    answering = [row for row in status.members if row.raft.state]
-    if Loss.QUORUM in losses and not any(row.should_vote for row in answering):
-        return (
-            "Only members without a vote answer, and the others may work on without them. If the others are lost for "
-            f"good, see `raftctl force-members {' '.join(row.name for row in answering)} --dry-run`"
-        )
     if Loss.QUORUM in losses:
-        return (
-            "If they are only cut off, they may have a primary. If the majority is lost for good, see "
-            "`raftctl force-members --help`; it can lose writes"
-        )
-    if Loss.PRIMARY in losses and (Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes):
-        return (
-            "If no failover follows and the primary is lost for good, see `raftctl force-members --help`; it can lose "
-            "writes"
-        )
-    if Loss.PRIMARY in losses and status.primary and (status.pause or status.failover_automatic is False):
-        return "No failover follows by itself: to promote a replica now, run `raftctl failover`"
+        return _way_out_without_quorum(answering)
     if Loss.PRIMARY in losses:
-        return "If no failover follows within a minute, run `raftctl failover`" if status.primary else logs
+        return _way_out_without_primary(losses, codes, status) or logs
     if Loss.REQUIRED_REPLICAS in losses and IssueCode.ACKS_SHORT in codes:
         return (
             "To write with fewer copies until then, and lose those writes if the primary is lost, run "
@@ -329,3 +322,29 @@ def _way_out(lost: dict[str, MemberRow], losses: set[Loss], status: ClusterStatu
     if any(map(while_starting, lost.values())):
         return f"For its progress, {LOGS.format(member=' '.join(lost))}"
     return logs
+
+
+def _way_out_without_quorum(answering: list[MemberRow]) -> str:
+    if not any(row.should_vote for row in answering):
+        return (
+            "Only members without a vote answer, and the others may work on without them. If the others are lost for "
+            f"good, see `raftctl force-members {' '.join(row.name for row in answering)} --dry-run`"
+        )
+    return (
+        "If they are only cut off, they may have a primary. If the majority is lost for good, see "
+        "`raftctl force-members --help`; it can lose writes"
+    )
+
+
+def _way_out_without_primary(losses: set[Loss], codes: set[IssueCode], status: ClusterStatus) -> str:
+    """Return "" if a change of primary has begun, and no command would speed it up."""
+    if Loss.SPARE_REPLICAS in losses or IssueCode.DURABILITY_LOWERED in codes:
+        return (
+            "If no failover follows and the primary is lost for good, see `raftctl force-members --help`; it can lose "
+            "writes"
+        )
+    if not status.primary:
+        return ""
+    if status.pause or status.failover_automatic is False:
+        return "No failover follows by itself: to promote a replica now, run `raftctl failover`"
+    return "If no failover follows within a minute, run `raftctl failover`"

@@ -241,14 +241,24 @@ def _living_row(evidence: Evidence, name: str, row: MySQLRow, mysql: MySQLFacts,
         row = _group_row(evidence, name, row, seen, seen.group)
         return msgspec.structs.replace(row, lag_seconds=mysql.lag_seconds) if row.replicating_from else row
     if name == primary or (seen.writable and not primary):
-        return msgspec.structs.replace(
-            row,
-            writable=seen.writable,
-            semi_sync=seen.semi_sync.source_enabled and seen.semi_sync.source_status,
-            acknowledging_replicas=seen.semi_sync.clients,
-            waiting_commits=seen.semi_sync.wait_sessions,
-            applier_running=seen.channel.applier_running if seen.channel and row.backlog else row.applier_running,
-        )
+        return _primary_row(row, seen)
+    return _replica_row(evidence, primary, row, mysql, seen)
+
+
+def _primary_row(row: MySQLRow, seen: MySQLObservation) -> MySQLRow:
+    return msgspec.structs.replace(
+        row,
+        writable=seen.writable,
+        semi_sync=seen.semi_sync.source_enabled and seen.semi_sync.source_status,
+        acknowledging_replicas=seen.semi_sync.clients,
+        waiting_commits=seen.semi_sync.wait_sessions,
+        applier_running=seen.channel.applier_running if seen.channel and row.backlog else row.applier_running,
+    )
+
+
+def _replica_row(
+    evidence: Evidence, primary: str, row: MySQLRow, mysql: MySQLFacts, seen: MySQLObservation
+) -> MySQLRow:
     channel, ahead = seen.channel, evidence.observation(primary)
     if channel is not None and channel.receiver is ReceiverState.ON:
         source, lag = _name_of(evidence, channel.source, channel.source_uuid), mysql.lag_seconds

@@ -41,7 +41,6 @@ def headline(status: ClusterStatus) -> Headline:
     """Say whether writes work. It claims only what a member has reported."""
     codes = {issue.code for issue in status.issues}
     writable = [row.name for row in status.members if row.mysql and row.mysql.writable]
-    names = ", ".join(writable)
     if not any(row.via for row in status.members):
         what = "answers" if IssueCode.MEMBER_UNREACHABLE in codes else "can be asked"
         return Headline(Writes.UNKNOWN, f"No member {what} from this machine")
@@ -51,8 +50,11 @@ def headline(status: ClusterStatus) -> Headline:
         return Headline(Writes.WAIT, f"Writes wait on {status.primary}: too few replicas acknowledge")
     if any(issue.form and Loss.GROUP_COMMITS in issue.form.costs for issue in status.issues):
         return Headline(Writes.WAIT, f"Writes wait on {status.primary}: another member does not apply them")
-    if not writable:
-        return _without_writable(status)
+    return _with_writable(status, writable, codes) if writable else _without_writable(status)
+
+
+def _with_writable(status: ClusterStatus, writable: list[str], codes: set[IssueCode]) -> Headline:
+    names = ", ".join(writable)
     if not status.quorum.ok:
         why = "no controller was asked" if status.unasked else "nothing can fail over without a quorum"
         return Headline(Writes.UNGUARDED, f"{names} {'is' if len(writable) == 1 else 'are'} writable; {why}")

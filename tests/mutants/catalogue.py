@@ -484,8 +484,8 @@ MUTANTS += [
     Mutant(
         "R20: admit a replica that is becoming passive",
         SYNC_SET,
-        " and _far(state, view):",
-        " and False:",
+        " and bool(_far(state, view))",
+        " and False",
         SCRIPT.format("far_replicas_stall_during_a_lockout"),
     ),
     Mutant(

@@ -83,23 +83,37 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         text = f"{state.primary} accepted writes without waiting for a replica, so the replicas may lack some writes"
         return Refusal(Reason.PRIMARY_ALONE, text)
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
+    return _too_few_to_fence(state, up) or _may_lack_writes(state, view, up) or _none_can_take_over(state, up)
+
+
+def _too_few_to_fence(state: ClusterState, up: list[MemberReport]) -> Refusal | None:
+    """Enough of the replicas that acknowledge must stop receiving (rule R3). `up`: the sync set's that work."""
     asked, needed = [report for report in up if report.member not in state.passive], state.fence_quorum()
     if not up or len(asked) < needed:
         have = f"only {len(asked)}" if asked else "none"
         text = f"a safe failover needs {max(needed, 1)} of the semi-sync replicas, but {have} can be reached"
         return Refusal(Reason.TOO_FEW_REPLICAS, text)
+    return None
+
+
+def _may_lack_writes(state: ClusterState, view: ClusterView, up: list[MemberReport]) -> Refusal | None:
+    """Enough of them must still have what they acknowledged (rule R13), and what the primary committed (rule R16)."""
     # The report of a replica that still receives may be a moment too old. `choose` will have a final one.
     loss = None if any(receives(state, report) for report in up) else would_lose(state, view, up)
     forgetful = [report.member for report in up if has_forgotten(state, report)]
-    if forgetful and (len(forgetful) == len(up) or sum(r.member not in forgetful for r in asked) < needed):
+    trusted = [report for report in up if report.member not in (*forgetful, *state.passive)]
+    if forgetful and (len(forgetful) == len(up) or len(trusted) < state.fence_quorum()):
         text = (
             f"{', '.join(forgetful)} lost power or data after acknowledging writes, so only {state.primary} surely has "
             f"all of them. Start {state.primary} to lose nothing. To accept a loss, run `{FLAG}`"
         )
         text = f"{', '.join(forgetful)} lost power or data. {loss.text}" if loss else text
         return Refusal(Reason.PRIMARY_ALONE, text + continue_without(state, view, (state.primary,)))
-    if loss:
-        return loss
+    return loss
+
+
+def _none_can_take_over(state: ClusterState, up: list[MemberReport]) -> Refusal | None:
+    """The new primary must have the required transactions, be fit, and apply what it has received (rule R4)."""
     if not any(state.required_gtids <= report.transactions and not report.incomplete for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)

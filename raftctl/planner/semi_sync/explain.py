@@ -4,7 +4,7 @@ This module pretends that the member is lost. It then calls the leader's real de
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -208,28 +208,7 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
     found = _failover(state, level, lost, _without(state, level, gone))
     if not found.serving:
         return found
-    receiving = _receiving(state, view)
-    others = [replica for replica in found.candidates if replica.name not in lost]
-    slow = {m for m, report in receiving.items() if why_not_ready(report)}
-    well = [replica for replica in others if replica.eligible and replica.name not in slow]
-    well = [
-        replica
-        for replica in well
-        if not (_cannot_acknowledge(state, view, replica.name) or failures_in(state, view, replica.name))
-    ]
-    if len(well) == len(others):
-        return found  # it does not matter which one has the last write
-    # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
-    has_substitute = state.required_acks > len((slow | (receiving.keys() & lost)) - set(state.passive))
-    for replica in others:
-        if (
-            replica.name not in receiving
-            or replica in well[1:]
-            or (replica.eligible and replica.name in slow and has_substitute)
-        ):
-            continue
-        if replica.eligible and _only_lags(receiving[replica.name]) and not failures_in(state, view, replica.name):
-            continue
+    for replica in _risky_last_holders(state, view, lost, found.candidates):
         ahead = _receive(level, (replica.name,), _LAST_WRITE)
         worst = _failover(state, ahead, lost, _without(state, ahead, gone))
         if not worst.serving and replica.eligible:
@@ -239,6 +218,33 @@ def _primary_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...])
             outcome = (*worst.outcome[:1], f"nobody might be promoted: {cause}")
             return replace(worst, outcome=outcome, candidates=found.candidates, cause=cause)
     return found
+
+
+def _risky_last_holders(
+    state: ClusterState, view: ClusterView, lost: tuple[str, ...], candidates: tuple[Candidate, ...]
+) -> Iterator[Candidate]:
+    """Yield the replicas with which a failover may fail, if they alone have the last write."""
+    receiving = _receiving(state, view)
+    others = [replica for replica in candidates if replica.name not in lost]
+    slow = {m for m, report in receiving.items() if why_not_ready(report)}
+    well = [replica for replica in others if replica.eligible and replica.name not in slow]
+    well = [
+        replica
+        for replica in well
+        if not (_cannot_acknowledge(state, view, replica.name) or failures_in(state, view, replica.name))
+    ]
+    if len(well) == len(others):
+        return  # it does not matter which one has the last write
+    # A slow member is passed over if each acknowledged write is also on a member that is neither slow nor lost.
+    has_substitute = state.required_acks > len((slow | (receiving.keys() & lost)) - set(state.passive))
+    for replica in others:
+        is_like_another = replica in well[1:]
+        is_passed_over = replica.eligible and replica.name in slow and has_substitute
+        if replica.name not in receiving or is_like_another or is_passed_over:
+            continue
+        if replica.eligible and _only_lags(receiving[replica.name]) and not failures_in(state, view, replica.name):
+            continue
+        yield replica
 
 
 def _failover(state: ClusterState, view: ClusterView, lost: tuple[str, ...], after: ClusterView) -> Explanation:

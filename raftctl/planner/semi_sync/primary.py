@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -27,10 +28,19 @@ APPLYING_SECONDS = 3.0  # a failover that takes longer may need the word of the 
 IGNORED_ACKS_SECONDS = 2 * HANGING_SECONDS  # a failover is quicker than a restart, so it gets its chance first
 
 
+class Deadlock(enum.Enum):
+    """Why a primary with a lease fences itself: nothing else would end its waiting commits. The value is for people."""
+
+    ACKS_IGNORED = "commits hang although the replicas have them, and no failover has begun"
+    CLONE_WAITS = "a CLONE from this server waits for commits that no replica can acknowledge"
+    LOCKED_OUT = "too few replicas are allowed to acknowledge the waiting commits"
+    ACCOUNTS_BLOCKED = "a commit on the read-only primary waits for replicas that cannot connect"
+
+
 def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     if counting := _count_outsiders(state, seen, context):
         return counting
-    if context.lost:
+    if context.lost:  # rule R16
         note = f"stays read-only: it has lost {context.lost.count()} transactions"
         return LocalPlan((do.Fence("it has lost transactions"),) if seen.accepts_writes else (), note=note)
     if not context.authority.is_confirmed:
@@ -38,37 +48,63 @@ def plan_primary(state: ClusterState, seen: MySQLObservation, context: LocalCont
     if context.data is not Data.WHOLE:  # after `raftctl force-members`, or a power cut (rules R10, R21)
         why = INCOMPLETE if context.data is Data.INCOMPLETE else "checks the cloned data"
         return LocalPlan(note=f"stays read-only: {why}")
-    if not state.required_gtids <= seen.holds:
+    if not state.required_gtids <= seen.holds:  # rule R4
         return LocalPlan(note=f"lacks {(state.required_gtids - seen.holds).count()} required transactions")
-    closing = _end_replication(state, seen, context)
-    if context.authority is not Authority.LEASED:
-        return closing if closing and not seen.writable else LocalPlan(note="waits for a lease")
-    if closing and not seen.writable:
-        opening = _requiring_acks(state, seen, context) + _opening(state, seen, context)
-        return msgspec.structs.replace(closing, actions=closing.actions + opening)
+    closing = None if seen.writable else _end_replication(state, seen, context)
+    if context.authority is not Authority.LEASED:  # rule R7
+        return closing or LocalPlan(note="waits for a lease")
+    if closing:
+        preparing = _requiring_acks(state, seen, context) + _preparing_accounts(state, seen, context)
+        return msgspec.structs.replace(closing, actions=closing.actions + preparing + _opening(state, seen, context))
+    if deadlock := _deadlock(state, seen, context):
+        return LocalPlan((do.Fence(deadlock.value),))
+    if _commit_blocks_accounts(seen, context):
+        return LocalPlan((do.FlushPendingAcks(),), note="releases a waiting commit")
+    return _serve(state, seen, context)
+
+
+def _deadlock(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> Deadlock | None:
+    is_stalled = context.commits is Commits.STALLED
+    lacks_replicas = seen.semi_sync.clients < state.source_acks
     if _ignores_acks(context) and state.is_failover_automatic:
-        return LocalPlan((do.Fence("commits hang although the replicas have them, and no failover has begun"),))
-    if seen.donates and context.commits is Commits.STALLED and seen.semi_sync.clients < state.source_acks:
-        return LocalPlan((do.Fence("a CLONE from this server waits for commits that no replica can acknowledge"),))
+        return Deadlock.ACKS_IGNORED
+    if seen.donates and is_stalled and lacks_replicas:
+        return Deadlock.CLONE_WAITS
     # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
     # and the rebuild would erase its copy.
-    if context.commits is Commits.STALLED and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
-        return LocalPlan((do.Fence("too few replicas are allowed to acknowledge the waiting commits"),))
-    if seen.read_only and context.commits is Commits.STALLED and seen.semi_sync.wait_sessions:
-        # An administrator wrote during an account change. This commit blocks the changes that let replicas in.
-        if seen.semi_sync.clients < state.source_acks:
-            return LocalPlan((do.Fence("a commit on the read-only primary waits for replicas that cannot connect"),))
-        return LocalPlan((do.FlushPendingAcks(),), note="releases a waiting commit")
+    if is_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
+        return Deadlock.LOCKED_OUT
+    if _commit_blocks_accounts(seen, context) and lacks_replicas:
+        return Deadlock.ACCOUNTS_BLOCKED
+    return None
+
+
+def _commit_blocks_accounts(seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether an administrator wrote during an account change. That commit blocks the changes that let replicas in."""
+    return seen.read_only and context.commits is Commits.STALLED and bool(seen.semi_sync.wait_sessions)
+
+
+def _serve(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Make the primary writable, or keep it so."""
     note = "" if seen.writable or _may_open(state, seen) else "waits for replicas that can acknowledge"
     kept = check_accounts(state, context) if seen.writable or note else ()  # the replicas may lack their accounts
     kept += keep_next_start(seen) if seen.writable else ()
+    actions = _requiring_acks(state, seen, context)
     # The flush also tests whether commits finish (rule R18), so a lock of accounts that keeps failing must not hide it.
-    opening = _requiring_acks(state, seen, context) + _flush_acks(state, seen, context) + _opening(state, seen, context)
-    is_swap = may_lower_acks(state) and set(state.locked) & set(state.acknowledgers) and state.unlocked_acknowledgers
-    if is_swap and seen.writable and seen.semi_sync.wait_sessions and opening[:1] == (do.LockAccounts(state.locked),):
+    actions += _flush_acks(state, seen, context)
+    actions += _preparing_accounts(state, seen, context)
+    if not actions and _swaps_replica_while_commits_wait(state, seen, context):
         # While no acknowledgement arrives, MySQL needs a second to end each dump thread.
-        opening = (do.FlushPendingAcks(), opening[0])
-    return LocalPlan(opening + _forget_replica_role(state, seen, context) + kept, note=note)
+        actions = (do.FlushPendingAcks(),)
+    actions += _opening(state, seen, context)
+    return LocalPlan(actions + _forget_replica_role(state, seen, context) + kept, note=note)
+
+
+def _swaps_replica_while_commits_wait(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether an acknowledging replica is about to be locked out, and others can acknowledge the waiting commits."""
+    locks_acknowledger = context.proofs.locked != state.locked and bool(set(state.locked) & set(state.acknowledgers))
+    is_swap = may_lower_acks(state) and locks_acknowledger and bool(state.unlocked_acknowledgers)
+    return is_swap and seen.writable and bool(seen.semi_sync.wait_sessions)
 
 
 def _count_outsiders(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
@@ -149,14 +185,18 @@ def _requiring_acks(state: ClusterState, seen: MySQLObservation, context: LocalC
     return tuple(actions)
 
 
+def _preparing_accounts(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
+    """Return the actions that let `_opening` lock accounts: nothing holds that up, and every account exists."""
+    is_held_up = context.held_up and (not seen.writable or context.proofs.locked != state.locked)
+    free: tuple[do.Action, ...] = (do.FreeAccounts(),) if is_held_up else ()
+    return free + keep_accounts(state, context)
+
+
 def _opening(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Return the actions that enable writes.
 
     The order matters: lock the accounts in `state.locked` before the first write."""
     actions: list[do.Action] = []
-    if context.held_up and (not seen.writable or context.proofs.locked != state.locked):
-        actions.append(do.FreeAccounts())
-    actions += keep_accounts(state, context)
     if context.proofs.locked != state.locked:
         actions.append(do.LockAccounts(state.locked))
     if seen.offline_mode:

@@ -91,8 +91,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(kept)
     if not context.authority.is_confirmed:
         return LocalPlan(note="waits for the controllers' quorum")
-    uses_semi_sync = state.source_acks > 0 or acknowledges_ahead(state)
-    acknowledging = me in state.acknowledgers and uses_semi_sync and context.suitability is Suitability.FIT
+    acknowledging = _should_acknowledge(state, me, context)
     if context.suitability is Suitability.TWIN:
         # Its source would end the other member's connection, or it would skip transactions.
         return LocalPlan((do.StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
@@ -105,12 +104,24 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
     syncing = keep_syncing(state, me, seen, context) if acknowledging or me in state.passive else sync_for_good(context)
     if syncing and acknowledging and not seen.relay_log_synced:
         return LocalPlan(syncing)
-    plan = _follow(state, me, seen, context)
+    return _with_syncing(state, seen, context, _follow(state, me, seen, context), syncing)
+
+
+def _with_syncing(
+    state: ClusterState, seen: MySQLObservation, context: LocalContext, plan: LocalPlan, syncing: tuple[do.Action, ...]
+) -> LocalPlan:
+    """Add the actions for the relay log and its marks (rule R13) to the `plan` of a replica that goes on receiving."""
     if seen.channel is None or seen.channel.receiver is not ReceiverState.ON or do.StopReceiver() in plan.actions:
         return plan  # what only makes it faster waits until it receives
     # The removal of the mark comes last, because a relay log that cannot be synced must not block its own repair.
     first, last = ((), syncing) if do.SyncRelayLog(each_event=True) in syncing else (syncing, ())
     return msgspec.structs.replace(plan, actions=first + catch_up(state, seen, context) + plan.actions + last)
+
+
+def _should_acknowledge(state: ClusterState, me: str, context: LocalContext) -> bool:
+    """The log decides who may (rule R6). An unfit member does not wait for the log."""
+    uses_semi_sync = state.source_acks > 0 or acknowledges_ahead(state)
+    return me in state.acknowledgers and uses_semi_sync and context.suitability is Suitability.FIT
 
 
 def _become_read_only(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -129,32 +140,16 @@ def _become_read_only(state: ClusterState, seen: MySQLObservation, context: Loca
 
 def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Plan to replicate from the right source, after a rebuild if that is needed."""
-    is_new = me in state.joining and me not in state.sync_set
-    is_lost = _was_reset(state, seen) if context.forgot and not context.lost else has_lost_its_data(state, me, seen)
-    if context.data is Data.INCOMPLETE or (is_lost and not is_new):
-        earlier = state.required_gtids & seen.gtid_executed
-        lost = "its data were reset to an older state" if earlier else "its data are gone"
-        why = INCOMPLETE if context.data is Data.INCOMPLETE else lost
+    if why := _why_data_are_unusable(state, me, seen, context):
         return _stop_and_rebuild(state, me, seen, why)  # the leader drops it from the sync set once it stops receiving
     if context.data is Data.UNVERIFIED:
         return LocalPlan(note="checks the cloned data")
     if state.rebuilds.get(me) == seen.server_uuid and me not in state.sync_set:
         return _stop_and_rebuild(state, me, seen, "requested")
-    lost_writes = state.failover_cause == Cause.WRITES_LOST and state.previous_primary == me
-    if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
-        # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
-        return _stop_and_rebuild(state, me, seen, "it has lost writes")
-    if context.lost.restrict(seen.server_uuid):
-        return _stop_and_rebuild(state, me, seen, "it has lost transactions that it wrote as primary")
-    if context.has_given_up and me not in state.sync_set:
-        return _stop_and_rebuild(state, me, seen, GIVEN_UP)
-    if any(lost.first == 1 for lost in context.lost.intervals()):
-        # Older data lack only the last transactions. Here the rows may still exist, and must not be applied twice.
-        return _stop_and_rebuild(state, me, seen, "its GTIDs were reset")
-    if context.rebuildable and not context.errant and me not in state.sync_set and state.is_short_of_replicas():
-        return _stop_and_rebuild(state, me, seen, "a filter has dropped rows, and writes wait for this replica")
-    if _is_blocked_by_errant(seen, context) and me not in state.sync_set and state.is_short_of_replicas():
-        return _stop_and_rebuild(state, me, seen, "its errant transactions stop replication, and writes wait for it")
+    if why := _why_replication_cannot_repair(state, me, seen, context):
+        return _stop_and_rebuild(state, me, seen, why)
+    if why := _why_writes_need_its_rebuild(state, me, seen, context):
+        return _stop_and_rebuild(state, me, seen, why)
     if discarding := _discard_unreadable(state, me, seen, context):
         return discarding
     # A member outside the sync set may have followed this primary in an earlier epoch, and may have transactions that
@@ -165,6 +160,44 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if not context.password_in_use:
         return _change_login(state, me, seen, context)
     return _or_leave(state, me, seen, _receive(state, me, seen, context), context)
+
+
+def _why_data_are_unusable(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> str:
+    """Return "" unless the data are incomplete, older than the cluster knows them, or gone. A new member has none."""
+    if context.data is Data.INCOMPLETE:
+        return INCOMPLETE
+    is_new = me in state.joining and me not in state.sync_set
+    is_lost = _was_reset(state, seen) if context.forgot and not context.lost else has_lost_its_data(state, me, seen)
+    if is_new or not is_lost:
+        return ""
+    return "its data were reset to an older state" if state.required_gtids & seen.gtid_executed else "its data are gone"
+
+
+def _why_replication_cannot_repair(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> str:
+    """Return "" unless the member has lost or kept transactions in a way that only a rebuild mends (rule R16)."""
+    lost_writes = state.failover_cause == Cause.WRITES_LOST and state.previous_primary == me
+    if lost_writes and me not in state.sync_set and not state.required_gtids <= seen.gtid_executed:
+        # This member may have received the lost GTIDs before it became the primary. MySQL would not send them again.
+        return "it has lost writes"
+    if context.lost.restrict(seen.server_uuid):
+        return "it has lost transactions that it wrote as primary"
+    if context.has_given_up and me not in state.sync_set:
+        return GIVEN_UP
+    if any(lost.first == 1 for lost in context.lost.intervals()):
+        # Older data lack only the last transactions. Here the rows may still exist, and must not be applied twice.
+        return "its GTIDs were reset"
+    return ""
+
+
+def _why_writes_need_its_rebuild(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> str:
+    """Return "" unless writes wait for this replica, and its own rows keep it out of the sync set."""
+    if me in state.sync_set or not state.is_short_of_replicas():
+        return ""
+    if context.rebuildable and not context.errant:
+        return "a filter has dropped rows, and writes wait for this replica"
+    if _is_blocked_by_errant(seen, context):
+        return "its errant transactions stop replication, and writes wait for it"
+    return ""
 
 
 def _is_blocked_by_errant(seen: MySQLObservation, context: LocalContext) -> bool:
@@ -370,12 +403,7 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         actions.append(do.StopReceiver())  # the leader admits a locked-out member only if its receiver is stopped
     if channel.receiver is ReceiverState.OFF:
         if why := _why_never_served(state, me, channel):
-            if me not in state.sync_set:
-                return _rebuild(state, me, why)
-            # The error may be from an earlier epoch of this primary, so retry once. Repeated tries would make the
-            # leader believe that this member receives again.
-            tried = me in state.locked or context.proofs.receiver_epoch == state.epoch
-            return msgspec.structs.replace(_must_leave(why), actions=() if tried else (do.StartReceiver(),))
+            return _plan_unserved(state, me, context, why)
         if me in state.locked:
             return LocalPlan(note=f"waits to be admitted by {state.primary}")
         actions.append(do.StartReceiver())
@@ -396,6 +424,16 @@ def _receive(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
         actions += keep_accounts(state, context)
     actions += check_accounts(state, context) + keep_next_start(seen)
     return LocalPlan(tuple(actions), note=note)
+
+
+def _plan_unserved(state: ClusterState, me: str, context: LocalContext, why: str) -> LocalPlan:
+    """Plan the rebuild of a replica that the primary's binary logs cannot serve."""
+    if me not in state.sync_set:
+        return _rebuild(state, me, why)
+    # The error may be from an earlier epoch of this primary, so retry once. Repeated tries would make the
+    # leader believe that this member receives again.
+    tried = me in state.locked or context.proofs.receiver_epoch == state.epoch
+    return msgspec.structs.replace(_must_leave(why), actions=() if tried else (do.StartReceiver(),))
 
 
 def _is_about_to_receive(channel: Channel) -> bool:

@@ -28,6 +28,7 @@ from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.failover import await_controller
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
+from raftctl.planner.verdict import Lost
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
 PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
@@ -238,12 +239,7 @@ def advance_switchover(
     assert state.phase is Phase.SWITCHOVER
     previous, target = state.previous_primary, state.target
     if diagnosis := diagnose(state, view, previous):
-        # It still commits during the drain. If no commit waits for a replica, an early failover would lose those.
-        last = view.members[previous].report.observation if previous in view.members else None
-        serving = msgspec.structs.replace(state, primary=state.serving)
-        if state.is_async and last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
-            return [waiting]
-        return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
+        return _fail_over_instead(state, view, diagnosis)
     if view.silent(state, target) or (view.report(state, target) and not view.up(state, target)):
         return AbortSwitchover(based_on=state.version, why=f"{target} was lost during the switchover")
     report = view.report(state, target)
@@ -260,6 +256,27 @@ def advance_switchover(
     if heard.hung_up_seconds is not None or heard.age > _LATE_REPORTS * state.settings.report_interval:
         # It may have died during the drain.
         return _wait(state, view, Refusal(Reason.NOT_REPORTING, f"{target}'s report is late", target))
+    return _promote_target(state, view, final, report)
+
+
+def _fail_over_instead(state: ClusterState, view: ClusterView, diagnosis: Lost) -> BeginFailover | list[Refusal]:
+    """Decide about a previous primary that has failed during the switchover."""
+    previous = state.previous_primary
+    # It still commits during the drain. If no commit waits for a replica, an early failover would lose those.
+    last = view.members[previous].report.observation if previous in view.members else None
+    serving = msgspec.structs.replace(state, primary=state.serving)
+    if state.is_async and last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
+        return [waiting]
+    return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
+
+
+def _promote_target(
+    state: ClusterState, view: ClusterView, final: MemberReport, report: MemberReport
+) -> Promote | list[Refusal]:
+    """Promote the target, whose `report` has all of the previous primary's `final` one.
+
+    A replica in the target's zone must become passive. One that may still acknowledge is locked out (rule R20)."""
+    previous, target = state.previous_primary, state.target
     near = passive_under(
         state, target, [m for m in state.sync_set if m not in state.locked or is_too_near(state, m, target)]
     )

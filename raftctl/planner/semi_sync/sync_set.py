@@ -361,25 +361,38 @@ def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:
     observation = _observation(report)
     if report is None or observation is None or report.version != state.version:
         return None
-    if member in state.sync_set and _is_replaced(state, view, member):
+    if _is_meant_to_stay_out(state, view, member):
         return None
-    stays_out = state.is_to_go(member) and (member in state.sync_set or member == state.leaving)
-    if stays_out and not _is_needed_after_all(state, view, member):
+    if member in state.sync_set and not _may_acknowledge_again(state, view, member, report, observation):
         return None
-    if member in state.acknowledgers and is_too_near(state, member, state.primary) and _far(state, view):
-        return None
-    if (report.errant or report.needs_rebuild or report.unfit) and member in state.sync_set:
-        return None  # it must leave the sync set first; after that, it needs its account for the rebuild
-    if member in state.sync_set and not _has_locked(state, view, member):
-        return None  # wait for the lock: only then can `_shrink` tell whether writes can go on without this member
-    channel = observation.channel
-    if member in state.sync_set and channel and (channel.cannot_connect or channel.finds_no_connection):
-        return None  # it could not acknowledge. Once it reaches the primary, the error changes to 'account is locked'
     if not observation.super_read_only or observation.semi_sync.source_enabled:
         return None
     if member not in state.sync_set and (observation.semi_sync.replica_enabled or observation.receiver_runs):
         return None  # it could acknowledge from outside the sync set, or receive before it has compared its GTIDs
     return Admit(based_on=state.version, member=member)
+
+
+def _is_meant_to_stay_out(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the lock is a step of a change: the member is replaced, is to go, or becomes passive (rule R20)."""
+    if member in state.sync_set and _is_replaced(state, view, member):
+        return True
+    is_going = state.is_to_go(member) and (member in state.sync_set or member == state.leaving)
+    if is_going and not _is_needed_after_all(state, view, member):
+        return True
+    return member in state.acknowledgers and is_too_near(state, member, state.primary) and bool(_far(state, view))
+
+
+def _may_acknowledge_again(
+    state: ClusterState, view: ClusterView, member: str, report: MemberReport, observation: MySQLObservation
+) -> bool:
+    """Whether a locked-out member may keep its place in the sync set."""
+    if report.errant or report.needs_rebuild or report.unfit:
+        return False  # it must leave the sync set first; after that, it needs its account for the rebuild
+    if not _has_locked(state, view, member):
+        return False  # wait for the lock: only then can `_shrink` tell whether writes can go on without this member
+    # It must be able to connect. Once it reaches the primary, the error changes to 'account is locked'.
+    channel = observation.channel
+    return not (channel and (channel.cannot_connect or channel.finds_no_connection))
 
 
 def _has_locked(state: ClusterState, view: ClusterView, member: str) -> bool:
