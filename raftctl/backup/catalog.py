@@ -29,6 +29,7 @@ from raftctl.errors import RefusedError
 
 _ABANDONED_SECONDS: Final = 600.0
 _FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wrong clock
+_READING_SECONDS: Final = 3600.0  # a reader may act on a list of the snapshots for so long
 _UNCLAIMED_SECONDS: Final = 3 * 86400.0
 
 
@@ -421,10 +422,16 @@ class Catalog:
                 return item.at < now - keep_seconds and item.base not in kept and item.serial < max(passed, default=0)
             if isinstance(item, Base):
                 return item.copy not in kept
-            grown = self.grown(item)
-            return item.name not in kept or item.serial + (grown.to > now - 3600) < grown.serial
+            return item.name not in kept or self._is_outgrown(item, now)
 
         return list(filter(is_expired, self.stored))
+
+    def _is_outgrown(self, segment: Segment, now: float) -> bool:
+        """Whether a later snapshot of the same segment replaces this one. A reader may still use the last but one."""
+        grown = self.grown(segment)
+        is_last_but_one = segment.serial + 1 == grown.serial
+        may_be_read = is_last_but_one and grown.to > now - _READING_SECONDS
+        return segment.serial < grown.serial and not may_be_read
 
     def _spared(self, history: str, *, now: float, keep_seconds: float) -> set[str]:
         """Return the histories of other clusters that this one must leave alone.
