@@ -5,8 +5,9 @@ Each event has a time at which it is due. When the first is due, the others that
 from __future__ import annotations
 
 import dataclasses
+import enum
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -21,7 +22,7 @@ from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RET
 from raftctl.status.advice import problems
 from raftctl.status.catalogue import entry_of
 from raftctl.status.entry import Loss, Topic
-from raftctl.status.model import ClusterStatus, Issue, IssueCode
+from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 SETTLE_SECONDS: Final = 1.5  # a change of primary waits this long for writes to work
 RETURN_SECONDS: Final = 60.0  # a member that answers again has this long to catch up, before it is told as it is
@@ -75,8 +76,31 @@ class Flaps:
         return CALM_SECONDS if count >= FLAPS_MAX else BRIEF_SECONDS
 
 
+class _Ending(enum.Enum):
+    """Why a told problem seems to be over."""
+
+    GONE = enum.auto()  # the status no longer has it
+    CATCHING_UP = enum.auto()  # a lost member answers again, but has yet to return
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class _Agenda:
+    """What a message at this moment could tell, and when the first of it is due."""
+
+    events: list[Occurrence]  # of the history
+    begins: dict[Key, float]  # the untold issues, each with its time
+    reminded: list[Key]  # the told problems that have lasted another week
+    ended: set[Key]  # the told problems that are over
+    first_at: float
+    is_critical: bool
+    is_failover: bool
+
+
 class Scheduler:
-    """Call `step` when the cluster has news, and at `due_at`. `mark` says what has been told."""
+    """Call `step` when the cluster has news, and at `due_at`. `mark` says what has been told.
+
+    An issue is *untold* until it is due or goes along with a message. Then it is a *told* problem in `mark`. When it
+    seems to be over, it is *ending*. If it stays away for long enough, a message tells its end."""
 
     def __init__(self, mark: Bookmark, level: Severity) -> None:
         self.mark = mark
@@ -84,54 +108,105 @@ class Scheduler:
         self._level = level
         self._flaps = Flaps()
         self._seen: dict[Key, float] = {}  # since when each issue is there
-        self._gone: dict[Key, float] = {}  # since when each told problem is not
-        self._answers: dict[Key, float] = {}  # since when a lost member no longer has the issue that was told
+        self._ending: dict[tuple[Key, _Ending], float] = {}  # since when each problem is ending in that way
         self._waiting: dict[str, float] = {}  # since when each event of the history is known, by its id
 
     def step(self, look: Look) -> Message | None:
         """Return the message that is due. `look` must be from a leader with a quorum."""
-        now, found = look.now, occurrences.by_key(look.status)
+        found = occurrences.by_key(look.status)
         told = {(problem.code, problem.member): problem for problem in self.mark.problems}
-        self._seen = {key: self._seen.get(key, now) for key in found}
-        self._seen |= {k: now - look.silent.get(k[1], 0.0) for k in found if k[0] == IssueCode.MEMBER_UNREACHABLE}
+        self._note_issues(found, look)
+        self._note_endings(told, found, look)
+        agenda = self._agenda(told, found, look)
+        again = look.now + _AGAIN_SECONDS
+        if agenda.reminded or agenda.first_at <= look.now:
+            message = self._tell(agenda, told, found, look)
+            self.due_at = again
+            return message
+        self.due_at = min(agenda.first_at, again) if agenda.is_failover else agenda.first_at
+        return None
+
+    def _note_issues(self, found: Mapping[Key, list[Issue]], look: Look) -> None:
+        """Note since when each issue is there. The time does not run while another issue explains it."""
         full = {member for code, member in found if code == IssueCode.DISK_FULL}
-        self._seen |= {k: now for k in found if k[0] == IssueCode.REPLICA_LAGGING and k[1] in full}  # a consequence
         copying = {member for code, member in found if code == IssueCode.REBUILDING}
-        self._seen |= {k: now for k in found if k[0] in RETURNING and k[1] in copying}  # `no-progress` tells a failure
+
+        def since(code: str, member: str) -> float:
+            if code in RETURNING and member in copying:  # `no-progress` tells a failure
+                return look.now
+            if code == IssueCode.REPLICA_LAGGING and member in full:
+                return look.now
+            if code == IssueCode.MEMBER_UNREACHABLE:
+                return look.now - look.silent.get(member, 0.0)
+            return self._seen.get((code, member), look.now)
+
+        self._seen = {key: since(*key) for key in found}
+
+    def _note_endings(self, told: Mapping[Key, ToldIssue], found: Mapping[Key, list[Issue]], look: Look) -> None:
+        """Note which problems seem to be over. One that the status cannot show now is not."""
+        away = {member for code, member in found if code in AWAY}
+        silent = {member for code, member in found if code == IssueCode.MEMBER_UNREACHABLE}
+        returning = {member for code, member in found if code in RETURNING}
+
+        def is_hidden(code: str, member: str) -> bool:
+            if entry_of(code).belongs_to(Topic.BACKUP):
+                return _hides_backups(look)
+            if code in CRITICAL and member != look.status.primary:
+                return False
+            return member in (silent if code in AWAY else away)
+
+        def how(code: str, member: str) -> _Ending:
+            return _Ending.CATCHING_UP if code in AWAY and member in returning else _Ending.GONE
+
+        endings = [(key, how(*key)) for key in told if key not in found and not is_hidden(*key)]
+        self._ending = {ending: self._ending.get(ending, look.now) for ending in endings}
+
+    def _agenda(self, told: Mapping[Key, ToldIssue], found: Mapping[Key, list[Issue]], look: Look) -> _Agenda:
         events = self._untold(look)
-        self._waiting = {event.id: self._waiting.get(event.id, now) for event in events}
+        self._waiting = {event.id: self._waiting.get(event.id, look.now) for event in events}
         is_critical = any(code in CRITICAL for code, _ in found)
         is_failover = any(event.kind == FAILOVER for event in events)
-
-        ends = self._ends(told, found, look)
-        ending = {key for key, at in ends.items() if at <= now or (is_failover and key[0] in CRITICAL)}
-        lost = {member for code, member in told.keys() - ending if code in AWAY}
+        ends = self._ends(look.now)
+        ended = {key for key, at in ends.items() if at <= look.now or (is_failover and key[0] in CRITICAL)}
+        lost = {member for code, member in told.keys() - ended if code in AWAY}
         begins = self._begins([key for key in found if key not in told], lost, look)
-        reminded = [key for key in told if key in found and self._is_reminder_due(told[key], look)]
         times = [*ends.values(), *begins.values(), *(self._due_at(event, lost, is_critical) for event in events)]
-        if not reminded and min(times, default=math.inf) > now:
-            self.due_at = min([*times, *([now + _AGAIN_SECONDS] if is_failover else [])], default=math.inf)
-            return None
+        return _Agenda(
+            events=events,
+            begins=begins,
+            reminded=[key for key in told if key in found and self._is_reminder_due(told[key], look)],
+            ended=ended,
+            first_at=min(times, default=math.inf),
+            is_critical=is_critical,
+            is_failover=is_failover,
+        )
 
-        beginning = [key for key, at in begins.items() if at <= now or _goes_along(key, look, events, is_critical)]
-        basis = look.status.cluster, look.status.incarnation, self.mark.serial
-        new = {key: ToldIssue(*key, look.wall_ms(self._seen[key])) for key in beginning}
-        events += [occurrences.begun(found[key], look.status, new[key].since_ms, basis=basis) for key in beginning]
-        for key in reminded:
-            event = occurrences.begun(found[key], look.status, told[key].since_ms, basis=basis)
+    def _tell(
+        self, agenda: _Agenda, told: Mapping[Key, ToldIssue], found: Mapping[Key, list[Issue]], look: Look
+    ) -> Message | None:
+        """Return the message, and move `mark` past it. None if all of it is below the receiver's level."""
+        now, status = look.now, look.status
+        basis = status.cluster, status.incarnation, self.mark.serial
+        new = {
+            key: ToldIssue(*key, look.wall_ms(self._seen[key]))
+            for key, at in agenda.begins.items()
+            if at <= now or _goes_along(key, look, agenda.events, agenda.is_critical)
+        }
+        events = agenda.events + [occurrences.begun(found[key], status, new[key].since_ms, basis=basis) for key in new]
+        for key in agenda.reminded:
+            event = occurrences.begun(found[key], status, told[key].since_ms, basis=basis)
             events.append(occurrences.still_there(event, (look.at_ms - told[key].since_ms) / 1000))
-        for key in sorted(ending):
-            at_ms = look.wall_ms(self._gone.get(key, now))
-            events.append(occurrences.ended(told.pop(key), look.status, at_ms, basis=basis))
+        for key in sorted(agenda.ended):
+            at_ms = look.wall_ms(self._ending.get((key, _Ending.GONE), now))
+            events.append(occurrences.ended(told[key], status, at_ms, basis=basis))
             self._flaps.ended(key, now)
         message = self._message(events, look)
         self.mark = Bookmark(
             index=max(self.mark.index, look.history[-1].index if look.history else 0),
-            serial=self.mark.serial + (message is not None),
+            serial=self.mark.serial + (0 if message is None else 1),
             at_ms=look.at_ms,
-            problems=(*told.values(), *new.values()),
+            problems=(*(problem for key, problem in told.items() if key not in agenda.ended), *new.values()),
         )
-        self.due_at = now + _AGAIN_SECONDS
         return message
 
     def _untold(self, look: Look) -> list[Occurrence]:
@@ -150,9 +225,7 @@ class Scheduler:
         drained = {
             row.name: row for row in look.status.members if row.drained_until and row.name != look.status.primary
         }
-        is_short = any(row.role == MemberRole.DATA for row in drained.values())
-        readers = {row.name for row in look.status.members if not row.should_vote}
-        is_short = is_short or any(code in RETURNING and member not in readers for code, member in self._seen)
+        is_short = self._is_short_of_members(drained.values(), look)
         full_since = [self._seen[key] for key in keys if key[0] == IssueCode.DISK_FULL]
         due = {}
         for code, member in keys:
@@ -169,27 +242,19 @@ class Scheduler:
                 due[code, member] = self._seen[code, member] + (entry_of(code).message_after_seconds or 0.0)
         return due
 
-    def _ends(self, told: Mapping[Key, ToldIssue], found: Mapping[Key, list[Issue]], look: Look) -> dict[Key, float]:
+    def _is_short_of_members(self, drained: Iterable[MemberRow], look: Look) -> bool:
+        """Whether a drained or returning member explains a loss of redundancy."""
+        readers = {row.name for row in look.status.members if not row.should_vote}
+        is_returning = any(code in RETURNING and member not in readers for code, member in self._seen)
+        return is_returning or any(row.role == MemberRole.DATA for row in drained)
+
+    def _ends(self, now: float) -> dict[Key, float]:
         """Return when the end of each problem that seems to be over is due."""
-        now, away = look.now, {member for code, member in found if code in AWAY}
-        silent = {member for code, member in found if code == IssueCode.MEMBER_UNREACHABLE}
-        returning = {member for code, member in found if code in RETURNING}
-
-        def is_hidden(code: str, member: str) -> bool:
-            if entry_of(code).belongs_to(Topic.BACKUP):
-                return _hides_backups(look)
-            if code in CRITICAL and member != look.status.primary:
-                return False
-            return member in (silent if code in AWAY else away)
-
-        absent = [key for key in told if key not in found and not is_hidden(*key)]
-        late = [key for key in absent if key[0] in AWAY and key[1] in returning]
-        self._answers = {key: self._answers.get(key, now) for key in late}
-        self._gone = {key: self._gone.get(key, now) for key in absent if key not in late}
-        quiet = {key: self._flaps.quiet_seconds(key, now) for key in absent}
-        return {key: at + quiet[key] for key, at in self._gone.items()} | {
-            key: at + max(RETURN_SECONDS, quiet[key]) for key, at in self._answers.items()
-        }
+        due = {}
+        for (key, how), since in self._ending.items():
+            quiet = self._flaps.quiet_seconds(key, now)
+            due[key] = since + (max(RETURN_SECONDS, quiet) if how is _Ending.CATCHING_UP else quiet)
+        return due
 
     def _due_at(self, event: Occurrence, lost: set[str], is_critical: bool) -> float:
         if event.kind in (FAILOVER, SWITCHOVER):

@@ -85,6 +85,15 @@ class Copy(enum.Enum):
     COMPLETE = "complete"
 
 
+class _Course(enum.Enum):
+    """What the controller does about an attempt."""
+
+    GO_ON = enum.auto()  # it advances, or there is none
+    UNBLOCK = enum.auto()  # it may be waiting for a lock on this server
+    GIVE_UP = enum.auto()  # it is aborted before the CLONE statement, so mysqld is whole and stays up
+    KILL = enum.auto()  # it is aborted by killing mysqld
+
+
 class CloneWatch:
     """The state of a CLONE into this mysqld. `running`: MySQL is copying, or is about to.
 
@@ -485,34 +494,63 @@ class Rebuilder:
         uuid = probe.observation.server_uuid if probe.observation else ""
         copy = clone_watch.state(clone, sound=self.verdict(uuid, probe.session))
         if copy is Copy.COMPLETE:
-            self.keeper.cloned()
-            clone_watch.completed()
-            took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
-            why = f"CLONE from {clone_watch.donor or 'the primary'}{took}"
-            self.context.history.add(Event.REBUILT, why, epoch=state.epoch)
-        has_tried = self._tried_neighbour or bool(clone_watch.donor)
-        if has_tried and copy is Copy.NONE and not self.running and self._replicates():
-            self._tried_neighbour, self._refusals = False, 0
-            clone_watch.pauses.reset()
-        why = clone_watch.is_futile(state.primary if confirmed and not clone_watch.replica_epoch else "", clone, now)
-        if confirmed and clone_watch.running and 0 < clone_watch.replica_epoch != state.epoch:
-            why = "the primary changes, and the donor may have writes that the next one lacks"
-        if why and not clone_watch.is_sent:
-            self._aborted, why = f"aborted: {why}", ""  # the attempt ends by itself, and mysqld is whole
-        if confirmed and clone_watch.running and self._group_needs_report(state):
-            why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
-        if why:
-            logger.warning("aborting the CLONE from %s: %s", clone_watch.donor, why)
-            self._aborted = f"aborted: {why}"
-            await self.end_mysqld()
-            if self._task is None or self._task.done():  # an earlier process of the controller began it
-                clone_watch.lost(failure := f"CLONE from {clone_watch.donor}: {self._aborted}", now)
-                self.ended(failure)
-        elif not clone_watch.may_be_blocked(now):
-            self._blocked = None
-        elif now - self._freed_at >= BLOCKED_SECONDS:
-            await self._free(state.epoch)
+            self._record_completion(state.epoch, now)
+        elif copy is Copy.NONE:
+            self._forget_attempts()
+        course, why = self._course(clone, state, now, confirmed=confirmed)
+        match course:
+            case _Course.GO_ON:
+                self._blocked = None
+            case _Course.UNBLOCK:
+                if now - self._freed_at >= BLOCKED_SECONDS:
+                    await self._free(state.epoch)
+            case _Course.GIVE_UP:
+                self._aborted, self._blocked = f"aborted: {why}", None
+            case _Course.KILL:
+                await self._abort_by_kill(why, now)
         return copy
+
+    def _course(
+        self, clone: CloneProgress | None, state: ClusterState, now: float, *, confirmed: bool
+    ) -> tuple[_Course, str]:
+        """Decide about the running attempt. The text is the reason for an abort."""
+        clone_watch = self.clone_watch
+        copies_replica = clone_watch.replica_epoch > 0
+        primary = state.primary if confirmed and not copies_replica else ""
+        futile = clone_watch.is_futile(primary, clone, now)  # this also notes the progress
+        # Before the statement is sent, the attempt ends by itself.
+        abort = _Course.KILL if clone_watch.is_sent else _Course.GIVE_UP
+        if confirmed and clone_watch.running:
+            if self._group_needs_report(state):
+                why = "the MySQL group is down. It cannot start again until this member reports its GTIDs"
+                return _Course.KILL, why
+            if copies_replica and clone_watch.replica_epoch != state.epoch:
+                return abort, "the primary changes, and the donor may have writes that the next one lacks"
+        if futile:
+            return abort, futile
+        return (_Course.UNBLOCK if clone_watch.may_be_blocked(now) else _Course.GO_ON), ""
+
+    def _record_completion(self, epoch: int, now: float) -> None:
+        clone_watch = self.clone_watch
+        self.keeper.cloned()
+        clone_watch.completed()
+        took = f" in {now - clone_watch.began:.1f} s: {clone_watch.why}" if clone_watch.donor else ""
+        self.context.history.add(Event.REBUILT, f"CLONE from {clone_watch.donor or 'the primary'}{took}", epoch=epoch)
+
+    def _forget_attempts(self) -> None:
+        """Once this member replicates again, its failed attempts do not count against the next rebuild."""
+        has_tried = self._tried_neighbour or bool(self.clone_watch.donor)
+        if has_tried and not self.running and self._replicates():
+            self._tried_neighbour, self._refusals = False, 0
+            self.clone_watch.pauses.reset()
+
+    async def _abort_by_kill(self, why: str, now: float) -> None:
+        logger.warning("aborting the CLONE from %s: %s", self.clone_watch.donor, why)
+        self._aborted = f"aborted: {why}"
+        await self.end_mysqld()
+        if self._task is None or self._task.done():  # an earlier process of the controller began it
+            self.clone_watch.lost(failure := f"CLONE from {self.clone_watch.donor}: {self._aborted}", now)
+            self.ended(failure)
 
     def _replicates(self) -> bool:
         report = self.context.reports().get(self.context.me)

@@ -4,6 +4,7 @@ Each value is set once, so what a DBA sets afterwards stays. `mysqld_unit/new_va
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -162,22 +163,49 @@ class VariableKeeper:
             self.managed = managed
 
 
-def _after_start(name: str, variable: Managed, starts: Starts, running: str | None, stored: str | None) -> Managed:
+class _Start(enum.Enum):
+    """What a start of mysqld has done to a variable."""
+
+    ENDED_TRIAL = enum.auto()  # a value on trial is not persisted
+    WITHHELD = enum.auto()  # the pre-start check has taken the value back
+    PROVED = enum.auto()  # mysqld has started with the value
+    OVERRODE = enum.auto()  # the value is persisted, but another one is in force
+    LEFT_PENDING = enum.auto()  # this start was not meant to have the value
+    LOST_FILE = enum.auto()  # the persisted values are gone with the data directory
+    USED_OTHER_VALUE = enum.auto()  # somebody has persisted another value
+
+
+def _judge_start(name: str, variable: Managed, starts: Starts, running: str | None, stored: str | None) -> _Start:
     if variable.is_on_trial:
-        return replace(variable, made=None, is_on_trial=False)
+        return _Start.ENDED_TRIAL
     if name in starts.withheld:
-        return replace(variable, made=None, is_fatal=variable.needs_restart and starts.blames(name))
+        return _Start.WITHHELD
     if variable.needs_restart and sql.is_same(stored, _to_persist(name, variable)):
-        return _proven(variable, running, stored)
+        return _Start.PROVED
     if not variable.needs_restart and sql.is_same(stored, variable.made):
-        return _proven(variable, running, stored) if running == variable.made else replace(variable, made=None)
-    if variable.made is None and sql.is_same(stored, variable.started_persisted):  # this start was not meant to have it
-        return variable
-    if stored is None:  # the file is gone with the data directory, so set the value again
-        return replace(variable, made=None, started=None, started_persisted=None)
-    return replace(
-        variable, started=None, started_persisted=stored
-    )  # somebody has persisted another value, which stays
+        return _Start.PROVED if running == variable.made else _Start.OVERRODE
+    if variable.made is None and sql.is_same(stored, variable.started_persisted):
+        return _Start.LEFT_PENDING
+    return _Start.LOST_FILE if stored is None else _Start.USED_OTHER_VALUE
+
+
+def _after_start(name: str, variable: Managed, starts: Starts, running: str | None, stored: str | None) -> Managed:
+    """Without `made`, the variable is back at its first `Stage`, and `converge` sets it again."""
+    match _judge_start(name, variable, starts, running, stored):
+        case _Start.ENDED_TRIAL:
+            return replace(variable, made=None, is_on_trial=False)
+        case _Start.WITHHELD:
+            return replace(variable, made=None, is_fatal=variable.needs_restart and starts.blames(name))
+        case _Start.PROVED:
+            return _proven(variable, running, stored)
+        case _Start.OVERRODE:
+            return replace(variable, made=None)
+        case _Start.LEFT_PENDING:
+            return variable
+        case _Start.LOST_FILE:
+            return replace(variable, made=None, started=None, started_persisted=None)
+        case _Start.USED_OTHER_VALUE:  # it stays
+            return replace(variable, started=None, started_persisted=stored)
 
 
 def _proven(variable: Managed, running: str | None, stored: str | None) -> Managed:
