@@ -25,7 +25,7 @@ from raftctl.runner.steps import Step
 from raftctl.secret import masked_url
 from raftctl.waiting import COMMAND_SECONDS, wait_until
 
-ANSWER_SECONDS: Final = 30.0
+REPOSITORY_SECONDS: Final = 30.0
 REPAIR_SECONDS: Final = 10.0  # how long the repository may delay the repair of a cluster
 _CREATE_SECONDS: Final = 120.0
 _VISIBLE_SECONDS: Final = 65.0  # NFS remembers for up to a minute that a file does not exist
@@ -47,7 +47,7 @@ class BackupSurvey:
         has_them = list(ask_hosts(hosts, self._has_settings, COMMAND_SECONDS).values())
         # One host may have lost its file, or have got new settings early from `member add`.
         self._is_in_use = is_formed and has_them.count(True) >= max(has_them.count(False), 1)
-        self._seconds = REPAIR_SECONDS if repairs and self._is_in_use else ANSWER_SECONDS
+        self._seconds = REPAIR_SECONDS if repairs and self._is_in_use else REPOSITORY_SECONDS
         self._answers = ask_hosts(hosts, self._gather, self._seconds + 2 * COMMAND_SECONDS)
         self._facts = {name: one for name, one in self._answers.items() if not isinstance(one, str)}
         self._opening = [name for name, one in self._facts.items() if one.identity]
@@ -137,7 +137,7 @@ class BackupSurvey:
             warnings.append(warning(self._cluster.name, "repository", str(error), error.hint))
 
     def _require_visible(self, identity: str, creator: str, host: InventoryHost) -> None:
-        seen = partial(identity_on, host, self._wanted[host.name], ANSWER_SECONDS)
+        seen = partial(identity_on, host, self._wanted[host.name], REPOSITORY_SECONDS)
         if not wait_until(lambda: seen() == identity, timeout=_VISIBLE_SECONDS, every=2.0):
             what = f"{host.name} does not see the repository that {creator} has created"
             raise RefusedError(what, reason="repository-not-shared", hint=checks.SHARE)

@@ -26,7 +26,7 @@ from raftctl.waiting import Deadline
 
 HOOKS_SECONDS: Final = 75.0  # a hook is killed after 60 s
 _PUBLISHING_SECONDS: Final = 6.0  # by then, a silent server has its error
-_ANSWER_SECONDS: Final = 5.0
+_QUESTION_SECONDS: Final = 5.0
 _PAUSE_SECONDS: Final = 0.2
 
 
@@ -98,7 +98,7 @@ class _Aftermath:
 
     def __init__(self, selection: Selection, began: float, *, is_patient: bool) -> None:
         self._cluster = cluster = open_cluster(selection)
-        self._status = cluster.patient_status() if is_patient else cluster.status(_ANSWER_SECONDS)
+        self._status = cluster.patient_status() if is_patient else cluster.status(_QUESTION_SECONDS)
         answering = {row.name for row in self._status.members if row.raft.state}
         self._members = {name: one for name, one in cluster.in_order(self._status).items() if name in answering}
         self._began = began
@@ -108,12 +108,12 @@ class _Aftermath:
 
     def read(self) -> None:
         api, elapsed, own_time = self._cluster.api, time.monotonic() - self._began, time.time()
-        answers = api.fetch_all(self._members, "/v1/member", _ANSWER_SECONDS, MemberFacts)
+        answers = api.fetch_all(self._members, "/v1/member", _QUESTION_SECONDS, MemberFacts)
         self._facts |= {name: one for name, one in answers.items() if isinstance(one, MemberFacts)}
         if self._since_ms is None:
             clocks = best_informed(list(self._facts.values()))
             self._since_ms = 1000 * ((clocks.now if clocks else own_time) - elapsed)
-        histories = api.fetch_all(self._members, "/v1/history", _ANSWER_SECONDS, list[HistoryEntry])
+        histories = api.fetch_all(self._members, "/v1/history", _QUESTION_SECONDS, list[HistoryEntry])
         found = [self._entries, *(one for one in histories.values() if not isinstance(one, str))]
         recent = ([entry for entry in history if entry.at_ms >= self._since_ms] for history in found)
         self._entries = max(recent, key=len)

@@ -418,7 +418,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `state`: the cluster state applied on this member.
     `connected`: the members whose controllers are connected to this controller.
     `quorum_contact_seconds`: time since the leader's last contact with a majority (leader only).
-    `primary_held`: the GTIDs on the primary's disk, according to its last report to this member.
+    `primary_held`: the GTIDs that the primary has executed or received, according to its last report to this member.
     `executed_earlier`: what this member's mysqld had executed one to two seconds ago.
     `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member.
     `still_seconds`: how long nothing has moved on this member's mysqld. None if its release does not tell.

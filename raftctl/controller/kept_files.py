@@ -34,7 +34,7 @@ _COPY: Final = ("cp", "-RH", "--preserve=mode,timestamps", "--reflink=auto")
 _PATHS_AT_ONCE: Final = 500  # a command line has a limit, and a server may have very many schemas
 
 
-class Copy(msgspec.Struct, frozen=True):
+class KeptCopy(msgspec.Struct, frozen=True):
     """The record of a copy. `until`: when it may be deleted, in Unix seconds; 0 means never."""
 
     path: str
@@ -49,7 +49,7 @@ class Request(msgspec.Struct, frozen=True):
 
     `inside`: names in the data directory. `outside`: other paths. `gtids`: the transactions that it secures."""
 
-    copy: Copy
+    copy: KeptCopy
     inside: tuple[str, ...]
     outside: tuple[str, ...]
     gtids: str
@@ -123,21 +123,21 @@ def names_in(files: ServerFiles) -> list[str]:
 # --- copying and removing -----------------------------------------------------------------------------
 
 
-def record_of(directory: Path, copy: Copy) -> Path:
+def record_of(directory: Path, copy: KeptCopy) -> Path:
     return directory / DIRECTORY / f"{Path(copy.path).name}.json"
 
 
-def record(directory: Path, copy: Copy) -> None:
+def record(directory: Path, copy: KeptCopy) -> None:
     """Raises OSError."""
     (directory / DIRECTORY).mkdir(mode=0o700, exist_ok=True)
-    _file(record_of(directory, copy).name, Copy).save(directory / DIRECTORY, copy)
+    _file(record_of(directory, copy).name, KeptCopy).save(directory / DIRECTORY, copy)
     sync_directory(directory)
 
 
-def recorded(directory: Path) -> list[Copy]:
+def recorded(directory: Path) -> list[KeptCopy]:
     """Return the copies, oldest first."""
     paths = sorted((directory / DIRECTORY).glob("*.json"))
-    return [copy for path in paths if (copy := _file(path.name, Copy).load(path.parent))]
+    return [copy for path in paths if (copy := _file(path.name, KeptCopy).load(path.parent))]
 
 
 def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cancelled: Callable[[], bool]) -> bool:

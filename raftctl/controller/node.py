@@ -47,7 +47,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.mysqld_unit.recovery_note import RecoveryNote
 from raftctl.controller.process import clock
-from raftctl.controller.process.tasks import in_background, retried, until
+from raftctl.controller.process.tasks import retried, start_task, until
 from raftctl.controller.publisher import Publisher
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
@@ -429,7 +429,7 @@ class Node:
         logger.warning(
             "`force-members` excluded this host; the cluster's incarnation changed from %d to %d", now, later
         )
-        in_background(self._join_with_empty_log(later, branch))
+        start_task(self._join_with_empty_log(later, branch))
 
     async def _join_with_empty_log(self, later: int, branch: str) -> None:
         if self.reconciler is not None:

@@ -18,7 +18,7 @@ from raftctl.inventory.model import ClusterInventory
 SCRIPT: Final = Path(__file__).with_name("raftctl.lua")
 WAIT_SECONDS: Final = 10  # for a primary, and for its greeting. A MySQL group needs 7 s to elect one
 INTERVAL_SECONDS: Final = 0.5
-ANSWER_SECONDS: Final = 2.0  # what a controller may need beyond the time for which it holds a request
+ANSWER_MARGIN_SECONDS: Final = 2.0  # what a controller may need beyond the time for which it holds a request
 
 _NO_HANGS: Final = f"""\
     # Close a connection that mysqld does not greet.
@@ -103,7 +103,7 @@ listen {name}-controllers
     no log
     option http-server-close
     timeout client 1m
-    timeout server {_milliseconds(interval + ANSWER_SECONDS)}
+    timeout server {_milliseconds(interval + ANSWER_MARGIN_SECONDS)}
     http-request use-service lua.raftctl_sleep if {{ path /sleep }}
     http-request set-query %[query]&wait={wait}&lag={lag}
     use-server %[req.fhdr(host)] if TRUE
@@ -122,7 +122,7 @@ def with_health_checks(cluster: ClusterInventory, proxy: Proxy) -> str:
     }
     servers = "\n".join(lines.values())
     # `inter` also limits a check's TLS handshake, whatever `timeout check` says. Two late ones disconnect all clients.
-    interval = proxy.interval_seconds or ANSWER_SECONDS
+    interval = proxy.interval_seconds or ANSWER_MARGIN_SECONDS
     calm, soon = _milliseconds(interval), _milliseconds(proxy.interval_seconds or INTERVAL_SECONDS)
     timing = f"inter {calm} fastinter {soon} downinter {soon} fall 2 rise 1 on-marked-down shutdown-sessions"
     checks = f"""\
@@ -147,7 +147,7 @@ defaults raftctl-{name}
 listen {name}-primary
     bind {primary}
     # After a start or reload, all servers count as up until their first check. A connection waits for that.
-    tcp-request inspect-delay {_milliseconds(interval + ANSWER_SECONDS)}
+    tcp-request inspect-delay {_milliseconds(interval + ANSWER_MARGIN_SECONDS)}
     tcp-request content accept if {{ nbsrv({name}-primary) le 1 }}
     tcp-request content accept if WAIT_END
     option httpchk GET /primary

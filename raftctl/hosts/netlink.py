@@ -15,14 +15,14 @@ _ERROR, _DONE = 2, 3
 _HEADER: Final = struct.Struct("=IHHII")  # length, type, flags, sequence number, sender
 _ATTRIBUTE: Final = struct.Struct("=HH")  # length, type
 _ANSWER_BYTES: Final = 1 << 16
-_ANSWER_SECONDS: Final = 1.0
+_KERNEL_SECONDS: Final = 1.0
 
 
 def ask(protocol: int, kind: int, flags: int, body: bytes) -> list[bytes]:
     """Send one request, and return the bodies of its answers. `flags` must have ACK or DUMP. Raises OSError."""
     answers: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
-        kernel.settimeout(_ANSWER_SECONDS)
+        kernel.settimeout(_KERNEL_SECONDS)
         kernel.connect((0, 0))  # then no other process can answer
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 1, 0) + body)
         while True:

@@ -30,7 +30,7 @@ from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline, Patience
 DECISION_SECONDS: Final = 10.0
 CHANGE_SECONDS: Final = Patience(60.0)  # for a change of the primary
 _LOOK_SECONDS: Final = 2.0  # between two looks at how far the members are
-_ANSWER_SECONDS: Final = 1.0
+_ONE_LOOK_SECONDS: Final = 1.0
 _FOLLOW: Final = "follow it with `raftctl status --watch` and `raftctl history`"
 
 Until = Callable[[ClusterState], bool]
@@ -116,7 +116,7 @@ class PrimaryChange(Request):
         time.sleep(POLL_SECONDS)  # most changes finish within this time; asking would take CPU time from them
         for _ in deadline.tries():
             try:
-                facts = self.cluster.ask(order[0], min(deadline.left, _ANSWER_SECONDS))
+                facts = self.cluster.ask(order[0], min(deadline.left, _ONE_LOOK_SECONDS))
             except CallError:  # this may be the failed primary: ask another member
                 order.append(order.pop(0))
                 continue
@@ -136,7 +136,7 @@ class PrimaryChange(Request):
         is_chosen = told.state.phase in (Phase.PROMOTING, Phase.STEADY)
         names = [told.state.primary] if is_chosen else [told.node, *told.connected]
         members = {name: one for name, one in self.cluster.in_order(self.before).items() if name in names}
-        answers = self.cluster.api.fetch_all(members, "/v1/member", min(deadline.left, _ANSWER_SECONDS), MemberFacts)
+        answers = self.cluster.api.fetch_all(members, "/v1/member", min(deadline.left, _ONE_LOOK_SECONDS), MemberFacts)
         for name, facts in answers.items():
             if isinstance(facts, str) or (seen := facts.report.observation) is None:
                 continue
@@ -153,9 +153,9 @@ def _is_writable(cluster: Cluster, primary: Member | None, told: MemberFacts, se
         return True
     if told.node != told.state.primary:
         try:
-            told = cluster.ask(primary, min(seconds, _ANSWER_SECONDS))
+            told = cluster.ask(primary, min(seconds, _ONE_LOOK_SECONDS))
         except CallError:  # perhaps only this host cannot reach it. A call that the deadline has cut says nothing
-            return seconds >= _ANSWER_SECONDS and told.state.primary in told.connected
+            return seconds >= _ONE_LOOK_SECONDS and told.state.primary in told.connected
     mysql, seen = told.report.mysql, told.report.observation
     return mysql is not None and mysql.state is MySQLState.PRIMARY and seen is not None and seen.writable
 
@@ -189,7 +189,7 @@ class MemberRequest(Request):
 
     def facts(self) -> dict[str, MemberFacts]:
         members = self.cluster.in_order(self.before)
-        answers = self.cluster.api.fetch_all(members, "/v1/member", _ANSWER_SECONDS, MemberFacts)
+        answers = self.cluster.api.fetch_all(members, "/v1/member", _ONE_LOOK_SECONDS, MemberFacts)
         return {name: answer for name, answer in answers.items() if isinstance(answer, MemberFacts)}
 
     def wait(self, done: Until, under_way: Until, seconds: float, progress: Callable[[str], None]) -> None:
@@ -272,7 +272,7 @@ def _doing(cluster: Cluster, newest: MemberFacts, name: str) -> str:
     if member is None:
         return "is not a member yet"
     try:
-        note = cluster.ask(member, _ANSWER_SECONDS).report.note
+        note = cluster.ask(member, _ONE_LOOK_SECONDS).report.note
     except CallError as error:
         return f"its controller does not answer: {error}"
     if not member.vote and name not in state.retiring:

@@ -34,7 +34,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 
 SILENCE_SECONDS: Final = 30.0  # a host frees the lock after this long without a heartbeat
 HEARTBEAT_SECONDS: Final = 1.0
-ANSWER_SECONDS: Final = 15.0  # for a host's first answer, which includes an SSH login
+FIRST_ANSWER_SECONDS: Final = 15.0  # for a host's first answer, which includes an SSH login
 MINORITY_SECONDS: Final = 1.0  # for the other hosts, once a majority is locked
 _RELEASE_SECONDS: Final = 3.0
 _FILE: Final = "operation.lock"
@@ -116,14 +116,14 @@ class Lock:
         for file in self._files:
             threading.Thread(target=self._keep, args=file, daemon=True, name="operation-lock").start()
         with self._changed:
-            self._changed.wait_for(lambda: self._other or self._is_decided(), ANSWER_SECONDS)
+            self._changed.wait_for(lambda: self._other or self._is_decided(), FIRST_ANSWER_SECONDS)
             self._changed.wait_for(lambda: self._other or self._voters <= self._holds.keys(), MINORITY_SECONDS)
             return self._other
 
     def is_lost(self) -> bool:
         """Whether more hosts are taken than ours. After a pause of this process, waits for their answers."""
         with self._changed:
-            self._changed.wait_for(self._is_decided, ANSWER_SECONDS)
+            self._changed.wait_for(self._is_decided, FIRST_ANSWER_SECONDS)
             known = self._known(only_voters=True)
             if not (known[_Hold.TAKEN] or known[_Hold.OURS]):
                 known = self._known()
@@ -188,7 +188,7 @@ class Lock:
     def _hold(self, machine: Host, path: str) -> _Hold:
         """Run the script until it ends."""
         arguments, was_ours = (path, self._holder, str(SILENCE_SECONDS)), machine.name in self._confirmed
-        script = machine.dial_script(_HOLD, *arguments, what=f"cannot lock {path}", timeout=ANSWER_SECONDS)
+        script = machine.dial_script(_HOLD, *arguments, what=f"cannot lock {path}", timeout=FIRST_ANSWER_SECONDS)
         with script, script.makefile("rb") as answers:
             script.settimeout(SILENCE_SECONDS)
             has_it, named = answers.read(1), answers.readline().decode(errors="replace").strip()

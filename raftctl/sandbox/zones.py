@@ -18,7 +18,7 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.sandbox.base import AnySandbox
 from raftctl.sandbox.layout import CLUSTER
 
-_ANSWER_SECONDS: Final = 2.0  # a frozen controller takes all of it
+_FACTS_SECONDS: Final = 2.0  # a frozen controller takes all of it
 
 
 class _LastAnswer(msgspec.Struct, frozen=True):
@@ -61,7 +61,7 @@ def _ask_controllers(sandbox: AnySandbox) -> dict[str, str]:
         api = ApiClient.from_directory(cluster.credentials)
         running = [host.name for host in map(sandbox.host, sandbox.layout.names) if host.is_on()]
         members = {name: member for name, member in cluster.members().items() if name in running}
-        answers = api.fetch_all(members, "/v1/member", _ANSWER_SECONDS, MemberFacts)
+        answers = api.fetch_all(members, "/v1/member", _FACTS_SECONDS, MemberFacts)
     except RaftctlError:  # not bootstrapped, for example
         return {}
     states = [answer.state for answer in answers.values() if isinstance(answer, MemberFacts)]

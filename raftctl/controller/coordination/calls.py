@@ -39,14 +39,14 @@ from raftctl.controller.coordination.messages import (
     outcome_unknown,
 )
 from raftctl.controller.coordination.reporting import Reporter
-from raftctl.controller.process.tasks import in_background
+from raftctl.controller.process.tasks import start_task
 from raftctl.errors import MySQLError
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.secret import Secret
 
 Result = TypeVar("Result")
 
-ANSWER_SECONDS: Final = 5.0
+PEER_SECONDS: Final = 5.0
 TRANSACTIONS_SECONDS: Final = 2.0
 
 logger = logging.getLogger(__name__)
@@ -101,7 +101,7 @@ class LeaderRequests:
     def __post_init__(self) -> None:
         self._calls = Calls[OperationResult](self.raft.send_app)
 
-    async def ask(self, request: MemberRequest, timeout: float = ANSWER_SECONDS) -> OperationResult:
+    async def ask(self, request: MemberRequest, timeout: float = PEER_SECONDS) -> OperationResult:
         """Ask the leader to carry out `request`, and return the result.
 
         The request is sent only once. Never raises. If no leader answers, the result describes that failure."""
@@ -189,7 +189,7 @@ class MemberQuestions:
         answer = await self._ask(member, Facts(switchover=planned), timeout)
         return None if answer.facts else (answer.done, answer.text)
 
-    async def _ask(self, member: str, question: MemberQuestion, timeout: float = ANSWER_SECONDS) -> MemberAnswer:
+    async def _ask(self, member: str, question: MemberQuestion, timeout: float = PEER_SECONDS) -> MemberAnswer:
         answer = None
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout):
@@ -260,7 +260,7 @@ class Dispatcher:
                 if peer == self.raft.status().leader:
                     self.reporter.granted(message)
             case messages.Ask() | messages.AskMember():
-                in_background(self._answer(peer, message))
+                start_task(self._answer(peer, message))
             case messages.LeaderAnswer():
                 self.requests.answered(peer, message)
             case messages.MemberAnswer():

@@ -22,7 +22,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.fencing import SOURCES_SECONDS
-from raftctl.controller.process.tasks import in_background
+from raftctl.controller.process.tasks import start_task
 from raftctl.errors import MySQLError
 from raftctl.mysql import fencing
 from raftctl.mysql.connection.certificates import expect
@@ -68,7 +68,7 @@ class OutsideFence:
         if after.previous_primary == self.me:
             return  # this controller fences its own mysqld; the `fence` hook would switch this host off
         if after.failover_cause == Cause.HOST_SILENT or after.previous_primary not in self.connected():
-            in_background(self._fence(after))
+            start_task(self._fence(after))
 
     async def _fence(self, state: ClusterState) -> None:
         member = state.members[state.previous_primary]

@@ -76,7 +76,7 @@ _CONNECT: Final = "CONNECT"  # stands for the time before MySQL's first stage
 _WITH_DONOR: Final = frozenset({_CONNECT, "FILE COPY", "PAGE COPY", "REDO COPY"})
 
 
-class Copy(enum.Enum):
+class ClonedData(enum.Enum):
     """The state of the data after a CLONE."""
 
     NONE = "none"  # no CLONE is pending
@@ -219,17 +219,17 @@ class CloneWatch:
                     self._save(CloneMark(mark.donor))
                 raise
 
-    def state(self, progress: CloneProgress | None, *, sound: bool | None) -> Copy:
+    def state(self, progress: CloneProgress | None, *, sound: bool | None) -> ClonedData:
         """Return the state of the data that the last CLONE has left on this mysqld.
 
         `sound` is True if InnoDB has found no damage, False if it has found damage, and None if that is unknown."""
         mark = self._load()
         if mark is None:
-            return Copy.NONE
+            return ClonedData.NONE
         ended = not self.running and progress is not None and progress.state == "Completed"
         if not ended or mark.before in (None, progress.began if progress else "") or mark.starts > 1 or sound is False:
-            return Copy.INCOMPLETE
-        return Copy.COMPLETE if sound else Copy.UNVERIFIED
+            return ClonedData.INCOMPLETE
+        return ClonedData.COMPLETE if sound else ClonedData.UNVERIFIED
 
     def completed(self) -> None:
         """Delete the file that marks the CLONE as incomplete. Raises OSError."""
@@ -484,7 +484,7 @@ class Rebuilder:
 
     async def watch(
         self, probe: ProbeResult, clone: CloneProgress | None, state: ClusterState, *, confirmed: bool
-    ) -> Copy:
+    ) -> ClonedData:
         """Check the CLONE. If it is complete, record that. If it must be aborted, kill mysqld.
 
         `confirmed` is False after the controller starts, until a majority confirms that `state` is up to date."""
@@ -493,9 +493,9 @@ class Rebuilder:
             clone_watch.adopt(clone, now)
         uuid = probe.observation.server_uuid if probe.observation else ""
         copy = clone_watch.state(clone, sound=self.verdict(uuid, probe.session))
-        if copy is Copy.COMPLETE:
+        if copy is ClonedData.COMPLETE:
             self._record_completion(state.epoch, now)
-        elif copy is Copy.NONE:
+        elif copy is ClonedData.NONE:
             self._forget_attempts()
         course, why = self._course(clone, state, now, confirmed=confirmed)
         match course:

@@ -26,10 +26,10 @@ from raftctl.controller.mysqld.death_watch import DeathWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.fencer import Fencer
 from raftctl.controller.mysqld.observer import Observer
-from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy, Rebuilder
+from raftctl.controller.mysqld.rebuilder import ClonedData, CloneWatch, Rebuilder
 from raftctl.controller.mysqld.source_names import must_move, with_source_name
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.process.tasks import in_background, rest, wait_for
+from raftctl.controller.process.tasks import rest, start_task, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchers import high_water, pulse
@@ -404,7 +404,7 @@ class MysqldReconciler:
         return msgspec.structs.replace(probe, observation=seen)
 
     def _add_facts(
-        self, known: Circumstances, probe: ProbeResult, copy: Copy, clone: CloneProgress | None
+        self, known: Circumstances, probe: ProbeResult, copy: ClonedData, clone: CloneProgress | None
     ) -> Circumstances:
         for watcher in self.watchers.values():
             known = watcher.add_facts(known, probe)
@@ -412,8 +412,8 @@ class MysqldReconciler:
         waited = self.watcher(pulse.PulseWatch).pulse()
         return msgspec.structs.replace(
             known,
-            incomplete=copy is Copy.INCOMPLETE,
-            unverified=copy is Copy.UNVERIFIED,
+            incomplete=copy is ClonedData.INCOMPLETE,
+            unverified=copy is ClonedData.UNVERIFIED,
             reports=self._context.reports(),
             password_in_use=has_login and not must_move(self._context, probe),
             is_copy=self._context.is_copy(),
@@ -532,7 +532,7 @@ class MysqldReconciler:
             self._context.history.add(event, why, epoch=state.epoch)
         takes_over = isinstance(action, do.EnableWrites) and state.phase is Phase.PROMOTING and state.previous_primary
         if takes_over and self.observation:
-            in_background(record_first_write(self._context, self.observation, state.epoch))
+            start_task(record_first_write(self._context, self.observation, state.epoch))
         return True
 
     def _fencing_ended(self, why: str, error: str | None) -> None:
@@ -591,4 +591,4 @@ class MysqldReconciler:
                 self._fencer.fence(action.why)
             else:
                 logger.warning("killing mysqld: %s", plan.note)
-                in_background(self._fencer.kill(plan.note))
+                start_task(self._fencer.kill(plan.note))

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 POLL_SECONDS: Final = 0.05
 SLOW_POLL_SECONDS: Final = 0.25  # in a wait that may last for days
 _UUID_BYTES: Final = 4096  # maximum size of auto.cnf
-ANSWER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
+CONTROLLER_SECONDS: Final = 10.0  # the controller asks a majority and the primary before it answers
 NOTICE_SECONDS: Final = 1.0  # a start that needs no answer does not wait longer for the controller
 _UNANSWERED: Final = (OSError, EOFError, msgspec.DecodeError)
 # If one of these stays persisted, clients or a source's channel may write as soon as mysqld has started.
@@ -244,7 +244,7 @@ class PreStartCheck:
 
 
 @contextlib.contextmanager
-def _controller(directory: Path, timeout: float = ANSWER_SECONDS) -> Iterator[_Ask]:
+def _controller(directory: Path, timeout: float = CONTROLLER_SECONDS) -> Iterator[_Ask]:
     """Yield a function that sends a question to the controller. Raises OSError, EOFError."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout)

@@ -21,7 +21,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.notifications import apprise_process
 from raftctl.controller.notifications.apprise_process import DEADLINE_SECONDS
-from raftctl.controller.process.tasks import in_background, in_own_thread, wait_for
+from raftctl.controller.process.tasks import in_own_thread, start_task, wait_for
 from raftctl.inventory.notify_settings import Receivers, url_name
 from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
@@ -117,7 +117,7 @@ class _Batches:
     async def send(self, url: Secret, message: Message) -> str | None:
         result: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
         if not self._next:
-            in_background(self._run())
+            start_task(self._run())
         self._next.append(((url, message), result))
         try:
             return await asyncio.wait_for(result, WAIT_SECONDS)

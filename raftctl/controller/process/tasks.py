@@ -30,7 +30,7 @@ _first_round = 0.0
 _background: set[asyncio.Task[None]] = set()  # keeps tasks alive: the event loop holds only weak references
 
 
-def in_background(coroutine: Coroutine[Any, Any, None]) -> None:
+def start_task(coroutine: Coroutine[Any, Any, None]) -> None:
     """Run `coroutine` as a task that nobody waits for."""
     task = asyncio.get_running_loop().create_task(coroutine)
     _background.add(task)

@@ -61,7 +61,7 @@ OWN_ESCALATION_SECONDS: Final = 3.0  # extra time for a working controller to fe
 AWAY_SECONDS: Final = 1.0  # a longer gap between two ticks means that this process was paused
 RETRY_SECONDS: Final = 0.5
 FILE_RETRY_SECONDS: Final = 5.0
-ANSWER_SECONDS: Final = 0.9  # minimum time between two answers: not every renewal needs one
+ANSWER_INTERVAL_SECONDS: Final = 0.9  # minimum time between two answers: not every renewal needs one
 PREPARE_SECONDS: Final = 1.0  # between two checks of the escalation's connection
 CALL_SECONDS: Final = 2.0
 WATCH_SECONDS: Final = 1.0  # between two looks at `secrets.json`
@@ -315,7 +315,7 @@ class Watchdog:
                     continue
                 self._watch.heard(renewal, clock.now())
                 if clock.now() >= self._next_answer:
-                    self._next_answer = clock.now() + ANSWER_SECONDS
+                    self._next_answer = clock.now() + ANSWER_INTERVAL_SECONDS
                     self._answer(sender)
                 if clock.now() - renewal.sent < TICK_SECONDS:
                     return  # no newer renewal is waiting

@@ -16,7 +16,7 @@ from raftctl.cluster.facts import Kept, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.maintenance import utc
 from raftctl.controller import kept_files
-from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Covered, Request
+from raftctl.controller.kept_files import COVERED, REQUEST, Covered, KeptCopy, Request
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.base import Watcher
 from raftctl.mysql.connection.client import Connection, connect
@@ -97,7 +97,7 @@ class KeptDataWatch(Watcher):
         if place is None:
             raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
         until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
-        copy = Copy(str(place / _name("data", self._now())), size, why, until, is_missed)
+        copy = KeptCopy(str(place / _name("data", self._now())), size, why, until, is_missed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
         REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured))
         self.note = _copies(copy)
@@ -135,7 +135,7 @@ class KeptDataWatch(Watcher):
         size = kept_files.size_of(files)
         if kept_files.spare_bytes(self._directory, size) < size:
             raise OSError(f"{self._directory} has no room for {size >> 20} MiB of relay log and a reserve")
-        copy = Copy(
+        copy = KeptCopy(
             str(self._directory / kept_files.DIRECTORY / _name("relay-log", self._now())),
             size,
             why,
@@ -181,13 +181,13 @@ class KeptDataWatch(Watcher):
             kept.append(Kept(str(saved), size, "transactions that raftctl has removed", _removal(saved)))
         return tuple(kept)
 
-    def _remove(self, copy: Copy, why: str) -> None:
+    def _remove(self, copy: KeptCopy, why: str) -> None:
         kept_files.remove(Path(copy.path))
         kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
         self._loop.call_soon_threadsafe(self._context.history.add, Event.KEPT_DATA_REMOVED, f"{copy.path}: {why}")
 
 
-def _copies(copy: Copy) -> str:
+def _copies(copy: KeptCopy) -> str:
     return f"copies its data directory ({copy.bytes >> 20} MiB) to {copy.path} before the rebuild"
 
 

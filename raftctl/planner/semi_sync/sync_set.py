@@ -79,7 +79,7 @@ def _observation(report: MemberReport | None) -> MySQLObservation | None:
     return report.observation if report else None
 
 
-def _on_disk(report: MemberReport | None) -> MySQLObservation | None:
+def _last_known_data(report: MemberReport | None) -> MySQLObservation | None:
     """Return the last known state of the member's data, even if mysqld is down now.
 
     Returns None if a CLONE is replacing the data or has left them incomplete."""
@@ -288,7 +288,7 @@ def _leave_short(
 
 
 def _holders(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -> list[str]:
-    """Return the `members` that have caught up and have the primary's transactions on disk."""
+    """Return the `members` that have caught up and hold the primary's transactions as if they had acknowledged them."""
     seen = view.members[state.primary]
     # Only the transactions from before the primary's last account lock, or its last new `source_acks`, matter.
     source = _observation(seen.first or seen.report)
@@ -297,7 +297,7 @@ def _holders(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -
     everything = source.gtid_executed | source.gtid_owned
     # The GTIDs of an unfit member prove nothing about its rows. One that has forgotten discards its relay log.
     reports = [report for m in members if (report := view.report(state, m)) and not (report.unfit or report.forgot)]
-    observations = {report.member: _on_disk(report) for report in reports}
+    observations = {report.member: _last_known_data(report) for report in reports}
     # A member that does not acknowledge yet may not have synced its transactions to disk.
     return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.holds]
 

@@ -93,7 +93,7 @@ def test_a_repository_that_is_down_stops_only_new_settings(two, fault, monkeypat
         if fault == "hangs":
             server.listen()
         if fault != "unmounted":
-            monkeypatch.setattr(repository, "ANSWER_SECONDS", 1.0)
+            monkeypatch.setattr(repository, "REPOSITORY_SECONDS", 1.0)
             monkeypatch.setattr(repository, "REPAIR_SECONDS", 1.0)
             two.keys["repository"] = f"rest:http://dba:s3cret@127.0.0.1:{server.getsockname()[1]}/"
             assert problems(two.survey().for_bootstrap("id")) == {"fail repository"}

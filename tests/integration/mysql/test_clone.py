@@ -135,7 +135,7 @@ def test_a_copy_inside_the_data_directory_survives_crash_recovery_and_clone(mysq
         files = server_files(conn, timeout=DEADLINE_S)
     recipient.server.kill()
     target = recipient.server.datadir / kept_files.IN_DATADIR / "1-data"
-    request = kept_files.Request(kept_files.Copy(str(target), 1, ""), tuple(kept_files.names_in(files)), (), "")
+    request = kept_files.Request(kept_files.KeptCopy(str(target), 1, ""), tuple(kept_files.names_in(files)), (), "")
     kept_files.REQUEST.save(tmp_path, request)
     kept_files.carry_out(tmp_path, files, request, is_cancelled=lambda: False)
     before = {path: path.stat().st_mtime_ns for path in target.rglob("*")}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftctl.controller.mysqld.rebuild_pauses import RETRY_SECONDS, RETRY_SECONDS_MAX
-from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, STALL_SECONDS_LOCAL, CloneWatch, Copy
+from raftctl.controller.mysqld.rebuilder import STALL_SECONDS, STALL_SECONDS_LOCAL, ClonedData, CloneWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files import clone_mark
 from raftctl.mysql.replication.clone import CloneProgress, is_donor_busy
@@ -42,11 +42,11 @@ def test_the_mark_stays_until_mysqld_has_started_with_sound_data(tmp_path: Path)
     after_restart = CloneWatch(tmp_path)
     assert after_restart.is_marked
     for seen in (None, progress(), progress(state="Failed")):
-        assert after_restart.state(seen, sound=True) is Copy.INCOMPLETE
-    assert after_restart.state(COMPLETED, sound=None) is Copy.UNVERIFIED
-    assert after_restart.state(COMPLETED, sound=True) is Copy.COMPLETE
+        assert after_restart.state(seen, sound=True) is ClonedData.INCOMPLETE
+    assert after_restart.state(COMPLETED, sound=None) is ClonedData.UNVERIFIED
+    assert after_restart.state(COMPLETED, sound=True) is ClonedData.COMPLETE
     after_restart.completed()
-    assert after_restart.state(COMPLETED, sound=None) is Copy.NONE
+    assert after_restart.state(COMPLETED, sound=None) is ClonedData.NONE
 
 
 def test_a_clone_goes_on_when_the_controller_restarts(tmp_path: Path) -> None:
@@ -62,19 +62,22 @@ def test_a_clone_goes_on_when_the_controller_restarts(tmp_path: Path) -> None:
 
 
 def test_nothing_is_complete_while_the_statement_runs(tmp_path: Path) -> None:
-    assert begun(tmp_path).state(COMPLETED, sound=True) is Copy.INCOMPLETE
+    assert begun(tmp_path).state(COMPLETED, sound=True) is ClonedData.INCOMPLETE
 
 
 def test_the_result_of_an_earlier_clone_does_not_count(tmp_path: Path) -> None:
     begun(tmp_path)
     after_restart = CloneWatch(tmp_path)
-    assert after_restart.state(progress(state="Completed", began=EARLIER), sound=True) is Copy.INCOMPLETE
+    assert after_restart.state(progress(state="Completed", began=EARLIER), sound=True) is ClonedData.INCOMPLETE
 
 
 def test_a_clone_that_was_not_sent_is_repeated(tmp_path: Path) -> None:
     """Unless the data are intact, because no earlier one is incomplete."""
     earlier = progress(state="Completed", began=EARLIER)
-    for before, copy in ((None, Copy.NONE), (clone_mark.CloneMark("db1", before="", starts=1), Copy.INCOMPLETE)):
+    for before, copy in (
+        (None, ClonedData.NONE),
+        (clone_mark.CloneMark("db1", before="", starts=1), ClonedData.INCOMPLETE),
+    ):
         if before:
             clone_mark.save(tmp_path, before)
         CloneWatch(tmp_path).begin(donor="db1", why="test", now=0.0)
@@ -86,12 +89,12 @@ def test_a_clone_is_repeated_if_the_first_start_fails(tmp_path: Path) -> None:
     after_restart = CloneWatch(tmp_path)
     clone_mark.count_start(tmp_path)
     clone_mark.count_start(tmp_path)
-    assert after_restart.state(COMPLETED, sound=True) is Copy.INCOMPLETE
+    assert after_restart.state(COMPLETED, sound=True) is ClonedData.INCOMPLETE
     after_restart.begin(donor="db1", why="again", now=10.0)
     after_restart.sending(THIS)
     after_restart.running = False
     clone_mark.count_start(tmp_path)
-    assert after_restart.state(progress(state="Completed", began="later"), sound=True) is Copy.COMPLETE
+    assert after_restart.state(progress(state="Completed", began="later"), sound=True) is ClonedData.COMPLETE
 
 
 def test_only_starts_after_the_clone_count(tmp_path: Path) -> None:
@@ -101,13 +104,13 @@ def test_only_starts_after_the_clone_count(tmp_path: Path) -> None:
     clone_mark.count_start(tmp_path)
     rebuilding.sending(EARLIER)
     clone_mark.count_start(tmp_path)
-    assert CloneWatch(tmp_path).state(COMPLETED, sound=True) is Copy.COMPLETE
+    assert CloneWatch(tmp_path).state(COMPLETED, sound=True) is ClonedData.COMPLETE
 
 
 def test_damaged_data_are_copied_again_with_growing_delays(tmp_path: Path) -> None:
     rebuilding = begun(tmp_path)
     rebuilding.running = False
-    assert rebuilding.state(COMPLETED, sound=False) is Copy.INCOMPLETE
+    assert rebuilding.state(COMPLETED, sound=False) is ClonedData.INCOMPLETE
     first = pause_of(rebuilding)
     rebuilding.begin(donor="db1", why="again", now=first)
     rebuilding.sending(THIS)
@@ -124,7 +127,7 @@ def test_a_clone_is_still_repeated_after_days_of_failures(tmp_path: Path) -> Non
 
 def test_a_damaged_mark_means_an_incomplete_copy(tmp_path: Path) -> None:
     (tmp_path / clone_mark.FILE).write_text("db1")
-    assert CloneWatch(tmp_path).state(COMPLETED, sound=True) is Copy.INCOMPLETE
+    assert CloneWatch(tmp_path).state(COMPLETED, sound=True) is ClonedData.INCOMPLETE
 
 
 def test_starts_are_counted_only_with_a_mark(tmp_path: Path) -> None:
@@ -169,8 +172,8 @@ def test_an_unreadable_mark_keeps_its_last_state(tmp_path: Path) -> None:
     (tmp_path / clone_mark.FILE).unlink()
     (tmp_path / clone_mark.FILE).mkdir()
     assert marked.is_marked
-    assert marked.state(COMPLETED, sound=None) is Copy.INCOMPLETE
-    assert unmarked.state(COMPLETED, sound=None) is Copy.NONE
+    assert marked.state(COMPLETED, sound=None) is ClonedData.INCOMPLETE
+    assert unmarked.state(COMPLETED, sound=None) is ClonedData.NONE
 
 
 @pytest.mark.parametrize("shown", [None, progress(state="Completed", began=EARLIER)], ids=["first", "later"])

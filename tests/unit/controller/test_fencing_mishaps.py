@@ -134,7 +134,7 @@ FAILOVER = replace(a_change(Phase.FAILOVER), certificates={"db1": ServerCertific
 def mysql(monkeypatch):
     """What `OutsideFence` does to the old primary."""
     calls = mock.MagicMock()
-    for name in ("connect", "expect", "applies", "end_channels", "fencing", "in_background"):
+    for name in ("connect", "expect", "applies", "end_channels", "fencing", "start_task"):
         monkeypatch.setattr(outside_fencing, name, getattr(calls, name))
     return calls
 
@@ -164,7 +164,7 @@ async def test_from_outside_too_a_sources_channel_ends_first(mysql):
 
 def test_the_primary_of_a_mysql_group_is_left_to_the_group(mysql):
     outside(confirmed=FAILOVER).state_changed(a_state(), replace(FAILOVER, engine=Engine.GROUP))
-    mysql.in_background.assert_not_called()
+    mysql.start_task.assert_not_called()
 
 
 # --- the watchdog ---

@@ -12,7 +12,7 @@ import pytest
 
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_clock import ClusterClock
-from raftctl.controller.kept_files import COVERED, REQUEST, Copy, Request
+from raftctl.controller.kept_files import COVERED, REQUEST, KeptCopy, Request
 from raftctl.controller.watchers.kept_data import KeptDataWatch
 from raftctl.mysql.observe.files import ServerFiles
 
@@ -24,7 +24,9 @@ def copy_of(tmp_path, *outside):
     (data / "app" / "t.ibd").write_text("rows")
     files = ServerFiles(str(data), str(data / "binlog.index"), str(data / "ibdata1"), os.geteuid())
     target = state / "kept" / "1-data"
-    request = Request(Copy(str(target), 4, "a test"), tuple(kept_files.names_in(files)), tuple(map(str, outside)), "")
+    request = Request(
+        KeptCopy(str(target), 4, "a test"), tuple(kept_files.names_in(files)), tuple(map(str, outside)), ""
+    )
     REQUEST.save(state, request)
     kept_files.carry_out(state, files, request, is_cancelled=lambda: False)
     return state, target
@@ -63,7 +65,7 @@ def a_keeper(directory, wall):
 async def test_no_copy_expires_before_the_clock_was_compared(tmp_path, monkeypatch):
     monkeypatch.setattr(kept_files, "is_crowded", lambda *_: False)
     (path := tmp_path / "kept" / "old").mkdir(parents=True)
-    kept_files.record(tmp_path, Copy(str(path), 1, "old", 1))
+    kept_files.record(tmp_path, KeptCopy(str(path), 1, "old", 1))
     await a_keeper(tmp_path, ClusterClock("db1", lambda: ("db1", "db2"))).check()
     assert path.exists()
 
@@ -73,7 +75,7 @@ async def test_only_a_precaution_gives_way_to_time_or_a_full_disk(tmp_path, monk
     monkeypatch.setattr(kept_files, "is_crowded", lambda *_: is_crowded)
     for name, until in {"old": 1, "only": 0, "recent": int(time.time()) + 3600}.items():
         (tmp_path / "kept" / name).mkdir(parents=True)
-        kept_files.record(tmp_path, Copy(str(tmp_path / "kept" / name), 1, name, until))
+        kept_files.record(tmp_path, KeptCopy(str(tmp_path / "kept" / name), 1, name, until))
     keeper = a_keeper(tmp_path, ClusterClock())
     running = asyncio.create_task(keeper.run())
     async with asyncio.timeout(30):

@@ -229,7 +229,7 @@ async def test_data_count_as_kept_only_when_the_copy_is_complete(
     host: Host, monkeypatch: pytest.MonkeyPatch, is_full: bool, kinds: list[str]
 ) -> None:
     host.crash(in_use=False)
-    copy = kept_files.Copy(str(host.directory / kept_files.DIRECTORY / "copy"), 1, "before a rebuild")
+    copy = kept_files.KeptCopy(str(host.directory / kept_files.DIRECTORY / "copy"), 1, "before a rebuild")
     kept_files.REQUEST.save(host.directory, kept_files.Request(copy, tuple(kept_files.names_in(host.files)), (), ""))
     if is_full:
         monkeypatch.setattr(kept_files, "_copy_data", lambda *_: Path("/dev/full").write_bytes(b"0"))

@@ -21,7 +21,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.kept_files import REQUEST, Copy, Request
+from raftctl.controller.kept_files import REQUEST, KeptCopy, Request
 from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.mysqld import rebuilder as rebuilding
 from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
@@ -196,7 +196,9 @@ def test_a_copy_that_keeps_its_donors_channels_never_counts(tmp_path, monkeypatc
     with contextlib.nullcontext() if is_removed else pytest.raises(MySQLError):
         watch.clean_copy(conn, has_sources=True)
     assert conn.execute.call_args.args[0] == "RESET REPLICA ALL"
-    assert watch.state(done, sound=True) is (rebuilding.Copy.COMPLETE if is_removed else rebuilding.Copy.INCOMPLETE)
+    assert watch.state(done, sound=True) is (
+        rebuilding.ClonedData.COMPLETE if is_removed else rebuilding.ClonedData.INCOMPLETE
+    )
 
 
 # --- the statement ---
@@ -260,7 +262,7 @@ def request(keeper):
 
 
 def test_a_copy_that_the_last_start_did_not_make_is_an_error_and_no_second_restart(keeper, tmp_path):
-    REQUEST.save(tmp_path, Request(Copy("/copy", 1, "test"), (), (), "", error="the disk is full"))
+    REQUEST.save(tmp_path, Request(KeptCopy("/copy", 1, "test"), (), (), "", error="the disk is full"))
     with pytest.raises(OSError, match="the disk is full"):
         request(keeper)
     assert REQUEST.load(tmp_path) is None
@@ -280,7 +282,7 @@ def test_no_copy_is_requested_without_known_files_or_without_room(keeper, tmp_pa
 def test_a_clone_never_gets_the_room_of_an_only_copy(keeper, tmp_path):
     for name, until in (("only", 0), ("precaution", 1 << 40)):
         (path := tmp_path / kept_files.DIRECTORY / name).mkdir(parents=True)
-        kept_files.record(tmp_path, Copy(str(path), 1, "test", until))
+        kept_files.record(tmp_path, KeptCopy(str(path), 1, "test", until))
     keeper.clone_needs_room()
     assert [Path(copy.path).name for copy in kept_files.recorded(tmp_path)] == ["only"]
     assert [path.name for path in (tmp_path / kept_files.DIRECTORY).iterdir() if path.is_dir()] == ["only"]

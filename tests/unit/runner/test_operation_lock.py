@@ -108,7 +108,7 @@ def test_nobody_waits_for_a_minority_that_hangs(ann, bob, monkeypatch):
         return dial(host, *arguments, **options)
 
     monkeypatch.setattr(LocalHost, "dial_script", hang)
-    monkeypatch.setattr(lock, "ANSWER_SECONDS", 3600)
+    monkeypatch.setattr(lock, "FIRST_ANSWER_SECONDS", 3600)
     with lock.lock_hosts(ann, "restart") as held:
         held.require()
         assert refusal(bob).reason == "locked"

@@ -8,7 +8,7 @@ import os
 import pytest
 
 from raftctl.cluster.names import RELAXED
-from raftctl.controller.mysqld.rebuilder import CloneWatch, Copy
+from raftctl.controller.mysqld.rebuilder import ClonedData, CloneWatch
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchers.relaxed import RelaxedCommits
 from raftctl.errors import MySQLError
@@ -134,6 +134,6 @@ def test_after_a_loss_the_data_count_as_incomplete_and_are_not_cleared(standing,
                 commits.end(admin, spare=(), timeout=DEADLINE_S)
     watch = CloneWatch(tmp_path)
     watch.begin(donor="db1", why="", now=0.0)
-    assert (watch.state(None, sound=True), watch.is_cleared) == (Copy.INCOMPLETE, False)
+    assert (watch.state(None, sound=True), watch.is_cleared) == (ClonedData.INCOMPLETE, False)
     watch.sending("")
     assert watch.is_cleared

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftctl.cluster.facts import PathFailure
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.mysqld.rebuilder import Copy
+from raftctl.controller.mysqld.rebuilder import ClonedData
 from raftctl.controller.mysqld.reconciler import WATCHERS
 from raftctl.controller.process.tasks import Periodic
 from raftctl.controller.watchers import high_water
@@ -78,7 +78,7 @@ def test_a_connection_lasts_unless_it_has_ended_or_was_refused():
 def test_the_most_direct_finding_about_writes_is_reported(mysqld):
     def failed():
         return mysqld._add_facts(
-            Circumstances(confirmed=True), ProbeResult(1, a_source()), Copy.NONE, None
+            Circumstances(confirmed=True), ProbeResult(1, a_source()), ClonedData.NONE, None
         ).failed_paths
 
     assert failed() == {}
