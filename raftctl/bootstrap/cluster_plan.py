@@ -65,12 +65,7 @@ def plan_servers(
     for server in servers:
         name, found = server.host.name, facts[server.host.name]
         is_member = is_formed and not found.is_new
-        if is_member:  # just after a change of primary, not all replicas acknowledge yet
-            replicas = _acknowledgers(cluster, state, primary)
-            is_needed = name in replicas and len(replicas) <= _acks(source)
-        else:
-            is_needed = server.state.acknowledges and source is not None and source.semi_sync_clients <= _acks(source)
-        is_needed = is_needed and _acks(source) > 0
+        is_needed = _is_needed(cluster, state, server, primary, source, is_member=is_member)
         if (found.mysql and found.mysql.group) or (is_member and (name == primary or cluster.engine is Engine.GROUP)):
             kinds: Collection[When] = ()
         elif name == primary:
@@ -90,6 +85,24 @@ def plan_servers(
             findings += check_apparmor(name, found.service, plans[name].option_file)
             findings += _check_neighbours(plans[name], found.neighbours, is_member=is_member)
     return plans, findings
+
+
+def _is_needed(
+    cluster: ClusterInventory,
+    state: ClusterState | None,
+    server: Server,
+    primary: str,
+    source: RunState | None,
+    *,
+    is_member: bool,
+) -> bool:
+    """Whether commits on `primary`, whose state is `source`, would wait while this server restarts."""
+    if is_member:  # just after a change of primary, not all replicas acknowledge yet
+        replicas = _acknowledgers(cluster, state, primary)
+        is_needed = server.host.name in replicas and len(replicas) <= _acks(source)
+    else:
+        is_needed = server.state.acknowledges and source is not None and source.semi_sync_clients <= _acks(source)
+    return is_needed and _acks(source) > 0
 
 
 def _check_neighbours(plan: ServerPlan, neighbours: Mapping[str, Startup], *, is_member: bool) -> Iterator[Finding]:

@@ -111,13 +111,7 @@ def choose_primary(
     if not complete:
         raise _refused(PrimaryRefusal.DIVERGED, _divergence(data, servers), _DIVERGED_HINT)
     if not servers[complete[0].name].gtid_executed:
-        # Accounts and schemas from before the GTIDs are data, too.
-        used = [host for host in hosts if host.name in servers and not servers[host.name].unused]
-        if len(used) == 1 < len(servers) and used[0] in data:
-            others = tuple(name for name in servers if name != used[0].name)
-            return FirstPrimary(used[0].name, "the only member with accounts or schemas", seeds=others)
-        chosen = min([host for host in complete if not servers[host.name].channels] or complete, key=_rank)
-        return FirstPrimary(chosen.name, "no member has any data", resets=with_history, has_data=False)
+        return _choose_without_gtids(hosts, complete, servers, with_history)
     chosen, why = _choose_complete(complete, data, servers)
     _check_writable_source(chosen.name, servers)
     uuid = servers[chosen.name].server_uuid
@@ -127,6 +121,22 @@ def choose_primary(
     if seeds:
         _check_engines(chosen.name, servers[chosen.name])
     return FirstPrimary(chosen.name, why, seeds)
+
+
+def _choose_without_gtids(
+    hosts: Sequence[InventoryHost],
+    complete: Sequence[InventoryHost],
+    servers: Mapping[str, ServerFacts],
+    with_history: tuple[str, ...],
+) -> FirstPrimary:
+    """Choose if no server has a GTID, except those of MySQL's installation on the servers `with_history`."""
+    # Accounts and schemas from before the GTIDs are data, too.
+    used = [host for host in hosts if host.name in servers and not servers[host.name].unused]
+    if len(used) == 1 < len(servers) and used[0].role is MemberRole.DATA:
+        others = tuple(name for name in servers if name != used[0].name)
+        return FirstPrimary(used[0].name, "the only member with accounts or schemas", seeds=others)
+    chosen = min([host for host in complete if not servers[host.name].channels] or complete, key=_rank)
+    return FirstPrimary(chosen.name, "no member has any data", resets=with_history, has_data=False)
 
 
 def _without_installation(server: ServerFacts) -> ServerFacts:
@@ -190,8 +200,7 @@ def _choose_complete(
 ) -> tuple[InventoryHost, str]:
     """Choose the primary from `complete`, the members that have every transaction.
 
-    Prefer the member that accepts writes. Raises RefusedError if several members accept writes.
-    If all members are read-only, prefer one that is not a replica and has GTIDs with its own UUID."""
+    Prefer the member that accepts writes. Raises RefusedError if several members accept writes."""
     if len(complete) == 1:
         has_only_data = sum(bool(servers[host.name].gtid_executed) for host in data) == 1
         return complete[0], "the only member with data" if has_only_data else "it has all transactions of the others"
@@ -212,9 +221,14 @@ def _choose_complete(
         )
     if writable:
         return writable[0], "it has all transactions and accepts writes"
-    sources = [host for host in complete if not servers[host.name].channels] or complete
+    return _former_primary(complete, servers), "it has all transactions"
+
+
+def _former_primary(read_only: Sequence[InventoryHost], servers: Mapping[str, ServerFacts]) -> InventoryHost:
+    """Prefer a member that is not a replica, and has GTIDs with its own UUID."""
+    sources = [host for host in read_only if not servers[host.name].channels] or read_only
     writers = [h for h in sources if servers[h.name].gtid_executed.restrict(servers[h.name].server_uuid)]
-    return min(writers or sources, key=_rank), "it has all transactions"
+    return min(writers or sources, key=_rank)
 
 
 def accepts_writes(server: ServerFacts) -> bool:

@@ -97,6 +97,10 @@ class RegionMove:
         if promoted or demoted:
             self.swap = region.plan_swap(state, promoted=promoted, demoted=demoted)
         self._check(data)
+        return self._steps(candidates)
+
+    def _steps(self, candidates: list[str]) -> list[Step]:
+        """Promote the new region's members, switch over to one of the `candidates`, and demote the others."""
         steps = [
             *(self._step_for(member) for member in self.swap.promoted),
             Step(

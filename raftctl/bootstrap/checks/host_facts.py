@@ -217,6 +217,12 @@ def gather_facts(
             found.startup_error = error_text(error, host)
     if found.mysql is not None:
         found.mysql = msgspec.structs.replace(found.mysql, plugin_files=_plugin_files(machine, found.mysql))
+    _read_surroundings(cluster, host, machine, found)
+    return found
+
+
+def _read_surroundings(cluster: ClusterInventory, host: InventoryHost, machine: Host, found: HostFacts) -> None:
+    """Add what the host has beside mysqld: hooks, addresses, disks and automatic updates."""
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"
     try:
         found.hooks = inspect_hooks(machine, cluster.programs, has_mysql=host.has_mysql)
@@ -234,7 +240,6 @@ def gather_facts(
             found.updates = read_updates(machine, found.service.unit if found.service else host.mysql_service)
     except HostError as error:
         found.measures_error = error_text(error, host)
-    return found
 
 
 def gather_members(hosts: Collection[InventoryHost], secrets: Secrets) -> dict[str, ServerFacts]:

@@ -24,6 +24,14 @@ from raftctl.status.model import ClusterStatus, IssueCode
 READ_SECONDS = 6.0
 
 
+def _rehearsing_members(state: ClusterState, now: ClusterStatus, working: Collection[str]) -> tuple[str, ...]:
+    """Return the members whose rehearsals can show that a new value does harm."""
+    # A path that fails already says nothing about the new values, and they may be meant to repair it.
+    has_failed = any(issue.code is IssueCode.PATH_FAILS for issue in now.issues)
+    is_rehearsed = state.phase is Phase.STEADY and not has_failed
+    return tuple(name for name in state.sync_set if name in working and is_rehearsed)
+
+
 class VariableChange:
     """What one command does to the shared variables. `named`: keys to set again where a DBA has changed them.
 
@@ -44,11 +52,7 @@ class VariableChange:
         working = [name for name, row in rows.items() if row.state in (MySQLState.PRIMARY, MySQLState.REPLICA)]
         working.sort(key=lambda name: (name == state.primary, name in state.sync_set))  # the least needed first
         self._working = {name: state.members[name] for name in working if name in state.members}
-        # A path that fails already says nothing about the new values, and they may be meant to repair it.
-        has_failed = any(issue.code is IssueCode.PATH_FAILS for issue in now.issues)
-        is_rehearsed = state.phase is Phase.STEADY and not has_failed
-        sound = tuple(name for name in state.sync_set if name in self._working and is_rehearsed)
-        self._rehearsing = replace(state, sync_set=sound)
+        self._rehearsing = replace(state, sync_set=_rehearsing_members(state, now, self._working))
         self._sessions = max((row.connections or 0 for row in rows.values()), default=0)
         self._changes = changes(before, after)
         self._new = {name: value for name, value in after.items() if before.get(name) != value and not is_undo}

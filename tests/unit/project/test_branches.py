@@ -15,13 +15,7 @@ BRANCHES_MAX = 25
 # These are older than the limit. Lower a number or remove a line; never raise or add one.
 ABOVE_THE_LIMIT = {
     "raftctl/backup/restore_point.py: plan_restore": 27,
-    "raftctl/bootstrap/checks/host_facts.py: gather_facts": 27,
-    "raftctl/bootstrap/cluster_plan.py: plan_servers": 27,
-    "raftctl/bootstrap/primary.py: _choose_complete": 28,
-    "raftctl/bootstrap/primary.py: choose_primary": 28,
-    "raftctl/cli/commands/config_mysqld.py: __init__": 27,
     "raftctl/operations/backup_places.py: wait_for_archive": 33,
-    "raftctl/operations/region_move.py: prepare": 26,
 }
 
 
