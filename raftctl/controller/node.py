@@ -18,6 +18,7 @@ from raftctl.client.api import split_address
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
+from raftctl.cluster.history_questions import recent_failover
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
 from raftctl.cluster.state import ClusterState, Member, Phase
@@ -46,7 +47,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
 from raftctl.controller.mysqld_unit.recovery_note import RecoveryNote
 from raftctl.controller.process import clock
-from raftctl.controller.process.tasks import in_background, retried, until
+from raftctl.controller.process.tasks import retried, start_task, until
 from raftctl.controller.publisher import Publisher
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
@@ -65,7 +66,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing
-from raftctl.planner.member_facts import member_facts, recent_failover
+from raftctl.planner.member_facts import member_facts
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
@@ -428,7 +429,7 @@ class Node:
         logger.warning(
             "`force-members` excluded this host; the cluster's incarnation changed from %d to %d", now, later
         )
-        in_background(self._join_with_empty_log(later, branch))
+        start_task(self._join_with_empty_log(later, branch))
 
     async def _join_with_empty_log(self, later: int, branch: str) -> None:
         if self.reconciler is not None:

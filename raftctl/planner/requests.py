@@ -7,7 +7,9 @@ import msgspec
 from raftctl import __version__
 from raftctl.cluster.accepted_loss import failover_acceptance
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, RaiseVersion, Record, Undrain
+from raftctl.cluster.history_questions import is_being_restarted
 from raftctl.cluster.names import is_long
+from raftctl.cluster.peer_releases import accepts_long_names, knows_cluster_version
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
@@ -63,7 +65,7 @@ def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest
 
 
 def _unless_target_restarts(state: ClusterState, plan: RequestPlan) -> RequestPlan | list[Refusal]:
-    if not absences.is_being_restarted(state, plan.target):
+    if not is_being_restarted(state, plan.target):
         return plan
     text = f"{plan.target} {absences.Kind.RESTART.value}"
     return [Refusal(Reason.ANOTHER_ABSENCE, text, plan.target, "try again when it is back")]
@@ -82,7 +84,7 @@ def plan_turn(state: ClusterState, view: ClusterView, name: str) -> RequestPlan 
     """Plan the announcement of a stop by the service manager."""
     if refusal := absences.refuse_absence(state, view, name, is_forced=True):
         return [refusal]
-    if absences.is_being_restarted(state, name):
+    if is_being_restarted(state, name):
         return RequestPlan(None, ("`raftctl restart` has announced this stop",))
     return RequestPlan(absences.announcement(state, name, by=name, is_restart=False), (), name)
 
@@ -263,7 +265,7 @@ def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: s
             text = f"{name} does not answer, and this change needs every member to know cluster version {version}"
             hint = f"start it. If it is lost for good, run `raftctl member remove {name}`"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, hint))
-        elif report.knows_version < version:
+        elif not knows_cluster_version(report, version):
             text = f"the raftctl on {name} is too old for cluster version {version}, which this change needs"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
     why = f"a change needs cluster version {version}"
@@ -281,5 +283,5 @@ def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Ref
     return [
         Refusal(Reason.NEEDS_UPGRADE, f"{name} does not answer, or its raftctl is too old for this name", name, hint)
         for name in state.members
-        if not ((report := view.report(state, name)) and report.long_names)
+        if not ((report := view.report(state, name)) and accepts_long_names(report))
     ]

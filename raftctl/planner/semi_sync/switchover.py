@@ -14,10 +14,11 @@ from raftctl.cluster.commands import (
     StopWrites,
 )
 from raftctl.cluster.durability import can_commit, wanted_acks
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import CATCH_UP_VERSION, ClusterState, Phase
+from raftctl.cluster.history_questions import was_switchover_just_aborted
+from raftctl.cluster.peer_releases import follows_with_backlog
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.member_changes import switchover_target, too_busy
@@ -27,6 +28,7 @@ from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.failover import await_controller
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
+from raftctl.planner.verdict import Lost
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 
 PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
@@ -35,7 +37,6 @@ PASSIVE_SECONDS = 0.3  # the longest wait for the word of a replica that becomes
 SWITCHOVER_SECONDS = 10.0  # the switchover is cancelled if it takes this long, including the drain of the sessions
 _FSYNCS = 20  # so many of a slow disk get their time on top
 _LATE_REPORTS = 3  # a replica may skip every second one
-_RECENT_ENTRIES = 3  # of the history: so many can be committed between two reports
 
 
 def request_switchover(
@@ -68,8 +69,7 @@ def request_switchover(
 def _predates_abort(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
     """Since a report from before a switchover's cancellation, the member may have begun to follow that target."""
     report = view.report(state, member)
-    is_recent = any(entry.kind == Event.ABORT_SWITCHOVER for entry in state.history[-_RECENT_ENTRIES:])
-    if report is None or report.version == state.version or not is_recent:
+    if report is None or report.version == state.version or not was_switchover_just_aborted(state):
         return None
     return Refusal(Reason.CHANGE_UNDER_WAY, f"{member} has yet to report after the cancelled switchover", member)
 
@@ -109,7 +109,7 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
 
 def _follows_at_once(state: ClusterState, view: ClusterView, member: str) -> bool:
     refusal, report = unfit(state, view, member), view.members[member].report
-    return refusal is None or (refusal.reason is Reason.LAGGING and report.knows_version >= CATCH_UP_VERSION)
+    return refusal is None or (refusal.reason is Reason.LAGGING and follows_with_backlog(report))
 
 
 def request_failover(
@@ -239,12 +239,7 @@ def advance_switchover(
     assert state.phase is Phase.SWITCHOVER
     previous, target = state.previous_primary, state.target
     if diagnosis := diagnose(state, view, previous):
-        # It still commits during the drain. If no commit waits for a replica, an early failover would lose those.
-        last = view.members[previous].report.observation if previous in view.members else None
-        serving = msgspec.structs.replace(state, primary=state.serving)
-        if state.is_async and last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
-            return [waiting]
-        return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
+        return _fail_over_instead(state, view, diagnosis)
     if view.silent(state, target) or (view.report(state, target) and not view.up(state, target)):
         return AbortSwitchover(based_on=state.version, why=f"{target} was lost during the switchover")
     report = view.report(state, target)
@@ -261,6 +256,27 @@ def advance_switchover(
     if heard.hung_up_seconds is not None or heard.age > _LATE_REPORTS * state.settings.report_interval:
         # It may have died during the drain.
         return _wait(state, view, Refusal(Reason.NOT_REPORTING, f"{target}'s report is late", target))
+    return _promote_target(state, view, final, report)
+
+
+def _fail_over_instead(state: ClusterState, view: ClusterView, diagnosis: Lost) -> BeginFailover | list[Refusal]:
+    """Decide about a previous primary that has failed during the switchover."""
+    previous = state.previous_primary
+    # It still commits during the drain. If no commit waits for a replica, an early failover would lose those.
+    last = view.members[previous].report.observation if previous in view.members else None
+    serving = msgspec.structs.replace(state, primary=state.serving)
+    if state.is_async and last and last.writable and (waiting := await_controller(serving, view, diagnosis)):
+        return [waiting]
+    return BeginFailover(based_on=state.version, cause=diagnosis.cause, why=f"during a switchover: {diagnosis.why}")
+
+
+def _promote_target(
+    state: ClusterState, view: ClusterView, final: MemberReport, report: MemberReport
+) -> Promote | list[Refusal]:
+    """Promote the target, whose `report` has all of the previous primary's `final` one.
+
+    A replica in the target's zone must become passive. One that may still acknowledge is locked out (rule R20)."""
+    previous, target = state.previous_primary, state.target
     near = passive_under(
         state, target, [m for m in state.sync_set if m not in state.locked or is_too_near(state, m, target)]
     )
