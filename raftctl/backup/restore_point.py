@@ -82,21 +82,24 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         history, gtids = histories[0], catalog.newest(histories[0])
         time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
     if route := catalog.route(history, gtids, base_id=target.base):
-        found = list(replay_risks(catalog, route, time))
-        can_do_better = target.is_present and history == target.own  # the cluster still has the rows
-        if not target.base and any(warning.is_certain or can_do_better for warning in found):
-            better = "run `raftctl backup create` first. " * can_do_better
-            raise doubtful(route, [warning.text for warning in found], better)
-        left_out = catalog.newest(history) - gtids
-        texts = [warning.text for warning in found] + (
-            [] if target.time is None else corrections(catalog, history, time)
-        )
-        return Plan(route=route, time=time, left_out=left_out, caveats=tuple(texts))
+        caveats = _bearable_risks(catalog, route, time, target, is_own=history == target.own)
+        caveats += [] if target.time is None else corrections(catalog, history, time)
+        return Plan(route=route, time=time, left_out=catalog.newest(history) - gtids, caveats=tuple(caveats))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
         text, reason = "the archive lacks transactions between the base backup and that point", "archive-gap"
     else:
         text, reason = f"no base backup {target.base} is from before that point".replace("  ", " "), "outside-window"
     raise RefusedError(text, reason=reason, causes=_reach(catalog), hint=_LIST)
+
+
+def _bearable_risks(catalog: Catalog, route: Route, time: float, target: Target, *, is_own: bool) -> list[str]:
+    """Refuse a risk that is certain or that a new backup would avoid, unless the DBA has named the base backup."""
+    found = list(replay_risks(catalog, route, time))
+    texts = [risk.text for risk in found]
+    can_do_better = target.is_present and is_own  # the cluster still has the rows
+    if not target.base and any(risk.is_certain or can_do_better for risk in found):
+        raise doubtful(route, texts, "run `raftctl backup create` first. " if can_do_better else "")
+    return texts
 
 
 def doubtful(route: Route, causes: Sequence[str | Exception], better: str = "") -> RefusedError:

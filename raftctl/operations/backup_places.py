@@ -23,13 +23,13 @@ from raftctl.bootstrap.backups import settings_for, with_own_access
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.lookup import managed_cluster
 from raftctl.client.selection import Selection
-from raftctl.cluster.backups import Outcome
+from raftctl.cluster.backups import Outcome, Summary
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RaftctlError, RefusedError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.operations.backup_jobs import run_on_member
-from raftctl.planner.backup_duties import base_candidates, base_member, committed, last_rebuild, newest_summary
+from raftctl.planner.backup_duties import Reports, base_candidates, base_member, committed, last_rebuild, newest_summary
 from raftctl.waiting import Deadline
 
 R = TypeVar("R")
@@ -233,13 +233,10 @@ class Places:
             is_fresh = self._reported.has_passed
             if self.source or (seen := self.look()) is None:
                 return False
-            jobs = [report.backup.archive for report in seen.reports.values() if report.backup]
-            if any(job.is_foreign for job in jobs) or all(job.error for job in jobs):
+            if not _can_archive(seen.reports):
                 return False
             summary, primary = newest_summary(seen.reports), seen.reports.get(seen.state.primary)
-            if summary and target.before and target.before <= summary.archived:
-                return True
-            if summary and target.time is not None and target.time <= summary.complete_to:
+            if summary and _has_reached(summary, target):
                 return True
             executed = primary.observation.gtid_executed if primary and primary.observation else committed(*seen)
             now = max(report.backup.now for report in seen.reports.values() if report.backup)
@@ -255,3 +252,16 @@ class Places:
                 with contextlib.suppress(RaftctlError):  # its next round comes anyway
                     self.run(self.inventory.host(seen.archiver), Hurry(), progress)
         return False
+
+
+def _can_archive(reports: Reports) -> bool:
+    """Whether the repository is this cluster's, and some member's archiver works."""
+    jobs = [report.backup.archive for report in reports.values() if report.backup]
+    return not any(job.is_foreign for job in jobs) and not all(job.error for job in jobs)
+
+
+def _has_reached(archive: Summary, target: Target) -> bool:
+    """For a target that names a transaction or a time."""
+    if target.before and target.before <= archive.archived:
+        return True
+    return target.time is not None and target.time <= archive.complete_to

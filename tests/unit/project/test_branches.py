@@ -12,12 +12,6 @@ from radon.visitors import ComplexityVisitor
 ROOT = Path(__file__).resolve().parents[3]
 BRANCHES_MAX = 25
 
-# These are older than the limit. Lower a number or remove a line; never raise or add one.
-ABOVE_THE_LIMIT = {
-    "raftctl/backup/restore_point.py: plan_restore": 27,
-    "raftctl/operations/backup_places.py: wait_for_archive": 33,
-}
-
 
 def branches(source: str) -> list[tuple[str, int]]:
     """Count for each function, method and inner function."""
@@ -33,7 +27,7 @@ def test_no_function_has_too_many_branches() -> None:
         for name, count in branches(path.read_text())
         if count > BRANCHES_MAX
     ]
-    assert sorted(found) == sorted(ABOVE_THE_LIMIT.items())
+    assert found == []
 
 
 def test_every_kind_of_branch_counts() -> None:
