@@ -44,7 +44,7 @@ class Move:
         return sql(self.stage, self.primary, *statements)
 
     def follow(self, said: str) -> list[str]:
-        """Run the commands that load zones or set a variable, as printed. Return them."""
+        """Run the commands that load zones, set a variable or restart, as printed. Return them."""
         advised = list(dict.fromkeys(re.findall(r"`((?:mysql_tzinfo_to_sql|raftctl [^`]*?config set)\s[^`]+)`", said)))
         self.zones = tuple({*self.zones, *re.findall(r"mysqld\.time_zone=(\w+/[\w/-]+)", said)})
         for command in sorted(advised):
@@ -56,6 +56,9 @@ class Move:
                 self.here(*(f"TRUNCATE mysql.{table}" for table in ZONE_TABLES))
                 load_zones(mysqld_socket(self.stage.sandbox, self.primary), *self.zones)
                 self.stage.wait_equal(self.primary)
+        if re.search(r"(Run|then) `raftctl (-i \S+ )?restart( -i \S+)?`", said):
+            self.run("restart --yes")
+            advised.append("restart")
         return advised
 
     def clean_up(self, *databases: str) -> None:

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from raftctl.errors import MySQLError
@@ -24,13 +24,13 @@ _OF_TABLES: Final = (
     WHERE TABLE_SCHEMA IN {copied} AND GENERATION_EXPRESSION <> ''""",
     """SELECT TABLE_SCHEMA, TABLE_NAME, EXPRESSION, '' FROM STATISTICS
     WHERE TABLE_SCHEMA IN {copied} AND EXPRESSION <> ''""",
+    """SELECT TABLE_SCHEMA, TABLE_NAME, CHECK_CLAUSE, '' FROM CHECK_CONSTRAINTS JOIN TABLE_CONSTRAINTS
+    USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME) WHERE CONSTRAINT_SCHEMA IN {copied} AND CONSTRAINT_TYPE = 'CHECK'""",
 )
 _OF_WRITES: Final = (
     """SELECT TABLE_SCHEMA, TABLE_NAME, CONCAT_WS(' ', COLUMN_DEFAULT, EXTRA) FROM COLUMNS JOIN TABLES
     USING (TABLE_SCHEMA, TABLE_NAME) WHERE TABLE_SCHEMA IN {copied} AND TABLE_TYPE = 'BASE TABLE'
     AND DATA_TYPE <> 'timestamp' AND (EXTRA LIKE 'DEFAULT_GENERATED%%' OR EXTRA LIKE '%%on update%%')""",
-    """SELECT TABLE_SCHEMA, TABLE_NAME, CHECK_CLAUSE FROM CHECK_CONSTRAINTS JOIN TABLE_CONSTRAINTS
-    USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME) WHERE CONSTRAINT_SCHEMA IN {copied} AND CONSTRAINT_TYPE = 'CHECK'""",
     """SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, 'FULLTEXT' FROM STATISTICS
     WHERE TABLE_SCHEMA IN {copied} AND INDEX_TYPE = 'FULLTEXT'""",
 )
@@ -66,7 +66,7 @@ class Call(NamedTuple):
 
 
 class Generated(NamedTuple):
-    """An expression whose results a table or its index may keep. `stored_in`: the column, "" if it is virtual."""
+    """What MySQL computes for each copied row: a column, an index or a CHECK. `stored_in`: the column, if stored."""
 
     table: TableName
     expression: str
@@ -117,6 +117,10 @@ class Definition:
         return f"a statement that was sent to {self.program.database}" if is_sent else str(self.program)
 
 
+def names(definitions: Iterable[Definition]) -> tuple[str, ...]:
+    return tuple(sorted(set(map(str, definitions))))
+
+
 class Expressions:
     """All that the source's account sees of these databases. Raises MySQLError."""
 
@@ -149,8 +153,8 @@ class Expressions:
         for row in source.query(_ROW_TYPES, (program.database, program.table)):
             types |= {f"{version}.{row['COLUMN_NAME'].upper()}": row["DATA_TYPE"] for version in ("NEW", "OLD")}
         words = " ".join(token.word for token in tokens(program.text))
-        for names, kind in re.findall(r"\bDECLARE (\w+(?: , \w+)*) (\w+)", words):
-            types |= dict.fromkeys(names.split(" , "), kind.lower())
+        for declared, kind in re.findall(r"\bDECLARE (\w+(?: , \w+)*) (\w+)", words):
+            types |= dict.fromkeys(declared.split(" , "), kind.lower())
         return types
 
     def _rows(self, *queries: str) -> Iterator[tuple[str, ...]]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from raftctl.mysql.sources.differences import Difference, Kind
-from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions
+from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions, names
 
 
 def _has(*words: str) -> Callable[[Definition], bool]:
@@ -40,6 +40,7 @@ class _Effect(NamedTuple):
 
 
 _OF_FULL_TEXT: Final = ("innodb_ft_min_token_size", "innodb_ft_max_token_size", "innodb_ft_enable_stopword")
+_USED_BY_APPLIERS: Final = ("div_precision_increment", "block_encryption_mode")  # no row event carries them
 # A program keeps the sql_mode of its creation, but takes all others from its caller.
 _EFFECTS: Final = {
     **dict.fromkeys(("sql_mode", "autocommit", "transaction_isolation", "foreign_key_checks"), _Effect()),
@@ -56,23 +57,32 @@ _EFFECTS: Final = {
 
 
 def variable_differences(
-    found: Expressions, source: Mapping[str, str], member: Mapping[str, str]
+    found: Expressions, source: Mapping[str, str], member: Mapping[str, str], changed: Collection[str]
 ) -> Iterator[Difference]:
-    """An application may set each of these for its sessions. So only a definition that depends on one is certain."""
+    """An application may set each of these for its sessions. So only a definition that depends on one is certain.
+
+    `changed`: the member's variables that were set since its mysqld started. Its appliers keep the value that they
+    began with, and would stop at a CHECK constraint, or compute another index."""
     for name, effect in _EFFECTS.items():
         there, here = source.get(name), member.get(name)
-        if there is None or here is None or _is_as_good(there, here, effect):
+        is_as_good = there is None or here is None or _is_as_good(there, here, effect)
+        if is_as_good and name not in changed:
             continue
         # A definition that names the variable sets it for itself.
         users = [one for one in found.definitions if effect.concerns(one) and name.upper() not in one.words]
-        if users or not effect.needs_user:
-            yield Difference(
-                Kind.VARIABLE,
-                f"{name} is {there or 'empty'} on the source, but {here or 'empty'} here",
-                f"Run `raftctl config set {shlex.quote(f'mysqld.{name}={there}')}`",
-                tuple(sorted(set(map(str, users)))),
-                is_certain=any(one.program.kind != STATEMENT and not one.program.is_off for one in users),
-            )
+        tables = [one for one in users if one.program.kind == "table" and name in _USED_BY_APPLIERS]
+        if is_as_good and tables:
+            what = f"{name} was changed while mysqld ran, and replication goes on with the earlier value"
+            yield Difference(Kind.VARIABLE, what, "Run `raftctl restart`", names(tables), is_certain=True)
+        elif not is_as_good and (users or not effect.needs_user):
+            what = f"{name} is {there or 'empty'} on the source, but {here or 'empty'} here"
+            fix = f"Run `raftctl config set {shlex.quote(f'mysqld.{name}={there}')}`"
+            fix += ", then `raftctl restart`" if tables else ""
+            yield Difference(Kind.VARIABLE, what, fix, names(users), is_certain=any(map(_runs, users)))
+
+
+def _runs(definition: Definition) -> bool:
+    return definition.program.kind != STATEMENT and not definition.program.is_off
 
 
 def _is_as_good(there: str, here: str, effect: _Effect) -> bool:

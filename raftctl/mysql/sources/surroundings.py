@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
 from raftctl.errors import RaftctlError
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.connection.variables import pairs
+from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.sources.differences import Difference
 from raftctl.mysql.sources.expressions import Expressions
 from raftctl.mysql.sources.functions import Functions, function_differences
@@ -17,19 +18,21 @@ from raftctl.mysql.sources.zones import Zones, zone_differences
 
 LogIn = Callable[[], Connection]
 
+_CHANGED: Final = "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE VARIABLE_SOURCE = 'DYNAMIC'"
+
 
 class Surroundings:
     """One server's. `conn` has no default database. Raises MySQLError."""
 
     def __init__(self, conn: Connection) -> None:
-        self._functions, self._zones = Functions(conn), Zones(conn)
+        self._conn, self._functions, self._zones = conn, Functions(conn), Zones(conn)
         self._variables = pairs(conn, "SHOW GLOBAL VARIABLES")
 
     def differences(self, member: Surroundings, found: Expressions) -> list[Difference]:
         """Return where `member` differs from this source, in the order in which the fixes work."""
         return [
             *zone_differences(found, self._zones, member._zones),
-            *variable_differences(found, self._variables, member._variables),
+            *variable_differences(found, self._variables, member._variables, column(member._conn, _CHANGED)),
             *function_differences(found, self._functions, member._functions),
         ]
 

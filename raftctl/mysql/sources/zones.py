@@ -14,7 +14,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.variables import column, read
 from raftctl.mysql.sources.differences import Difference, Kind, listed
-from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions, Generated, tokens
+from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions, Generated, names, tokens
 from raftctl.mysql.table_definitions import TableName, quoted
 
 Offsets = tuple[int, ...]  # in minutes, at each of _MOMENTS; none for an unknown zone
@@ -77,7 +77,7 @@ def zone_differences(found: Expressions, source: Zones, member: Zones) -> Iterat
                 _ON_HOSTS if zone == SYSTEM else "Load the same release of the zones on both, and run `raftctl restart`"
             )
             what = f"the time zone {source.shown(zone)} of the source has other offsets here"
-            yield Difference(Kind.ZONE_RULES, what, fix, _names(running), is_certain=True)
+            yield Difference(Kind.ZONE_RULES, what, fix, names(running), is_certain=True)
     yield from _defaults(found, source, member)
 
 
@@ -113,7 +113,7 @@ def _missing(
     else:
         return
     is_certain = bool(needed) or (lacks_most and any(one.program.kind != STATEMENT for one in computing))
-    yield Difference(Kind.ZONES_MISSING, what, _LOAD, _names(users), is_certain)
+    yield Difference(Kind.ZONES_MISSING, what, _LOAD, names(users), is_certain)
 
 
 def _defaults(found: Expressions, source: Zones, member: Zones) -> Iterator[Difference]:
@@ -122,7 +122,7 @@ def _defaults(found: Expressions, source: Zones, member: Zones) -> Iterator[Diff
         name = source.default if source.default != SYSTEM else _name_for(offsets)
         fix = f"run `raftctl config set mysqld.time_zone={name}`"
         fix = f"{_LOAD}, then {fix}" if name and not member.offsets(name) else fix.replace("run", "Run", 1)
-        users = _names([one for one in found.definitions if _writes_local_time(one, found)])
+        users = names([one for one in found.definitions if _writes_local_time(one, found)])
         what += f"{member.shown(member.default)} here"
         yield Difference(Kind.DEFAULT_ZONE, what, fix if name else _ON_HOSTS, users, is_certain=bool(users))
     elif source.default == SYSTEM and offsets != member.offsets(SYSTEM):
@@ -152,12 +152,8 @@ def _name_for(offsets: Offsets) -> str:
     return ""
 
 
-def _names(definitions: list[Definition]) -> tuple[str, ...]:
-    return tuple(sorted(set(map(str, definitions))))
-
-
 def computed_in_local_time(source: Connection, databases: Sequence[str]) -> set[TableName]:
-    """Return the tables whose generated columns or indexes the source has computed in another zone than UTC.
+    """Return the tables whose `Generated` expressions the source has computed in another zone than UTC.
 
     That is the zone of the session that wrote a row. The first rows tell whether it was the default one."""
     zones = Zones(source)
