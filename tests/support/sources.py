@@ -63,7 +63,9 @@ def wait_followed(stage: Stage, source: OutsideSource) -> str:
 
 
 def assert_same_rows(stage: Stage, source: OutsideSource, *tables: str) -> None:
-    gtids, checksum = source.executed(), f"CHECKSUM TABLE {', '.join(tables)}"
+    # A replica records the source's GTIDs of a copy before it has applied the primary's transactions with those rows.
+    gtids = source.executed() | stage.executed(stage.wait(lambda now: now.primary, "a primary").primary)
+    checksum = f"CHECKSUM TABLE {', '.join(tables)}"
     expected = [str(value) for row in source.sql(checksum) for value in row.values()]
     assert not {"0", "None"} & set(expected)
     for member in (one.name for one in stage.sandbox.layout.members if not one.witness):
