@@ -16,9 +16,10 @@ ZONES = (
 _COLUMNS = "id INT PRIMARY KEY, n INT UNSIGNED, s VARCHAR(40), at TIMESTAMP NULL, day DATETIME"
 _FIELDS = ("id", "n", "s", "at", "day")
 # {n}, {s} and {t} stand for a number, a string and a time, which are drawn in turn.
+# A bare quotient is missing: MySQL 9 itself assigns it to a string with fewer digits than 8.4 does.
 _FORMS = {
     "n": (
-        *("{n} / 7", "{n} DIV 3", "{n} - 50", "ROUND({n} / 3, 6)", "LENGTH({s})", "CRC32({s})", "WEEK({t})"),
+        *("CONCAT({n} / 7)", "{n} DIV 3", "{n} - 50", "ROUND({n} / 3, 6)", "LENGTH({s})", "CRC32({s})", "WEEK({t})"),
         *("HOUR({t})", "TO_DAYS({t})", "UNIX_TIMESTAMP({t})", "ASCII({s})", "STRCMP({s}, 'Ä')", "{s} LIKE 'a%'"),
         *("{s} REGEXP '^[a-z]'", "BIT_COUNT({n})", "YEARWEEK({t})", "JSON_LENGTH(JSON_ARRAY({s}, {n}))"),
         "ST_X(POINT({n}, 1))",

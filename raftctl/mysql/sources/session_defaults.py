@@ -30,12 +30,14 @@ def _calls_itself(definition: Definition) -> bool:
 
 
 class _Effect(NamedTuple):
-    """`concerns`: whether a definition's results depend on the variable. `is_limit`: a higher value does no harm.
+    """`concerns`: whether a definition's results depend on the variable.
 
+    `is_limit`: a higher value does no harm, unless the limit `cuts_off` a definition's result.
     `needs_user`: without such a definition, the variable has no effect."""
 
     concerns: Callable[[Definition], bool] = _has()
     is_limit: bool = False
+    cuts_off: bool = False
     needs_user: bool = False
 
 
@@ -50,7 +52,7 @@ _EFFECTS: Final = {
     "default_week_format": _Effect(_counts_weeks),
     "lc_time_names": _Effect(_names_days),
     "block_encryption_mode": _Effect(_has("AES_ENCRYPT", "AES_DECRYPT")),
-    "group_concat_max_len": _Effect(_has("GROUP_CONCAT"), is_limit=True),
+    "group_concat_max_len": _Effect(_has("GROUP_CONCAT"), is_limit=True, cuts_off=True),
     "cte_max_recursion_depth": _Effect(_has("RECURSIVE"), is_limit=True),
     "max_sp_recursion_depth": _Effect(_calls_itself, is_limit=True),
 }
@@ -65,11 +67,11 @@ def variable_differences(
     began with, and would stop at a CHECK constraint, or compute another index."""
     for name, effect in _EFFECTS.items():
         there, here = source.get(name), member.get(name)
-        is_as_good = there is None or here is None or _is_as_good(there, here, effect)
-        if is_as_good and name not in changed:
+        if there is None or here is None or (there == here and name not in changed):
             continue
         # A definition that names the variable sets it for itself.
         users = [one for one in found.definitions if effect.concerns(one) and name.upper() not in one.words]
+        is_as_good = _is_as_good(there, here, effect, is_used=bool(users))
         tables = [one for one in users if one.program.kind == "table" and name in _USED_BY_APPLIERS]
         if is_as_good and tables:
             what = f"{name} was changed while mysqld ran, and replication goes on with the earlier value"
@@ -85,7 +87,7 @@ def _runs(definition: Definition) -> bool:
     return definition.program.kind != STATEMENT and not definition.program.is_off
 
 
-def _is_as_good(there: str, here: str, effect: _Effect) -> bool:
-    if effect.is_limit:
+def _is_as_good(there: str, here: str, effect: _Effect, *, is_used: bool) -> bool:
+    if effect.is_limit and not (effect.cuts_off and is_used):
         return int(here) >= int(there)
     return set(there.split(",")) - {"NO_AUTO_CREATE_USER"} == set(here.split(","))  # a mode that only 5.7 has

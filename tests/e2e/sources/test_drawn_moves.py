@@ -89,6 +89,10 @@ def outcomes(socket, statements: list[str]) -> dict[str, object]:
         return found
 
 
+def differing(here: dict[str, object], there: dict[str, object]) -> dict[str, tuple[object, object]]:
+    return {key: (here.get(key), there.get(key)) for key in here | there if here.get(key) != there.get(key)}
+
+
 def satisfy(move: Move, definitions: list[Definition]) -> list[Definition]:
     """Do what the dry run asks until it agrees, and return the definitions that are left."""
     followed: set[str] = set()
@@ -137,7 +141,7 @@ def test_a_move_is_refused_with_its_cause_or_gives_equal_results(cluster, seed: 
         source.sql("SET GLOBAL read_only = OFF")
         statements, primary = writes(application, definitions, 21), move.primary
         expected = outcomes(source.server.socket, statements)
-        assert outcomes(mysqld_socket(stage.sandbox, primary), statements) == expected
+        assert differing(outcomes(mysqld_socket(stage.sandbox, primary), statements), expected) == {}
         stage.wait_equal(primary)
         (replica,) = {"db1", "db2"} - {primary}
-        assert outcomes(mysqld_socket(stage.sandbox, replica), []) == outcomes(source.server.socket, [])
+        assert differing(outcomes(mysqld_socket(stage.sandbox, replica), []), outcomes(source.server.socket, [])) == {}
