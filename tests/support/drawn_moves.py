@@ -30,7 +30,7 @@ _FORMS = {
         *("DATE_FORMAT({t}, '%M %H')", "HEX(AES_ENCRYPT({s}, 'key'))", "HEX(WEIGHT_STRING({s}))", "CAST({t} AS CHAR)"),
         *("CONVERT({s} USING latin1)", "REPLACE({s}, '\\\\', '/')", "JSON_QUOTE({s})", "INET_NTOA({n})"),
         *("REGEXP_REPLACE({s}, 'a', 'b')", "SUBSTRING_INDEX({s}, ' ', 1)", "{own}({s})"),
-        "(SELECT GROUP_CONCAT(REPEAT(x, 700)) FROM (SELECT 'a' AS x UNION SELECT 'b') AS two) LIKE '%bbb'",
+        "(SELECT GROUP_CONCAT(REPEAT(v, 700)) FROM (SELECT 'a' AS v UNION SELECT 'b') AS two) LIKE '%bbb'",
         "(SELECT LENGTH(GROUP_CONCAT(REPEAT(x, 700))) FROM (SELECT 'a' AS x UNION SELECT 'b') AS two)",
     ),
     "t": (
