@@ -12,7 +12,7 @@ from raftctl.backup.site import Site
 from raftctl.cluster.state import SourceLogin
 from raftctl.mysql import copies
 from raftctl.mysql.sources.login import connect_to_source
-from raftctl.mysql.sources.rehearsal import Refusal, Rehearsal, chosen_options
+from raftctl.mysql.sources.rehearsal import RefusedDefinition, Rehearsal, chosen_options
 from raftctl.secret import Secret
 
 _NAME: Final = "rehearsal"
@@ -29,7 +29,7 @@ _THROWAWAY: Final = (
 _LOGGING: Final = ("--log-bin=binlog", "--sync-binlog=0", "--server-id=1")  # some rules hold only with a binary log
 
 
-class TryDefinitions(Job[list[Refusal]], frozen=True, kw_only=True):
+class TryDefinitions(Job[list[RefusedDefinition]], frozen=True, kw_only=True):
     """Return what a mysqld like this member's refuses. `loading`: the statements that load the member's functions."""
 
     login: SourceLogin
@@ -38,7 +38,7 @@ class TryDefinitions(Job[list[Refusal]], frozen=True, kw_only=True):
     tables: int
     loading: tuple[str, ...]
 
-    def run(self, site: Site, progress: Progress) -> list[Refusal]:
+    def run(self, site: Site, progress: Progress) -> list[RefusedDefinition]:
         progress("waiting: a throwaway mysqld starts", None)
         os.nice(_NICE)
         with site.alone(_NAME, wait_seconds=_TURN_SECONDS):

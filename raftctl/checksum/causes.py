@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.checksum.report import Cause, CauseCode, Difference, Kind, Report
+from raftctl.checksum.report import CauseCode, Difference, Kind, LikelyCause, Report
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.sources.zones import Zones
 from raftctl.mysql.stored_values import how_computed
@@ -16,7 +16,7 @@ from raftctl.mysql.table_definitions import TableName, quoted, shown
 
 _LINES_SHOWN: Final = 10
 _USES_A_ZONE: Final = re.compile(r"\b(from_unixtime|unix_timestamp|convert_tz)\(", re.IGNORECASE)
-_NOT_REPLICATED: Final = Cause(
+_NOT_REPLICATED: Final = LikelyCause(
     CauseCode.NOT_REPLICATED,
     "something has written to the table here, or on the source without the binary log (sql_log_bin = 0)",
 )
@@ -32,7 +32,7 @@ def with_causes(
     kinds = {(one.member, one.table, one.kind) for one in differences}
     zones = Zones(source)
 
-    def cause(one: Difference) -> Cause:
+    def cause(one: Difference) -> LikelyCause:
         stored = [column["name"] for column in columns[one.table] if column["is_stored"]]
         # If the column is a part of the key, or there is no key, a changed row shows as a missing and an extra one.
         is_replaced = {(one.member, one.table, kind) for kind in (Kind.ROWS_MISSING, Kind.ROWS_EXTRA)} <= kinds
@@ -63,19 +63,19 @@ def _depending_on_the_zone(columns: Sequence[Row]) -> set[str]:
     return found
 
 
-def _other_zone(table: TableName, columns: Sequence[str], zone: str) -> Cause:
+def _other_zone(table: TableName, columns: Sequence[str], zone: str) -> LikelyCause:
     text = (
         f"the time zone. The source computed the stored generated column {', '.join(map(shown, columns))} in the zone "
         f"of the session that wrote each row, which need not be its default, {zone}. "
         "If all writers use one zone, run on the primary: "
         f"SET time_zone = '<that zone>'; ALTER TABLE {'.'.join(map(quoted, table))} FORCE, ALGORITHM = COPY"
     )
-    return Cause(CauseCode.TIME_ZONE, text, tuple(columns))
+    return LikelyCause(CauseCode.TIME_ZONE, text, tuple(columns))
 
 
-def _computed(columns: Sequence[str]) -> Cause:
+def _computed(columns: Sequence[str]) -> LikelyCause:
     text = (
         f"the expression of the stored generated column {', '.join(map(shown, columns))}. A copy computes it again, "
         "and the result can depend on MySQL's version and on settings of the session, such as sql_mode"
     )
-    return Cause(CauseCode.COMPUTED, text, tuple(columns))
+    return LikelyCause(CauseCode.COMPUTED, text, tuple(columns))

@@ -29,7 +29,7 @@ class CauseCode(enum.StrEnum):
     NOT_REPLICATED = "not-replicated"
 
 
-class Cause(msgspec.Struct, frozen=True):
+class LikelyCause(msgspec.Struct, frozen=True):
     """The likely cause of a difference from a source. `columns`: those that it explains."""
 
     code: CauseCode
@@ -61,7 +61,7 @@ class Difference(msgspec.Struct, frozen=True):
     keys: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
     parts: tuple[str, ...] = ()
-    cause: Cause | None = None
+    cause: LikelyCause | None = None
 
 
 class Reason(enum.StrEnum):

@@ -20,7 +20,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES
 from raftctl.mysql.sources.login import connect_to_source
 from raftctl.mysql.sources.programs import Findings
-from raftctl.mysql.sources.rehearsal import Refusal, libraries, summary
+from raftctl.mysql.sources.rehearsal import RefusedDefinition, libraries, summary
 from raftctl.mysql.sources.surroundings import compare_surroundings
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.operations.source_comparison import followed
@@ -58,7 +58,7 @@ class MoveJudge:
         names = [name for name, member in self._cluster.inventory.members().items() if member.mysql]
         return compare_surroundings(self._source, {name: partial(self._member, name) for name in names}, databases)
 
-    def _rehearse(self, databases: Sequence[str], tables: int, progress: Progress) -> list[Refusal]:
+    def _rehearse(self, databases: Sequence[str], tables: int, progress: Progress) -> list[RefusedDefinition]:
         host = self._primary
         with self._member(host.name) as here:
             loading = libraries(here)

@@ -57,7 +57,7 @@ _FIXES: Final = {
 }
 
 
-class Refusal(msgspec.Struct, frozen=True):
+class RefusedDefinition(msgspec.Struct, frozen=True):
     """A definition that the throwaway server has refused, with MySQL's error."""
 
     kind: str
@@ -67,7 +67,7 @@ class Refusal(msgspec.Struct, frozen=True):
     error: str
 
 
-def summary(refusals: Iterable[Refusal]) -> Findings:
+def summary(refusals: Iterable[RefusedDefinition]) -> Findings:
     """Name together what fails alike, such as the same table in a thousand databases."""
     alike = defaultdict(list)
     for one in refusals:
@@ -104,9 +104,9 @@ class Rehearsal:
     def __init__(self, source: Connection, stage: Connection, databases: Sequence[str], *, has_keyring: bool) -> None:
         self._source, self._stage, self._databases = source, stage, databases
         self._has_keyring = has_keyring
-        self._refusals: list[Refusal] = []
+        self._refusals: list[RefusedDefinition] = []
 
-    def run(self, loading: Iterable[str], progress: Callable[[float], object]) -> list[Refusal]:
+    def run(self, loading: Iterable[str], progress: Callable[[float], object]) -> list[RefusedDefinition]:
         """`loading`: from `libraries`."""
         self._prepare(loading)
         for name in self._databases:
@@ -186,7 +186,7 @@ class Rehearsal:
         except MySQLError as error:
             self._require_source(error)
             if error.code not in _MISSING | _NAMED_ELSEWHERE:
-                self._refusals.append(Refusal(kind, database, name, _UNREADABLE, _said(error, self._source)))
+                self._refusals.append(RefusedDefinition(kind, database, name, _UNREADABLE, _said(error, self._source)))
             return True
         try:
             for statement in statements:
@@ -200,7 +200,7 @@ class Rehearsal:
         if not self._stage.is_open:
             raise error
         if error.code not in _MISSING:
-            self._refusals.append(Refusal(kind, database, name, error.code, _said(error, self._stage)))
+            self._refusals.append(RefusedDefinition(kind, database, name, error.code, _said(error, self._stage)))
 
     def _require_source(self, error: MySQLError) -> None:
         if not self._source.is_open:
