@@ -31,7 +31,7 @@ _FORMS = {
         *("CONVERT({s} USING latin1)", "REPLACE({s}, '\\\\', '/')", "JSON_QUOTE({s})", "INET_NTOA({n})"),
         *("REGEXP_REPLACE({s}, 'a', 'b')", "SUBSTRING_INDEX({s}, ' ', 1)", "{own}({s})"),
         "(SELECT GROUP_CONCAT(REPEAT(v, 700)) FROM (SELECT 'a' AS v UNION SELECT 'b') AS two) LIKE '%bbb'",
-        "(SELECT LENGTH(GROUP_CONCAT(REPEAT(x, 700))) FROM (SELECT 'a' AS x UNION SELECT 'b') AS two)",
+        "(SELECT LENGTH(GROUP_CONCAT(REPEAT(v, 700))) FROM (SELECT 'a' AS v UNION SELECT 'b') AS two)",
     ),
     "t": (
         *("DATE({t})", "{t} + INTERVAL {n} HOUR", "LAST_DAY({t})", "NOW()", "CURDATE()", "UTC_TIMESTAMP()"),
