@@ -40,7 +40,7 @@ from raftctl.mysql.sources.copy_snapshot import (
 )
 from raftctl.mysql.sources.differences import listed
 from raftctl.mysql.sources.login import connect_to_source
-from raftctl.mysql.sources.zones import computed_in_local_time
+from raftctl.mysql.sources.zones import loaded_in_local_time
 from raftctl.mysql.table_definitions import TableName
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience, in_background
@@ -135,13 +135,13 @@ class SourceCopy:
             hosts = [inventory.host(name) for name, one in inventory.members().items() if one.mysql]
             self._limits = large_values.limits(here, [partial(self._member, host) for host in hosts])
         with self._source() as source:
-            local = computed_in_local_time(source, self._databases)
+            is_local = loaded_in_local_time(source, self._databases)
         with self._open:
             pipe, snapshot = self._start_dump(progress)
             try:
                 with self._source() as source:
                     for table in _tables(snapshot.objects):
-                        self._ask(pipe, json.dumps(copy_tables.table_order(source, table, is_local=table in local)))
+                        self._ask(pipe, json.dumps(copy_tables.table_order(source, table, is_local=is_local(table))))
                 self._load(pipe, progress)
             except RaftctlError:
                 pipe.close()

@@ -39,6 +39,7 @@ _DUMP: Final = (
     *("--single-transaction", "--no-data", "--no-create-db"),
     "--set-gtid-purged=OFF",  # otherwise it takes the global read lock, and turns off the loader's binary log
     "--skip-events",  # they would start to run; see `create_events`
+    "--skip-tz-utc",  # the loader keeps its time zone; see `zones.loaded_in_local_time`
     "--skip-add-locks",  # LOCK TABLES would hold up a fence
     *("--skip-add-drop-table", "--skip-disable-keys", "--no-tablespaces", "--skip-column-statistics"),
     "--loose-skip-masking-policies",  # they belong to no database

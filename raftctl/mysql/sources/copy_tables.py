@@ -33,9 +33,10 @@ def create_table_as_printed(conn: Connection, table: TableName) -> str:
 def table_order(conn: Connection, table: TableName, *, is_local: bool = False) -> dict[str, object]:
     """Return a table's part of the order for pipe_dump.py.
 
-    `is_local`: its generated columns and indexes are to be computed in the member's default time zone, not in UTC."""
+    `is_local`: it is created and filled in the member's default time zone, not in UTC."""
     name, rows = ".".join(map(quoted, table)), conn.query(_COLUMNS, table)
-    create = _show_create(conn, f"TABLE {name}")
+    with temporarily(conn, "SET SESSION time_zone = IF(%s, @@GLOBAL.time_zone, '+00:00')", (is_local,), (False,)):
+        create = _show_create(conn, f"TABLE {name}")  # it prints a TIMESTAMP's default in the session's zone
     for column in map(column_of, rows):
         if may_hide_labels(column):
             read = labels if TO_READ_LABELS in OwnGrants(conn).on(table.database) else labels_in_use
@@ -47,10 +48,11 @@ def table_order(conn: Connection, table: TableName, *, is_local: bool = False) -
     types = [one for column in columns if column.kind == "json" for one in json_types(f"copied.{quoted(column.name)}")]
     nulls = "".join(f", ISNULL({quoted(column.name)})" for column in columns)
     selected = ", ".join([*(expression for expression, _ in cells), *types, f"CONCAT(''{nulls})"])
+    session = f"SET SESSION time_zone = {'DEFAULT' if is_local else repr('+00:00')};\n"
     return {
         "name": str(table),
-        "create": f"USE {quoted(table.database)};\n{create};\n",
-        "session": f"SET SESSION time_zone = {'DEFAULT' if is_local else repr('+00:00')};\n",
+        "create": f"{session}USE {quoted(table.database)};\n{create};\n",
+        "session": session,
         "select": f"SELECT {selected} FROM {name} AS copied;\n",  # noqa: S608 (quoted names)
         "insert": f"INSERT INTO {name} ({', '.join(quoted(column.name) for column in columns)}) VALUES ",  # noqa: S608
         "columns": [shown(column.name) for column in columns],

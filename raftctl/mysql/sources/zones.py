@@ -7,7 +7,7 @@ import functools
 import re
 import zoneinfo
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from raftctl.errors import MySQLError
@@ -152,13 +152,15 @@ def _name_for(offsets: Offsets) -> str:
     return ""
 
 
-def computed_in_local_time(source: Connection, databases: Sequence[str]) -> set[TableName]:
-    """Return the tables whose `Generated` expressions the source has computed in another zone than UTC.
+def loaded_in_local_time(source: Connection, databases: Sequence[str]) -> Callable[[TableName], bool]:
+    """Return a function that says whether a table is to be loaded in the default time zone instead of UTC.
 
-    That is the zone of the session that wrote a row. The first rows tell whether it was the default one."""
+    `Generated` expressions need the zone of the session that wrote a row. The first rows tell which one that was.
+    If one table needs the default zone, all get it that can. A replica's applier keeps the last zone that an event has
+    named, and computes stored columns again with it, but MySQL does not always name the zone for FROM_UNIXTIME."""
     zones = Zones(source)
     if not any(zones.offsets(zones.default)):
-        return set()
+        return lambda _: False
     found = Expressions(source, databases)
 
     def depends_on_zone(one: Generated) -> bool:
@@ -169,7 +171,8 @@ def computed_in_local_time(source: Connection, databases: Sequence[str]) -> set[
     for one in found.generated:
         if one.stored_in and one.table in lead:
             lead[one.table] += _misfits(source, one, UTC) - _misfits(source, one, zones.default)
-    return {table for table, rows in lead.items() if rows >= 0}
+    is_needed = any(rows >= 0 for rows in lead.values())
+    return lambda table: is_needed and lead.get(table, 0) >= 0
 
 
 def _misfits(source: Connection, one: Generated, zone: str) -> int:
