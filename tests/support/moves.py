@@ -5,7 +5,10 @@ from __future__ import annotations
 import dataclasses
 import re
 import shlex
+import subprocess
+from pathlib import Path
 
+from raftctl.sandbox.distribution import find_or_fetch
 from tests.support.outside_source import OutsideSource, load_zones
 from tests.support.sandboxes import mysqld_socket
 from tests.support.sources import sql
@@ -42,6 +45,13 @@ class Move:
 
     def here(self, *statements: str) -> str:
         return sql(self.stage, self.primary, *statements)
+
+    def logged_zones(self) -> set[str]:
+        """Return the time zones that the events in the primary's last binary log name."""
+        file = Path(self.here("SELECT @@log_bin_basename")).with_name(self.here("SHOW BINARY LOGS").split()[-3])
+        *loader, mysql = find_or_fetch().client_argv
+        text = subprocess.check_output([*loader, f"{mysql}binlog", "--no-defaults", str(file)], timeout=120)
+        return {zone.decode() for zone in re.findall(rb"@@session.time_zone='(.*?)'", text)}
 
     def follow(self, said: str) -> list[str]:
         """Run the commands that load zones, set a variable or restart, as printed. Return them."""

@@ -149,14 +149,16 @@ def test_a_stored_column_is_computed_in_the_sources_zone(moving, zone) -> None:
 def test_a_copy_leaves_the_replicas_in_the_default_zone(moving) -> None:
     """MySQL names the zone in the binary log only for the first of these rows, and a replica computes all of them."""
     move = moving(
-        "CREATE TABLE a (id INT PRIMARY KEY, at DATETIME AS (FROM_UNIXTIME(id)) STORED, pad LONGTEXT)",
+        "CREATE TABLE a (id INT PRIMARY KEY, at DATETIME AS (FROM_UNIXTIME(id)) STORED)",
         "CREATE TABLE z (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2024-01-01 12:00')",
         *("CREATE VIEW v AS SELECT NOW() AS at", "INSERT INTO z (id) VALUES (1)"),
         *("SET GLOBAL time_zone = '+05:45'", "SET time_zone = DEFAULT"),
-        *(f"INSERT INTO a (id, pad) VALUES ({number}, REPEAT('x', 400000))" for number in range(20)),
+        *(f"INSERT INTO a (id) VALUES ({number})" for number in range(20)),
     )
     move.follow(refusal(move))
+    move.here("FLUSH LOCAL BINARY LOGS")
     move.add()
+    assert move.logged_zones() == {"+05:45"}
     move.source.sql("SET time_zone = DEFAULT", *(f"INSERT INTO shop.a (id) VALUES ({n})" for n in range(20, 220)))
     assert_same_rows(move.stage, move.source, "shop.a", "shop.z")
     move.cut_over()
