@@ -159,7 +159,8 @@ def _with_commands(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], wi
 
     widths = [max(len(printable(row[at].text)) for row in rows) for at in range(len(columns) - 1)]
     left = sum(widths) + _GAP * len(widths)
-    indent = left if width - left >= _WRAPPED_MIN else _GAP
+    needed = min(_WRAPPED_MIN, max(len(printable(row[-1].text)) for row in rows))
+    indent = left if width - left >= needed else _GAP
     lines = []
     for *cells, last in rows:
         first = Text(overflow="ignore")

@@ -93,7 +93,7 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     assert "(no-candidate)" in raftctl("backup", "create", "--on", primary).stderr
     assert not list(home.glob("s/*/copies/raftctl-verify"))
     shown = page.run_until("DROP DATABASE rescue")
-    assert re.search(r" 900 .*DELETE shop.items", shown)
+    assert re.search(r" 900\b.*\s+DELETE shop.items", shown)  # at 80 columns, the summary is below its row
     prices = dict.fromkeys(range(3, 1001), 10) | {1: 20, 500: 30, 1001: 40}
     items = [str(value) for row in sorted(prices.items()) for value in row]
     wait_until(
