@@ -102,7 +102,7 @@ class ErrantWatch(Watcher):
     async def _found(self, errant: GTIDSet, primary: str) -> None:
         if errant == self.known:
             return
-        is_news = not (errant and self.known) or time.monotonic() - self._told_at >= COMPARE_SECONDS
+        is_news = not (errant & self.known) or time.monotonic() - self._told_at >= COMPARE_SECONDS
         await self._save(ERRANT, errant)
         self.known = errant
         self._mysqld.poke()

@@ -93,3 +93,14 @@ def test_a_damaged_file_does_not_stop_the_controller(content: bytes, tmp_path: P
     context: Any = SimpleNamespace(directory=tmp_path)
     watch = errant.ErrantWatch(context, a_mysqld(context, a_report("db2", state=STATE)))
     assert not watch.known
+
+
+async def test_other_errant_transactions_are_told_at_once_but_more_of_them_are_not(tmp_path: Path) -> None:
+    """After a rebuild, the next comparison may find new ones in the place of the old."""
+    told = []
+    history = SimpleNamespace(add=lambda _, why: told.append(why))
+    context: Any = SimpleNamespace(directory=tmp_path, history=history)
+    watch = errant.ErrantWatch(context, a_mysqld(context, a_report("db2", state=STATE)))
+    for found, entries in (("B:1", 1), ("B:1-2", 1), ("C:1", 2), ("", 3)):
+        await watch._found(gtids(found), "db1")
+        assert len(told) == entries
