@@ -123,13 +123,17 @@ def primary_change_times(state: ClusterState) -> list[float]:
 
 
 def recent_failover(state: ClusterState, now_ms: int) -> RecentFailover | None:
-    """An entry without a primary before it only continues a change that had begun."""
+    """Return how the last failover began. One that turns to another target before it is complete is still the same.
+
+    An entry without a primary before it only continues a change that had begun."""
+    found = None
     for entry in reversed(state.history):
-        if (seconds := (now_ms - entry.at_ms) / 1000) > RECENT_SECONDS:
+        has_earlier_change_ended = found and entry.kind in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED)
+        if has_earlier_change_ended or (seconds := (now_ms - entry.at_ms) / 1000) > RECENT_SECONDS:
             break
         if entry.kind in (Event.BEGIN_FAILOVER, Event.GROUP_ELECTED) and entry.before:
-            return RecentFailover(entry.before, round(max(seconds, 0.0)), entry.why)
-    return None
+            found = RecentFailover(entry.before, round(max(seconds, 0.0)), entry.why)
+    return found
 
 
 # --- the preferred zone -------------------------------------------------------------------------------

@@ -279,3 +279,12 @@ def test_a_failover_is_mentioned_for_a_while(kind, before, seconds, is_told):
     assert found == (RecentFailover("db1", 10, "dead") if is_told else None)
     status = status_of({name: f.replace(one, recent_failover=found) for name, one in f.healthy().items()})
     assert (status.health, status.recent_failover, "failover" in summary_text(status)) == ("ok", found, is_told)
+
+
+@pytest.mark.parametrize(("between", "named"), [(Event.PROMOTE, "db1"), (Event.COMPLETE_PROMOTION, "db2")])
+def test_a_failover_that_turns_to_another_target_is_still_from_the_first_primary(between, named):
+    history = tuple(
+        HistoryEntry(index=9, at_ms=1000, kind=kind, epoch=2, before=before, after="", why="", by="")
+        for kind, before in ((Event.BEGIN_FAILOVER, "db1"), (between, ""), (Event.BEGIN_FAILOVER, "db2"))
+    )
+    assert recent_failover(f.cluster_state(history=history), 2000) == RecentFailover(named, 1, "")
