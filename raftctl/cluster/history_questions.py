@@ -126,7 +126,7 @@ def recent_failover(state: ClusterState, now_ms: int) -> RecentFailover | None:
     """Return how the last failover began. One that turns to another target before it is complete is still the same.
 
     An entry without a primary before it only continues a change that had begun."""
-    found = None
+    found: RecentFailover | None = None
     for entry in reversed(state.history):
         has_earlier_change_ended = found and entry.kind in (Event.COMPLETE_PROMOTION, Event.GROUP_ELECTED)
         if has_earlier_change_ended or (seconds := (now_ms - entry.at_ms) / 1000) > RECENT_SECONDS:
