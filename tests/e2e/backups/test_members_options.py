@@ -26,7 +26,6 @@ def test_an_option_that_needs_later_data_refuses_the_restore(tmp_path):
         primary = wait_idle(stage).primary
         restore = "restore", "--to-time", timestamp(time.time()), "--yes", "-o", "json"
         (replica,) = {"db1", "db2"} - {primary}
-        time.sleep(1)  # the point has whole seconds
         load_zones(mysqld_socket(stage.sandbox, primary), "UTC")
         write(stage, "INSERT INTO app.t VALUES (2)")
         outside = tmp_path / "outside"
