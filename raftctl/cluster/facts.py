@@ -315,6 +315,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
     leaving: bool | None = None  # its controller stops on purpose now. None if its release does not tell
     clock: ClockStamp | None = None  # only between controllers
+    stopped_epoch: int = 0  # a hint that `fenced_epoch` will follow with the next probe. It proves nothing
 
     @property
     def frozen_seconds(self) -> float:

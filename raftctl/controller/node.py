@@ -577,9 +577,9 @@ class Node:
             listener()
 
     def _lease_extended(self, is_new: bool) -> None:
-        if is_new and self.watchdog is not None:
+        if is_new and self.watchdog is not None and self.reconciler is not None:
             self.watchdog.renew()  # before mysqld can be opened with this lease
-            self._poke()
+            self.reconciler.leased()
 
     def _poke(self) -> None:
         if self.reconciler is not None:

@@ -199,11 +199,11 @@ class ReportBook:
 def awaits_last_writes(state: ClusterState, own: MemberReport, report: MemberReport) -> bool:
     """Whether a switchover's target should look at its mysqld now, because of the old primary's `report`.
 
-    It looks while that one stops its writes, and again only if it has not seen the last ones yet."""
+    Both look at the same time, once the writes have stopped. The target looks again only if it missed the last ones."""
     if (state.phase, state.target, state.previous_primary) != (Phase.SWITCHOVER, own.member, report.member):
         return False
     if report.fenced_epoch != state.epoch:
-        return report.drained_version == state.version and not state.engine.traits.elects_primary
+        return report.stopped_epoch == state.epoch and not state.engine.traits.elects_primary
     return own.observation is None or not report.holds <= own.observation.gtid_executed
 
 

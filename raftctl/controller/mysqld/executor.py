@@ -56,6 +56,7 @@ READ_ONLY_SECONDS: Final = 2.0
 STATEMENT_FSYNCS: Final = 20  # as for CHANGE REPLICATION SOURCE
 COMMIT_FSYNCS: Final = 6  # for a commit, and those in the queue before it
 APPLY_SLICE_SECONDS: Final = 0.2  # wait this long for the applier, then probe mysqld again
+FIRST_SLICE_SECONDS: Final = 0.02
 FLUSH_SECONDS: Final = 1.0
 BRIEF_FLUSH_SECONDS: Final = 0.05  # the next action may be the one that lets commits go on without a lost replica
 SKIPPED_SECONDS: Final = 0.2  # an empty transaction that waits longer was probably not sent to any replica
@@ -152,7 +153,7 @@ class ActionExecutor:
                 replica.start_applier(conn, timeout=seconds)
             case do.WaitApplied():
                 left = replica.unapplied(conn)
-                return None if replica.wait_applied(conn, left, timeout=APPLY_SLICE_SECONDS) else left
+                return None if replica.wait_applied(conn, left, timeout=self._apply_slice()) else left
             case do.ForgetSource():
                 replica.forget_source(conn, timeout=seconds)
             case do.SyncRelayLog(each_event):
@@ -250,6 +251,13 @@ class ActionExecutor:
                     source_channel.forget(conn, name)
             case do.RecordCopy(gtids):
                 source_channel.record_copy(conn, gtids)
+
+    def _apply_slice(self) -> float:
+        """Return how long to wait for the applier. Just after a decision, the others' reports may change the plan.
+
+        A new primary may skip fsyncs only once they say that it could be replaced (rule R21)."""
+        waited = self._context.clock() - self._context.log.version_since
+        return min(max(FIRST_SLICE_SECONDS, waited / 2), APPLY_SLICE_SECONDS)
 
     def _for_slow_disk(self, fsyncs: int) -> int:
         """Return the seconds that a step gets on top. One that is given up would begin anew, and never end."""

@@ -73,7 +73,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.lag import LagMeter
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
-from raftctl.planner.local.pacing import STEADY_SECONDS
+from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS, is_step_of_change
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.local.rejoining import Pointed
 from raftctl.planner.local.step import LocalStep, Turn
@@ -138,6 +138,8 @@ class MysqldReconciler:
         self.pre_start_note = ""  # why the pre-start check makes mysqld wait
         self.start_job = Job()
         self._wake = log.watch()
+        self._last_writes: MemberReport | None = None  # a previous primary's report that came during a probe
+        self._late_report: asyncio.TimerHandle | None = None
         self._pointed: Pointed | None = None  # until the history says that this member follows that source
 
         self._clone_watch = CloneWatch(context.directory)
@@ -221,6 +223,7 @@ class MysqldReconciler:
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),
+            stopped_epoch=self.memory.proofs.stopped_epoch,
         )
 
     @property
@@ -348,15 +351,31 @@ class MysqldReconciler:
         self._wake.set()
 
     def heard(self, report: MemberReport) -> None:
-        if awaits_last_writes(self._log.state, self.memory.report, report):
+        state = self._log.state
+        if self.memory.stands_by and report.member == state.primary:
             self.poke()
-        if report.member == self._log.state.primary:
+        if report.member == state.previous_primary:
+            self._look_for_last_writes(report)
+        if report.member == state.primary:
             self._lag.heard(report)
             uptime = self._log.wall.uptime_of(report.member)
             age = max(uptime.least - report.clock.uptime, 0.0) if uptime and report.clock else 0.0
             self.memory.write_ages.heard(report, self._context.clock(), age_seconds=age)
         for watcher in self.watchers.values():
             watcher.heard(report)
+
+    def _look_for_last_writes(self, previous: MemberReport) -> None:
+        """A probe that runs may find them. A needless one after it would delay the promotion."""
+        if self.step.is_probing and previous.fenced_epoch:
+            self._last_writes = previous
+        elif awaits_last_writes(self._log.state, self.memory.report, previous):
+            self.poke()
+
+    def leased(self) -> None:
+        """Act on a new lease. A primary that has stepped down has no use for it."""
+        state = self._log.state
+        if state.primary == self._context.me or self.memory.proofs.stopped_epoch != state.epoch:
+            self.poke()
 
     def mysqld_starts(self, read_only: bool) -> None:
         """Record that mysqld is about to start, so that probes become frequent again."""
@@ -447,10 +466,23 @@ class MysqldReconciler:
             self._pointed = None
         for watcher in self.watchers.values():
             watcher.decided()
+        if previous := self._last_writes:
+            self._last_writes = None
+            self._look_for_last_writes(previous)
         deaf_seconds = state.settings.deaf_seconds
         if news(report, deaf_seconds) != news(before, deaf_seconds) or (not state.primary and report != before):
-            self._context.report_now()
+            self._report_news(is_about_to_change=is_step_of_change(state, plan))
         return plan
+
+    def _report_news(self, *, is_about_to_change: bool = False) -> None:
+        """A report that the next action will outdate only delays that action. So it is sent only if that is slow."""
+        if not is_about_to_change:
+            if self._late_report is not None:
+                self._late_report.cancel()
+            self._late_report = None
+            self._context.report_now()
+        elif self._late_report is None:
+            self._late_report = asyncio.get_running_loop().call_later(CHANGING_SECONDS, self._report_news)
 
     def _remember_files(self, files: ServerFiles) -> None:
         """A power cut can empty a file that was just rewritten, and mysqld would then start unchecked (rule R9)."""
@@ -520,7 +552,8 @@ class MysqldReconciler:
             self._pointed = Pointed(action.primary, clock())
         if isinstance(action, do.EnableWrites):
             self.watcher(VipWatch).poke()  # take the address now
-            self._context.report_now()
+        if isinstance(action, do.EnableWrites | do.StopWriting):
+            self._report_news()
         if isinstance(action, do.WaitApplied) and answer:
             return False  # later actions need all transactions applied
         logger.info("done: %s", action)

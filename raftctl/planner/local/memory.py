@@ -175,6 +175,7 @@ class Memory:
         self.high_water = HighWater(held)
         self.went_backwards = ""  # how, at the last probe
         self.is_slow = False  # known only in a MySQL group, where the member itself must act on it
+        self.stands_by = False  # it waits for the new primary's backlog, so that member's reports must trigger a probe
         self.moved_at = now  # when something last moved on this mysqld
         self.write_ages = WriteAges()
         self.waiting = WaitMeter(me)
@@ -230,6 +231,7 @@ class Memory:
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
         context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
+        self.stands_by = context.catch_up is CatchUp.STAND_BY
         plan = LocalPlan(note=probe.error)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
@@ -555,7 +557,8 @@ class Memory:
         settled = mysql in _SETTLED and not self._delays_change(state) and not elects
         if seen is not None and now - self._opened_at < FIRST_WRITE_SECONDS:
             settled &= seen.semi_sync.clients >= state.source_acks  # FlushPendingAcks follows a replica's login
-        settled |= self._is_draining
+        awaits_start = mysql is MySQLState.DOWN and not self._is_starting
+        settled |= self._is_draining or self.stands_by or awaits_start  # the end of each of these is announced
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         # Commits that have just begun to hang may go on without a replica, and the leader needs fresh facts for that.

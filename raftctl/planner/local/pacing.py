@@ -6,7 +6,9 @@ import dataclasses
 from typing import Final
 
 from raftctl.backoff import doubled
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
+from raftctl.planner.plans import LocalPlan
 
 FREE_TRIES: Final = 3  # so many attempts follow each other without a pause
 REPORTED_TRIES: Final = 5  # an action that has succeeded this often in a row has no lasting effect
@@ -55,6 +57,18 @@ _SHARE: Final = 0.05
 def closes(action: do.Action) -> bool:
     """Whether `action` restricts mysqld, so that safety depends on it."""
     return isinstance(action, _CLOSING) or (isinstance(action, do.KeepSettings) and not action.persisted)
+
+
+def is_step_of_change(state: ClusterState, plan: LocalPlan) -> bool:
+    """Whether `plan` does what a change of primary waits for."""
+    match state.phase:
+        case Phase.SWITCHOVER | Phase.FAILOVER:
+            steps: tuple[type[do.Action], ...] = (do.StopWriting, do.StopReceiver)
+        case Phase.PROMOTING:
+            steps = (do.EnableWrites, do.PointTo)
+        case _:
+            return False
+    return any(isinstance(action, steps) for action in plan.actions)
 
 
 @dataclasses.dataclass

@@ -67,14 +67,14 @@ class LocalStep:
         self._seen_at = now
         self._may_yet_open = False  # mysqld has not answered an attempt to open it, and may still carry that out
         self._running: do.Action | None = None
-        self._is_probing = False
+        self.is_probing = False
         self._is_probe_late = False  # it began before the last notice, so its result is about the previous process
         self._has_run = False  # a probe has found a process since the last notice
 
     # --- a round ---------------------------------------------------------------------------------------
 
     def probes(self) -> None:
-        self._is_probing = True
+        self.is_probing = True
 
     def observed(
         self, planned: ClusterState, probe: ProbeResult, known: Circumstances, state: ClusterState, now: float
@@ -105,7 +105,7 @@ class LocalStep:
 
     def _revise_notice(self, probe: ProbeResult) -> None:
         """The notice of a read-only start holds until the new process has answered or ended."""
-        is_late, self._is_probe_late, self._is_probing = self._is_probe_late, False, False
+        is_late, self._is_probe_late, self.is_probing = self._is_probe_late, False, False
         if is_late:
             return
         is_down = probe.state is MySQLState.DOWN
@@ -165,7 +165,7 @@ class LocalStep:
 
     def mysqld_starts(self, *, read_only: bool) -> None:
         """The previous process has ended, whether or not a probe has noticed that."""
-        self.started_read_only, self._is_probe_late = read_only, self._is_probing
+        self.started_read_only, self._is_probe_late = read_only, self.is_probing
         self._has_run = self._was_seen_closed = self._may_yet_open = False
 
     def state_changed(self, before: ClusterState, after: ClusterState, now: float) -> LocalPlan:

@@ -67,9 +67,9 @@ class Relaxation:
         primary = others.get(state.primary)
         left = _backlog(primary) if state.phase is Phase.PROMOTING else 0
         lacks_nothing = own.member in state.sync_set and state.required_gtids <= own.transactions and not own.forgot
-        if left >= self._limits.replica and lacks_nothing:
-            return CatchUp.STAND_BY
-        return CatchUp.GUARD if left >= self._limits.promotion or (primary and primary.relaxed) else CatchUp.DURABLE
+        if left >= self._limits.promotion:
+            return CatchUp.STAND_BY if lacks_nothing else CatchUp.GUARD
+        return CatchUp.GUARD if primary and primary.relaxed else CatchUp.DURABLE
 
     def _is_wanted(
         self,

@@ -290,11 +290,10 @@ def test_a_change_of_primary_observes_often_only_the_servers_that_it_waits_for(
         assert (memory.rest_seconds(state, 0.0) < STEADY_SECONDS) == (name in awaited), name
 
 
-def test_a_server_that_was_down_for_long_is_observed_often_when_it_starts() -> None:
+def test_a_server_that_is_down_is_observed_often_only_once_it_starts() -> None:
     memory, state, down = memory_of("db2"), a_state(), ProbeResult(1, state=MySQLState.DOWN)
     memory.observed(state, down, HEALTHY, 0.0)
-    memory.rest_seconds(state, 0.0)
-    assert memory.rest_seconds(state, 60.0) == STEADY_SECONDS
+    assert memory.rest_seconds(state, 0.0) == memory.rest_seconds(state, 60.0) == STEADY_SECONDS
     memory.observed(state, down, Circumstances(confirmed=True, started_read_only=True), 60.0)
     assert memory.rest_seconds(state, 60.0) < STEADY_SECONDS
 

@@ -94,11 +94,14 @@ def test_it_begins_late_and_goes_on_nearly_to_the_end():
 
 def test_a_replica_syncs_for_a_new_primary_and_connects_when_that_is_nearly_ready():
     state, complete = replace(PROMOTING, primary="db2"), {"seen": CURRENT}
-    parts = [part(state, own=complete, db2={"seen": behind(left)}) for left in (1000, 999, 99)]
-    assert parts == [CatchUp.STAND_BY, CatchUp.GUARD, CatchUp.DURABLE]
+    parts = [part(state, own=complete, db2={"seen": behind(left)}) for left in (1000, 100, 99)]
+    assert parts == [CatchUp.STAND_BY, CatchUp.STAND_BY, CatchUp.DURABLE]
+    nearly_done = {"seen": behind(99), "relaxed": True}
+    assert part(state, own=complete, db2=nearly_done) is CatchUp.GUARD, "it connects, and goes on syncing"
     assert part(state, db2={"seen": behind()}) is CatchUp.GUARD, "it has more to receive"
     waiting = replace(CURRENT, channel=a_channel(source="db2", receiver="OFF"))
-    plans = [decide_local(state, "db3", waiting, a_context(catch_up=one)).actions for one in parts[:2]]
+    guards = (CatchUp.STAND_BY, CatchUp.GUARD)
+    plans = [decide_local(state, "db3", waiting, a_context(catch_up=one)).actions for one in guards]
     assert plans == [(), (do.StartReceiver(),)]
 
 

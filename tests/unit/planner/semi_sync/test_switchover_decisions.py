@@ -73,7 +73,8 @@ def test_the_target_looks_for_the_last_writes_as_soon_as_they_have_ended() -> No
     known = a_report("db1", state=SWITCHOVER, fenced=True)
     ended = replace(known, holds=known.holds | known.holds.next_of(known.observation.server_uuid))
     assert awaits_last_writes(SWITCHOVER, target, ended)
-    assert awaits_last_writes(SWITCHOVER, target, replace(writing, drained_version=SWITCHOVER.version))
+    assert awaits_last_writes(SWITCHOVER, target, replace(writing, stopped_epoch=SWITCHOVER.epoch))
+    assert not awaits_last_writes(SWITCHOVER, target, replace(writing, stopped_epoch=SWITCHOVER.epoch - 1))
     assert not awaits_last_writes(SWITCHOVER, target, known), "it has seen them already"
     assert not awaits_last_writes(SWITCHOVER, target, writing)
     assert not awaits_last_writes(SWITCHOVER, target, replace(ended, member="db3"))
