@@ -46,6 +46,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--clients", **several, type=_positive, help=f"default: {' '.join(map(str, default.clients))}")
     add("--disk", **several, dest="disks", choices=DISKS)
     add("--seconds", type=_positive, help=f"of each sample, also in `zones`; default: {default.seconds}")
+    add("--turns", type=_positive, help=f"of each system, in a round; default: {default.turns}")
     add(
         "--candidate",
         action="append",
@@ -137,7 +138,7 @@ def _machine() -> str:
 def method(part: str, choices: Choices) -> str:
     """Return the command that measures a part like this. The tables show the systems and the loads."""
     words = ["make", "bench", f"PART={part}", f"ROUNDS={choices.rounds}"]
-    lengths = ("seconds",) if part == parts.THROUGHPUT else ("faults", "idle_seconds")
+    lengths = ("seconds", "turns") if part == parts.THROUGHPUT else ("faults", "idle_seconds")
     lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
     if part == parts.ZONES:
         lengths = ("faults", "seconds")
@@ -161,8 +162,8 @@ def method(part: str, choices: Choices) -> str:
 
 
 def _docs_method(choices: Choices) -> str:
-    lengths = f"--faults {choices.faults} --seconds {choices.seconds} --idle-seconds {choices.idle_seconds}"
-    return f"`make bench ROUNDS={choices.rounds} ARGS='--docs {lengths}'`"
+    lengths = f"--faults {choices.faults} --turns {choices.turns} --seconds {choices.seconds}"
+    return f"`make bench ROUNDS={choices.rounds} ARGS='--docs {lengths} --idle-seconds {choices.idle_seconds}'`"
 
 
 def _new_runs(chosen: Sequence[str], choices: Choices, earlier: Results, *, for_docs: bool) -> Results:

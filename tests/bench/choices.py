@@ -27,6 +27,7 @@ class Choices:
     idle_seconds: int = 30
     dead_seconds: int = 60
     seconds: int = 5
+    turns: int = 1
     workloads: Sequence[str] = WORKLOADS
     clients: Sequence[int] = (1, 16, 64)
     disks: Sequence[str] = tuple(DISKS)

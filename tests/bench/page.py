@@ -40,6 +40,7 @@ CHOICES: Final = Choices(
     idle_seconds=10,
     dead_seconds=15,
     seconds=4,
+    turns=6,
     workloads=("oltp_write_only",),
     disks=("local",),
     cases=tuple(case for case in CASES if case != "last-write"),

@@ -193,7 +193,7 @@ def _driver_cells(run: Run, load: str, system: str) -> list[str]:
 def bare_switchover(runs: Sequence[Run]) -> str:
     (run,) = runs
     mine, its = (run.of("switchover", system) for system in (names.RAFTCTL, names.SCRIPT))
-    return _with_targets([_row("switchover without the drain: no writes for (s)", mine, names.SCRIPT, its, "≤ 3")])
+    return _with_targets([_row("switchover without the drain: no writes for (s)", mine, names.SCRIPT, its, "≤ 2.5")])
 
 
 def new_login(runs: Sequence[Run]) -> str:
@@ -384,7 +384,7 @@ def production(runs: Sequence[Run]) -> str:
     ]
     outages += (
         row("one replica behind", mine, "one_behind", "none", run.of("none_behind", mine), "≤ 2"),
-        row("all replicas behind", mine, "all_behind", "by hand", run.of("by_hand", names.SCRIPT), "≤ 1.5, plus 1 s"),
+        row("all replicas behind", mine, "all_behind", "by hand", run.of("by_hand", names.SCRIPT), "≤ 1.2"),
         row("all replicas slow", mine, "all_slow"),
     )
     conditions = [

@@ -161,7 +161,8 @@ def measure(systems: Sequence[str], choices: Choices, run: Run) -> Iterator[tupl
         contenders = {name: start(name) for name in names}
         run.settings.update({name: contender.settings for name, contender in contenders.items()})
         kinds = list(itertools.product(choices.workloads, choices.disks))
-        for number, (offset, (workload, kind)) in itertools.product(range(choices.rounds), enumerate(kinds)):
+        turns = range(choices.rounds * choices.turns)
+        for number, (offset, (workload, kind)) in itertools.product(turns, enumerate(kinds)):
             for name in in_turn(names, number + offset):
                 with contenders[name].awake(workload):
                     for clients in choices.clients:

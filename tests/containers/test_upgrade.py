@@ -46,7 +46,7 @@ def undisturbed(hosts, stage):
     return stage.wait_healthy().epoch, [hosts.main_pid(name, "mysql") for name in MEMBERS]
 
 
-@pytest.mark.parametrize(("version", "subnet"), [(OLD, 94), ("1.2.0", 92), ("1.3.0", 90)])
+@pytest.mark.parametrize(("version", "subnet"), [(OLD, 94), ("1.2.0", 92), ("1.3.0", 90), ("1.4.0", 89)])
 def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path, version, subnet):
     old = Release(version, tmp_path)
     with container_hosts(tmp_path, subnet=f"10.213.{subnet}") as hosts:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 import raftctl
 from raftctl.bootstrap.install.units import NICE
-from raftctl.hosts.services import UNIT_DIRECTORY
 from tests.machines import stages
 from tests.machines.life import label_the_work_directory, repository, write_inventory, writing
 from tests.support.hosts.machine_hosts import COMMAND_SECONDS, MACHINE, MEMBERS, machine_hosts
@@ -17,7 +14,7 @@ from tests.support.releases import Release
 
 pytestmark = [pytest.mark.docker, pytest.mark.long, pytest.mark.timeout(3600)]
 
-LAST_RELEASE = "1.3.0"
+LAST_RELEASE = "1.4.0"
 EXPEL_SECONDS = 20  # while another member joins, the machine can be silent in its group for over 10 s
 
 
@@ -58,10 +55,8 @@ def upgrade(life):
 
 
 def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):
-    # That release takes a warning of sudo for a refusal, and does not label its units.
-    hosts.sh(MACHINE, f"echo 127.0.1.1 {MACHINE} >> /etc/hosts && mkdir -pZ {UNIT_DIRECTORY}")
     write_inventory(hosts)
-    last = Release(LAST_RELEASE, tmp_path, program=Path(__file__).parents[1] / "support/patient_release.py")
+    last = Release(LAST_RELEASE, tmp_path)
     last.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
     with writing(hosts) as life:
         life.check_stage(upgrade)

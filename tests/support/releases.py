@@ -15,11 +15,10 @@ RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
 
 
 class Release:
-    """The release `version`, unpacked below `directory`. `program`: a Python file that starts its command line."""
+    """The release `version`, unpacked below `directory`."""
 
-    def __init__(self, version: str, directory: Path, *, program: Path | None = None) -> None:
+    def __init__(self, version: str, directory: Path) -> None:
         self.version = version
-        self._program = [str(program)] if program else ["-m", "raftctl"]
         self.tree = directory / f"raftctl-{version}"
         if not self.tree.exists():
             archives.unpack(RELEASES / version / "source.tar.xz", self.tree)
@@ -31,7 +30,7 @@ class Release:
 
     def attempt(self, *arguments: str, timeout: float = 300) -> subprocess.CompletedProcess[str]:
         """Run this release's command line. It may fail."""
-        command = [sys.executable, *self._program, *arguments]
+        command = [sys.executable, "-m", "raftctl", *arguments]
         return subprocess.run(
             command,
             env=self.environment,

@@ -2,28 +2,15 @@
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 _NAMES_SHOWN: Final = 10
 
 
-class Kind(enum.StrEnum):
-    FUNCTION_MISSING = "function-missing"
-    FUNCTION_SHADOWED = "function-shadowed"
-    FUNCTION_ARGUMENTS = "function-arguments"
-    ZONES_MISSING = "zones-missing"
-    ZONE_RULES = "zone-rules"
-    DEFAULT_ZONE = "default-zone"
-    SYSTEM_ZONE = "system-zone"
-    VARIABLE = "variable"
-
-
 class Difference(NamedTuple):
     """`users`: the definitions that it concerns. `is_certain`: their results change; else the applications' may."""
 
-    kind: Kind
     what: str
     fix: str
     users: tuple[str, ...] = ()

@@ -16,7 +16,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import column
-from raftctl.mysql.sources.differences import Difference, Kind, listed
+from raftctl.mysql.sources.differences import Difference, listed
 from raftctl.mysql.sources.expressions import STATEMENT, Call, Definition, Expressions, calls, tokens
 
 _CANNOT_INITIALIZE: Final = 1123  # ER_CANT_INITIALIZE_UDF
@@ -30,6 +30,14 @@ _NUMBERS: Final = re.compile(r"\w*int(eger)?|dec(imal)?|numeric|fixed|float|doub
 _EVERYWHERE: Final = (
     "Replication does not carry that: run it on the primary, then `raftctl member rebuild NAME` for each replica"
 )
+
+
+class _Fault(enum.IntEnum):
+    """Why a call would not work here as it does on the source."""
+
+    ARGUMENTS = enum.auto()
+    MISSING = enum.auto()
+    SHADOWED = enum.auto()
 
 
 class Meaning(enum.Enum):
@@ -72,25 +80,25 @@ class Functions:
 
 def function_differences(found: Expressions, source: Functions, member: Functions) -> Iterator[Difference]:
     stored = {(one.program.database, one.program.name.upper()) for one in found.definitions if _is_function(one)}
-    users: dict[tuple[Kind, str, bool], set[str]] = defaultdict(set)
+    users: dict[tuple[_Fault, str, bool], set[str]] = defaultdict(set)
     replaced = member.loaded - source.loaded  # if the source knows one of these, it has it built in
     for definition, call, is_certain in _all_calls(found):
         there, here = (one.meaning(call.name, len(call.arguments)) for one in (source, member))
         if there is Meaning.NOT_ITS_OWN:
             if here in (Meaning.KNOWN, Meaning.OTHER_ARGUMENTS) and (definition.program.database, call.name) in stored:
-                users[Kind.FUNCTION_SHADOWED, call.name, is_certain].add(str(definition))
+                users[_Fault.SHADOWED, call.name, is_certain].add(str(definition))
         elif there is not Meaning.NO_CALL and here not in (there, Meaning.KNOWN):
-            users[Kind.FUNCTION_MISSING, call.name, is_certain].add(str(definition))
+            users[_Fault.MISSING, call.name, is_certain].add(str(definition))
         elif call.name in replaced and (error := _objection_to_types(call, definition, found, member)):
             fails = is_certain and error.code == _CANNOT_INITIALIZE
-            users[Kind.FUNCTION_ARGUMENTS, call.name, fails].add(str(definition))
-    for (kind, name, is_certain), names in sorted(users.items()):
-        yield Difference(kind, *_explained(kind, name, source), tuple(sorted(names)), is_certain)
+            users[_Fault.ARGUMENTS, call.name, fails].add(str(definition))
+    for (fault, name, is_certain), names in sorted(users.items()):
+        yield Difference(*_explained(fault, name, source), tuple(sorted(names)), is_certain)
     others = source.loaded - {name for _, name, _ in users}
     lacking = [name for name in others if member.meaning(name, 0) is Meaning.NOT_ITS_OWN]
     if names_left := listed(name for name in lacking if not _NOT_FOR_APPLICATIONS.fullmatch(name)):
         fix = f"If an application calls one, install its component or library. {_EVERYWHERE}"
-        yield Difference(Kind.FUNCTION_MISSING, f"only the source has loaded the function {names_left}", fix)
+        yield Difference(f"only the source has loaded the function {names_left}", fix)
 
 
 def _is_function(definition: Definition) -> bool:
@@ -130,11 +138,11 @@ def _with_stand_ins(call: Call, types: dict[str, str]) -> str:
     return "".join([*parts, text[end:]])
 
 
-def _explained(kind: Kind, name: str, source: Functions) -> tuple[str, str]:
-    if kind is Kind.FUNCTION_SHADOWED:
+def _explained(fault: _Fault, name: str, source: Functions) -> tuple[str, str]:
+    if fault is _Fault.SHADOWED:
         what = f"{name}() is built in here, and would be called instead of the stored function"
         return what, "On the source, write the database's name before it in each call"
-    if kind is Kind.FUNCTION_ARGUMENTS:
+    if fault is _Fault.ARGUMENTS:
         what = f"{name}() is a loadable function here, which unlike the built-in one may take only strings"
         return what, "On the source, write CAST(... AS CHAR) around each argument that is a number"
     what = f"the function {name}() does not exist here"

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from raftctl.mysql.sources.differences import Difference, Kind
+from raftctl.mysql.sources.differences import Difference
 from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions, names
 
 
@@ -75,12 +75,12 @@ def variable_differences(
         tables = [one for one in users if one.program.kind == "table" and name in _USED_BY_APPLIERS]
         if is_as_good and tables:
             what = f"{name} was changed while mysqld ran, and replication goes on with the earlier value"
-            yield Difference(Kind.VARIABLE, what, "Run `raftctl restart`", names(tables), is_certain=True)
+            yield Difference(what, "Run `raftctl restart`", names(tables), is_certain=True)
         elif not is_as_good and (users or not effect.needs_user):
             what = f"{name} is {there or 'empty'} on the source, but {here or 'empty'} here"
             fix = f"Run `raftctl config set {shlex.quote(f'mysqld.{name}={there}')}`"
             fix += ", then `raftctl restart`" if tables else ""
-            yield Difference(Kind.VARIABLE, what, fix, names(users), is_certain=any(map(_runs, users)))
+            yield Difference(what, fix, names(users), is_certain=any(map(_runs, users)))
 
 
 def _runs(definition: Definition) -> bool:

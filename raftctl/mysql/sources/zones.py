@@ -13,7 +13,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, temporarily
 from raftctl.mysql.connection.variables import column, read
-from raftctl.mysql.sources.differences import Difference, Kind, listed
+from raftctl.mysql.sources.differences import Difference, listed
 from raftctl.mysql.sources.expressions import STATEMENT, Definition, Expressions, Generated, names, tokens
 from raftctl.mysql.table_definitions import TableName, quoted
 
@@ -77,7 +77,7 @@ def zone_differences(found: Expressions, source: Zones, member: Zones) -> Iterat
                 _ON_HOSTS if zone == SYSTEM else "Load the same release of the zones on both, and run `raftctl restart`"
             )
             what = f"the time zone {source.shown(zone)} of the source has other offsets here"
-            yield Difference(Kind.ZONE_RULES, what, fix, names(running), is_certain=True)
+            yield Difference(what, fix, names(running), is_certain=True)
     yield from _defaults(found, source, member)
 
 
@@ -113,7 +113,7 @@ def _missing(
     else:
         return
     is_certain = bool(needed) or (lacks_most and any(one.program.kind != STATEMENT for one in computing))
-    yield Difference(Kind.ZONES_MISSING, what, _LOAD, names(users), is_certain)
+    yield Difference(what, _LOAD, names(users), is_certain)
 
 
 def _defaults(found: Expressions, source: Zones, member: Zones) -> Iterator[Difference]:
@@ -124,11 +124,11 @@ def _defaults(found: Expressions, source: Zones, member: Zones) -> Iterator[Diff
         fix = f"{_LOAD}, then {fix}" if name and not member.offsets(name) else fix.replace("run", "Run", 1)
         users = names([one for one in found.definitions if _writes_local_time(one, found)])
         what += f"{member.shown(member.default)} here"
-        yield Difference(Kind.DEFAULT_ZONE, what, fix if name else _ON_HOSTS, users, is_certain=bool(users))
+        yield Difference(what, fix if name else _ON_HOSTS, users, is_certain=bool(users))
     elif source.default == SYSTEM and offsets != member.offsets(SYSTEM):
         what = f"the system's time zone is {source.system} on the source, but {member.system} here"
         fix = "Until the cutover, run no ALTER TABLE there that converts or computes times"
-        yield Difference(Kind.SYSTEM_ZONE, what, fix)
+        yield Difference(what, fix)
 
 
 def _writes_local_time(definition: Definition, found: Expressions) -> bool:
