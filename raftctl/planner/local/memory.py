@@ -231,7 +231,7 @@ class Memory:
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
         context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
-        self.stands_by = context.catch_up is CatchUp.STAND_BY
+        self.stands_by = context.catch_up is CatchUp.STAND_BY and state.engine.traits.uses_channel
         plan = LocalPlan(note=probe.error)
         if seen is not None:
             self._may_commit = not seen.has_no_client_waiting
@@ -557,8 +557,9 @@ class Memory:
         settled = mysql in _SETTLED and not self._delays_change(state) and not elects
         if seen is not None and now - self._opened_at < FIRST_WRITE_SECONDS:
             settled &= seen.semi_sync.clients >= state.source_acks  # FlushPendingAcks follows a replica's login
-        awaits_start = mysql is MySQLState.DOWN and not self._is_starting
-        settled |= self._is_draining or self.stands_by or awaits_start  # the end of each of these is announced
+        # To poll a dead mysqld would only take processor time from the change of primary.
+        is_left_behind = mysql is MySQLState.DOWN and state.phase is not Phase.STEADY and not self._is_starting
+        settled |= self._is_draining or self.stands_by or is_left_behind
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         # Commits that have just begun to hang may go on without a replica, and the leader needs fresh facts for that.

@@ -26,6 +26,7 @@ from raftctl.planner.view import LAG_SECONDS_MAX, UP_STATES, receives, version_o
 replace = msgspec.structs.replace
 
 TURN_SECONDS: Final = 2.0  # by then, another replica has probed its mysqld, has begun, and has reported it
+QUICK_SECONDS: Final = 2.0  # for the rest of a new primary's backlog
 RECEIVED_SECONDS: Final = 1.8  # a report of a replica that keeps up names what this one had received so long ago
 
 
@@ -67,9 +68,10 @@ class Relaxation:
         primary = others.get(state.primary)
         left = _backlog(primary) if state.phase is Phase.PROMOTING else 0
         lacks_nothing = own.member in state.sync_set and state.required_gtids <= own.transactions and not own.forgot
-        if left >= self._limits.promotion:
-            return CatchUp.STAND_BY if lacks_nothing else CatchUp.GUARD
-        return CatchUp.GUARD if primary and primary.relaxed else CatchUp.DURABLE
+        is_too_early = left >= (self._limits.promotion if _applies_quickly(primary) else self._limits.replica)
+        if is_too_early and lacks_nothing:
+            return CatchUp.STAND_BY
+        return CatchUp.GUARD if left >= self._limits.promotion or (primary and primary.relaxed) else CatchUp.DURABLE
 
     def _is_wanted(
         self,
@@ -104,6 +106,15 @@ def needs_reports(state: ClusterState, reports: Mapping[str, MemberReport]) -> b
 
 def _backlog(report: MemberReport | None) -> int:
     return report.observation.backlog.count() if report and report.observation else 0
+
+
+def _applies_quickly(primary: MemberReport | None) -> bool:
+    """Whether a new primary commits faster than a replica could sync the heartbeats for its last transactions.
+
+    With slow ones, a replica connects early, because until then it takes no readers."""
+    if primary is None or primary.mysql is None or not primary.relaxed:
+        return False
+    return (primary.mysql.backlog_seconds or 0.0) < QUICK_SECONDS
 
 
 def _may_be_rebuilt(

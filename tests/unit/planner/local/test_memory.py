@@ -13,9 +13,10 @@ from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
-from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS
+from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS, is_step_of_change
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import HANGING_SECONDS
+from raftctl.planner.plans import LocalPlan
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
@@ -290,12 +291,35 @@ def test_a_change_of_primary_observes_often_only_the_servers_that_it_waits_for(
         assert (memory.rest_seconds(state, 0.0) < STEADY_SECONDS) == (name in awaited), name
 
 
-def test_a_server_that_is_down_is_observed_often_only_once_it_starts() -> None:
+def test_a_server_that_was_down_for_long_is_observed_often_when_it_starts() -> None:
     memory, state, down = memory_of("db2"), a_state(), ProbeResult(1, state=MySQLState.DOWN)
     memory.observed(state, down, HEALTHY, 0.0)
-    assert memory.rest_seconds(state, 0.0) == memory.rest_seconds(state, 60.0) == STEADY_SECONDS
+    assert memory.rest_seconds(state, 0.0) < memory.rest_seconds(state, 60.0) == STEADY_SECONDS
     memory.observed(state, down, Circumstances(confirmed=True, started_read_only=True), 60.0)
     assert memory.rest_seconds(state, 60.0) < STEADY_SECONDS
+
+
+def test_a_dead_server_is_left_alone_during_a_failover_unless_it_starts() -> None:
+    memory, state, down = memory_of("db1"), a_change(Phase.FAILOVER), ProbeResult(1, state=MySQLState.DOWN)
+    memory.observed(state, down, HEALTHY, 0.0)
+    assert memory.rest_seconds(state, 0.0) == STEADY_SECONDS
+    memory.observed(state, down, Circumstances(confirmed=True, started_read_only=True), 0.0)
+    assert memory.rest_seconds(state, 0.0) < STEADY_SECONDS
+
+
+@pytest.mark.parametrize(
+    ("phase", "actions", "waits"),
+    [
+        (Phase.FAILOVER, (do.StopReceiver(),), True),
+        (Phase.FAILOVER, (do.StartApplier(),), False),
+        (Phase.PROMOTING, (do.BecomeSource(1), do.EnableWrites(1)), True),
+        (Phase.PROMOTING, (do.WaitApplied(), do.EnableWrites(1)), False),
+        (Phase.PROMOTING, (do.ResumeFsyncs(), do.EnableWrites(1)), False),
+        (Phase.STEADY, (do.EnableWrites(1),), False),
+    ],
+)
+def test_a_report_waits_only_for_a_quick_step_of_a_change(phase, actions, waits) -> None:
+    assert is_step_of_change(a_state(phase=phase), LocalPlan(actions)) is waits
 
 
 def test_a_short_election_timeout_observes_a_quiet_server_more_often() -> None:

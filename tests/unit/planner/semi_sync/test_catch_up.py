@@ -94,15 +94,24 @@ def test_it_begins_late_and_goes_on_nearly_to_the_end():
 
 def test_a_replica_syncs_for_a_new_primary_and_connects_when_that_is_nearly_ready():
     state, complete = replace(PROMOTING, primary="db2"), {"seen": CURRENT}
-    parts = [part(state, own=complete, db2={"seen": behind(left)}) for left in (1000, 100, 99)]
-    assert parts == [CatchUp.STAND_BY, CatchUp.STAND_BY, CatchUp.DURABLE]
-    nearly_done = {"seen": behind(99), "relaxed": True}
-    assert part(state, own=complete, db2=nearly_done) is CatchUp.GUARD, "it connects, and goes on syncing"
+    parts = [part(state, own=complete, db2={"seen": behind(left)}) for left in (1000, 999, 99)]
+    assert parts == [CatchUp.STAND_BY, CatchUp.GUARD, CatchUp.DURABLE]
     assert part(state, db2={"seen": behind()}) is CatchUp.GUARD, "it has more to receive"
     waiting = replace(CURRENT, channel=a_channel(source="db2", receiver="OFF"))
-    guards = (CatchUp.STAND_BY, CatchUp.GUARD)
-    plans = [decide_local(state, "db3", waiting, a_context(catch_up=one)).actions for one in guards]
+    plans = [decide_local(state, "db3", waiting, a_context(catch_up=one)).actions for one in parts[:2]]
     assert plans == [(), (do.StartReceiver(),)]
+
+
+@pytest.mark.parametrize(
+    ("left", "seconds", "wanted"),
+    [(100, 0.1, CatchUp.STAND_BY), (99, 0.1, CatchUp.GUARD), (300, 150.0, CatchUp.GUARD)],
+)
+def test_a_replica_connects_later_if_the_new_primary_applies_quickly(left, seconds, wanted):
+    state = replace(PROMOTING, primary="db2")
+    primary = a_report("db2", state=state, seen=behind(left), relaxed=True)
+    primary = replace(primary, mysql=replace(primary.mysql, backlog_seconds=seconds))
+    own = a_report("db3", state=state, seen=CURRENT)
+    assert Relaxation(Limits()).decide(state, own, CURRENT, {"db2": primary}, 0.0) is wanted
 
 
 def test_replicas_that_fall_behind_together_take_turns():
