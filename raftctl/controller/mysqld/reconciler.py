@@ -365,7 +365,9 @@ class MysqldReconciler:
             watcher.heard(report)
 
     def _look_for_last_writes(self, previous: MemberReport) -> None:
-        """A probe that runs may find them. A needless one after it would delay the promotion."""
+        """As a switchover's target, probe if the previous primary has writes that this member has not seen.
+
+        During a probe, decide only after it: it may find them, and a needless one would delay the promotion."""
         if self.step.is_probing and previous.fenced_epoch:
             self._last_writes = previous
         elif awaits_last_writes(self._log.state, self.memory.report, previous):
@@ -475,7 +477,9 @@ class MysqldReconciler:
         return plan
 
     def _report_news(self, *, is_about_to_change: bool = False) -> None:
-        """A report that the next action will outdate only delays that action. So it is sent only if that is slow."""
+        """Report now, or after CHANGING_SECONDS if the next action will outdate the report.
+
+        To send it at once would delay that action. A report that is sent meanwhile replaces the late one."""
         if not is_about_to_change:
             if self._late_report is not None:
                 self._late_report.cancel()
