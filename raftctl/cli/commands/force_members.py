@@ -150,7 +150,8 @@ def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
     first = refusals[0]
     named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"
     hints = {
-        ForceReason.EXCLUDED_ANSWERS: "repair each member that still runs. Or use --fence, which needs SSH to it",
+        ForceReason.EXCLUDED_ANSWERS: "repair each member that still runs. Or use --fence, which needs SSH to it. "
+        "If a host has only just failed, run the command again: the others need some seconds to notice",
         ForceReason.SURVIVOR_SILENT: "start this member's controller and mysqld. If `force-members` was interrupted, "
         f"run that command again, without `--dry-run`. If the member is lost, leave out its name. {named}",
         ForceReason.UNKNOWN_MEMBER: "do not name it, and remove former members from the inventory",

@@ -201,6 +201,8 @@ class TestAnAdoptedCluster:
         for name in lost:
             stage.sandbox.kill(name, Target.HOST)
         stage.wait(lambda s: not s.quorum.ok and not stage.takes_a_write(survivor), "the majority is lost")
+        plan = ("force-members", survivor, "--dry-run")  # writes stop as soon as MySQL misses two of the three
+        wait_until(lambda: stage.raftctl(*plan).returncode == 0, what="the group has missed all three", timeout=60)
         run(stage, "force-members", survivor, "--confirm", "sandbox")
         assert_leads_to(stage, router, survivor)
         for name in lost:
