@@ -84,8 +84,10 @@ def installed(tmp_path_factory: pytest.TempPathFactory, distribution: MySQLDistr
             "PIPX_BIN_DIR": f"{directory}/bin",
         }
         with page_commands(PAGE, directory, environment, home_ssh=ssh, seconds=PAGE_SECONDS) as page:
-            page.run_until("systemctl kill")
+            page.run_until("while sleep")
             servers = "SELECT COUNT(DISTINCT server) FROM shop.orders"
+            wait_until(lambda: hosts.sql("db1", servers) == "1", what="writes on the first primary", timeout=60)
+            page.run_until("systemctl kill")
             wait_until(lambda: hosts.sql("db2", servers) == "2", what="writes on another server", timeout=60)
             print(page.run_until("kill %1"))
         hosts.write_inventory(MEMBERS)  # the page's one needs ~/.ssh
