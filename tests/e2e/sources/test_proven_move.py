@@ -65,7 +65,7 @@ def move(stage: Stage) -> Iterator[Move]:
         (move := Move(stage, source)).insert(1, 0)
         yield move
         stage.raftctl("source", "remove", "old", "--yes")
-        move.here("DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS audit", "DROP USER IF EXISTS app")
+        move.here("DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS audit", "DROP USER IF EXISTS clerk")
 
 
 def test_a_database_that_would_bring_no_rows_is_refused(move: Move) -> None:
@@ -86,11 +86,11 @@ def test_what_would_fail_is_named_before_the_cutover(move: Move) -> None:
     move.source.sql(f"CREATE {trigger.format('logs')} INSERT INTO audit.t (v) VALUES (NEW.v)")
     assert "audit.t" in move.add().stderr
     move.source.sql(
-        *("CREATE USER app", "GRANT ALL ON shop.* TO app", "USE shop"),
-        f"CREATE DEFINER = app {trigger.format('later')} SET NEW.v = 1",
-        "CREATE DEFINER = app VIEW v AS SELECT n FROM t",
-        "CREATE DEFINER = app PROCEDURE p() DELETE FROM t",
-        "CREATE DEFINER = app EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
+        *("CREATE USER clerk", "GRANT ALL ON shop.* TO clerk", "USE shop"),
+        f"CREATE DEFINER = clerk {trigger.format('later')} SET NEW.v = 1",
+        "CREATE DEFINER = clerk VIEW v AS SELECT n FROM t",
+        "CREATE DEFINER = clerk PROCEDURE p() DELETE FROM t",
+        "CREATE DEFINER = clerk EVENT e ON SCHEDULE AT '2037-01-01' DO DO 1",
         *("SET sql_log_bin = 0", "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1"),
     )
     wait_followed(move.stage, move.source)
@@ -104,9 +104,9 @@ def test_what_would_fail_is_named_before_the_cutover(move: Move) -> None:
         "function shop.f",
     ):
         assert named in refusal
-    move.here("CREATE DATABASE audit", "CREATE TABLE audit.t (n SERIAL, v INT)", "CREATE USER app")
+    move.here("CREATE DATABASE audit", "CREATE TABLE audit.t (n SERIAL, v INT)", "CREATE USER clerk")
     assert "lacks the privilege TRIGGER" in move.cut_over(code=1).stderr
-    move.here("GRANT ALL ON shop.* TO app")
+    move.here("GRANT ALL ON shop.* TO clerk")
     assert "function shop.f" in move.cut_over(code=1).stderr
     move.here("CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1")
     move.cut_over()
