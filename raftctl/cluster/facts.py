@@ -24,8 +24,9 @@ STARTED_OVER_SECONDS = 60.0
 SLOW_FSYNC_SECONDS_MAX = 3.0
 NO_BINARY_LOG = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 BROKEN_RELAY_LOG = 13121  # ER_REPLICA_RELAY_LOG_READ_FAILURE
-# mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode.
-_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
+# mysqld has answered, but not about the account: too many connections, shutdown, its logs, offline_mode,
+# a group's change of primary.
+_NOT_THE_ACCOUNT = frozenset({0, 1040, 1053, 3032, 4094, NO_BINARY_LOG, BROKEN_RELAY_LOG, *CLIENT_ERRORS})
 
 
 class Violated(msgspec.Struct, frozen=True):
@@ -96,7 +97,8 @@ class Stall(msgspec.Struct, frozen=True):
     """Writes have begun on a mysqld, and none has finished for `seconds` (rule R18).
 
     `where`: `innodb` or `commit` if raftctl's own test hangs there too; `refused` if it gets an error; `lock` if the
-    writes wait for a global read lock or a locked table. `text`: what the sessions show.
+    writes wait for a global read lock or a locked table; `election` if a group's change of primary hangs.
+    `text`: what the sessions show.
     `of_logins`: instead, no new login has finished. `where` is then `login`, or `refused` if no member does better."""
 
     where: str

@@ -103,8 +103,9 @@ class IssueCode(enum.StrEnum):
     WRITES_STALLED = Entry(
         "writes-stalled",
         meaning="writes have begun on the primary, and none has finished for 5 s. raftctl's own test write hangs or "
-        "fails too, or they wait for a global read lock or a locked table. Also if new logins hang, or a "
-        "group's commits wait for a member, as they do with the consistency level `AFTER`",
+        "fails too, or they wait for a global read lock or a locked table. Also if new logins hang, a "
+        "group's change of primary hangs, or its commits wait for a member, as they do with the consistency "
+        "level `AFTER`",
         severity=Severity.CRITICAL,
         topics=(Topic.PRIMARY,),
         stops_writes=True,

@@ -180,7 +180,8 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
             text = "neither this command nor the Raft leader can reach the primary"
             yield Issue(IssueCode.PRIMARY_UNREACHABLE, state.primary, text)
         return
-    if not mysql.writable:
+    # A group's former primary refuses all statements until the change has ended, although `read_only` may be off.
+    if not mysql.writable or (mysql.group and mysql.state == MySQLState.REPLICA):
         text = f"the primary is not writable: its state is {mysql.state}"
         yield Issue(IssueCode.PRIMARY_NOT_WRITABLE, state.primary, text)
         return

@@ -303,6 +303,7 @@ RULES = "tests/unit/planner/test_four_rules.py"
 MARKS, STUCK = "tests/unit/planner/test_high_water.py", "tests/unit/planner/test_promotion.py"
 HISTORY = "cluster/history_questions.py"
 HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py", "planner/reports.py"
+ELECTION, HANGING = "planner/group/election.py", "tests/unit/planner/group/test_election.py"
 STALLS, PROMOTION = "planner/local/stalls.py", "planner/semi_sync/leader.py"
 MUTANTS += [
     Mutant(
@@ -336,6 +337,15 @@ MUTANTS += [
     Mutant("R18: overlook a stall", STALLS, "stall.seconds >= limit", "False", RULES),
     Mutant("R18: fail over for a short stall", STALLS, "stall.seconds >= limit", "True", RULES),
     Mutant("R18: fail over for a person's lock", STALLS, " and not stall.is_on_purpose", "", RULES),
+    Mutant(
+        "R18: overlook a primary that is never replaced", ELECTION, "if test.primary_changes:", "if False:", HANGING
+    ),
+    Mutant("R18: take a backlog for a hanging election", ELECTION, " or seen.backlog", "", HANGING),
+    Mutant("R18: end an election that waits for DDL", ELECTION, " or any(map(_changes_table, others))", "", HANGING),
+    Mutant("R18: end an election beside an unheard member", ELECTION, "if unheard or ", "if ", HANGING),
+    Mutant(
+        "R18: kill one of two survivors", "planner/group/local.py", " == len(state.sync_set) == 2", " == 2", HANGING
+    ),
     Mutant("R18: wait for an idle applier", PROMOTION, "closed >= APPLY_SECONDS", "False", STUCK),
     Mutant("R18: give an applier no time", PROMOTION, "closed >= APPLY_SECONDS", "True", STUCK),
     Mutant("R18: take a long transaction for no progress", PROMOTION, " and not works", "", STUCK),

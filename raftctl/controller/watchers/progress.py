@@ -26,10 +26,11 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.connection.client import connect, connect_aside
-from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout, PrimaryChanges
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
+from raftctl.planner.group.election import judge_election
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.verdict import BUSY_SECONDS
@@ -86,7 +87,7 @@ class ProgressWatch(Watcher):
         began = self._context.clock()
         self._test = self._test._replace(hangs_since=began)
         self._failing_since = self._failing_since or began
-        self._test = WriteTest(refusal=await in_own_thread(self._write))
+        self._test = await in_own_thread(self._write)
         if not self._test.refusal:
             self._failing_since = None
 
@@ -131,8 +132,14 @@ class ProgressWatch(Watcher):
         if sessions.slow or not seen.writable or self._test.hangs_since:
             await asyncio.wait([self.test_write()], timeout=LOOK_SECONDS / 4)
         self._owned.append(seen.gtid_owned)
-        self.judge.note(sessions, self._test, self._context.clock(), logged_bytes=logged, acks=self._acks(seen))
+        now, election = self._context.clock(), judge_election(seen, self._others(), sessions, self._test)
+        self.judge.note(sessions, self._test, now, logged_bytes=logged, acks=self._acks(seen), election=election)
         return sessions
+
+    def _others(self) -> list[MySQLObservation]:
+        context = self._context
+        heard = (report for name, report in context.reports().items() if name != context.me and context.hears(name))
+        return [report.observation for report in heard if report.observation]
 
     def _acks(self, seen: MySQLObservation) -> Acks:
         """Judge by the commits that waited a few looks ago, because the replicas' reports lack the newest ones.
@@ -158,21 +165,23 @@ class ProgressWatch(Watcher):
                 logged = last_file(files).lstat().st_size
         return sessions._replace(holders=progress.lock_holders(conn) if sessions.locked else ""), logged
 
-    def _write(self) -> str:
-        """Return the error with which mysqld refuses the write. The rehearsal reports a login that fails."""
+    def _write(self) -> WriteTest:
+        """Return whether mysqld refuses the write, and why. The rehearsal reports a login that fails."""
         try:
             conn = self._writing.open()
+        except ConnectTimeout:  # a mysqld that hangs in a change of primary may answer only some logins
+            return self._test._replace(hangs_since=None) if self._test.primary_changes else WriteTest()
         except MySQLError:
-            return ""
+            return WriteTest()
         try:
             progress.write_to_innodb(conn, in_group=self._context.log.state.engine is Engine.GROUP)
         except MySQLError as error:
             self.notices = (_UNTESTED,) if isinstance(error, AccessDenied) else ()
             is_refused = conn.is_open and not self.notices
             conn.close()  # only a new session gets a privilege that is granted later
-            return str(error) if is_refused else ""
+            return WriteTest(None, str(error), isinstance(error, PrimaryChanges)) if is_refused else WriteTest()
         self.notices = ()
-        return ""
+        return WriteTest()
 
 
 async def record_first_write(context: MysqldContext, seen: MySQLObservation, epoch: int) -> None:

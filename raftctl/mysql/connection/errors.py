@@ -69,6 +69,10 @@ class ReadOnly(MySQLError):
     """The server refused the statement because it is read-only."""
 
 
+class PrimaryChanges(MySQLError):
+    """A group's primary refused the statement, because group_replication_set_as_primary() is running."""
+
+
 class NotApplied(MySQLError):
     """Changing the source was refused: it would discard unapplied relay logs (rule R5)."""
 
@@ -105,4 +109,5 @@ KIND_BY_CODE: dict[int, type[MySQLError]] = {
     1205: LockWaitTimeout,  # ER_LOCK_WAIT_TIMEOUT
     1290: ReadOnly,  # ER_OPTION_PREVENTS_STATEMENT
     1836: ReadOnly,  # ER_READ_ONLY_MODE
+    4094: PrimaryChanges,  # "All queries have been blocked while function ..."
 }

@@ -23,7 +23,7 @@ from raftctl.mysql.account_hosts import AccountHosts
 from raftctl.mysql.accounts import changing_plugins
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
 from raftctl.mysql.connection.client import Connection, Endpoint, Row, connect
-from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified
+from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, PrimaryChanges
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.fencing import allow_writes
 from raftctl.mysql.group.logs import explained, read_errors
@@ -100,7 +100,6 @@ _CLOSED_BY = "SELECT SET_USER FROM performance_schema.variables_info WHERE VARIA
 # No row if the server is outside a group, or has begun to leave it.
 _INSIDE = "SELECT COUNT(*) FROM performance_schema.replication_group_communication_information"
 
-_PRIMARY_CHANGES: Final = 4094  # "All queries have been blocked while function ... is executing"
 _PICOSECONDS: Final = 10**12
 # Only tables of performance_schema, and no derived table: MySQL refuses other queries while it changes the primary.
 _LONG_RUNNING: Final = """
@@ -433,9 +432,7 @@ def end_transactions(conn: Connection, *, older_than_seconds: int, timeout: floa
     try:
         for row in rows:
             kill(conn, row["id"])
-    except MySQLError as error:
-        if error.code != _PRIMARY_CHANGES:
-            raise
+    except PrimaryChanges:
         if conn.scalar("SELECT @@GLOBAL.offline_mode", timeout=timeout):
             return []
         fencing.set_offline(conn, timeout=timeout)

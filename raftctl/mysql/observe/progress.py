@@ -12,6 +12,7 @@ from raftctl.mysql.connection.client import Connection, Row
 
 _FOR_A_LOCK: Final = "('Waiting for global read lock', 'Waiting for commit lock')"
 _TEXT: Final = "CONVERT(LEFT(CAST(INFO AS BINARY), 1000) USING latin1)"  # a statement may contain any bytes
+_AT_BEGIN: Final = "'%%hook on transaction begin%%'"
 _A_WRITE: Final = "^([[:space:]]|/[*][^*]*[*]/)*(INSERT|UPDATE|DELETE|REPLACE)"
 # A test that waits at its beginning says nothing about this server: another member of the group must first apply.
 # One that waits in its commit has the command Connect.
@@ -24,7 +25,10 @@ SELECT COUNT(IF(USER <> %s AND TIME >= 1, 1, NULL)) AS slow,
          AS blocked,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}', 1, NULL)) AS tests,
        COUNT(IF(USER = %s AND INFO = '{EMPTY_TRANSACTION}' AND STATE NOT LIKE '%% lock'
-                AND STATE NOT LIKE '%%hook on transaction begin%%', 1, NULL)) AS hanging_tests
+                AND STATE NOT LIKE {_AT_BEGIN}, 1, NULL)) AS hanging_tests,
+       COUNT(IF(TIME >= 1 AND STATE LIKE {_AT_BEGIN}, 1, NULL)) AS held,
+       (SELECT COUNT(*) FROM performance_schema.threads
+        WHERE NAME = 'thread/group_rpl/THD_primary_election_primary_process') AS elections
 FROM performance_schema.processlist
 WHERE (COMMAND IN ('Query', 'Execute', 'Killed') OR INFO = '{EMPTY_TRANSACTION}') AND USER <> 'system user'
 """  # noqa: S608 (only constants)

@@ -137,11 +137,9 @@ def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context
         return LocalPlan((do.LeaveGroup(kill=not group.has_majority),), note="must not be in the group, and leaves it")
     if not group.has_majority or (founds_alone(state) and state.target == me):
         return _without_majority(state, me, seen, context)
-    # A new primary that is stuck in its backlog gives way only if the others keep their majority.
-    may_end = context.group.closure is Closure.HELD or not seen.read_only or group.reachable > 2
-    if _has_stalled(context) and may_end and state.is_failover_automatic:
+    if _has_stalled(context) and _may_end(state, seen, context) and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
-        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because commits or logins hang")
+        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because writes or logins hang")
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
         return LocalPlan((do.LeaveGroup(),), note="leaves the group")
@@ -157,6 +155,17 @@ def _has_stalled(context: LocalContext) -> bool:
     One cause is a fault of MySQL: a joining member counts for the majority before it is visible as a member. If it
     dies in that moment, and the primary was alone, commits wait for ever."""
     return context.stall is not None and has_stalled(context.stall, in_group=True)
+
+
+def _may_end(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether a primary that has stalled may be killed. One that has yet to open may hold writes only in memory.
+
+    So it gives way only if the others keep their majority, or if a switchover between the last two members hangs:
+    the former primary has every acknowledged write on its disk then."""
+    reachable = view_of(seen).reachable
+    if context.group.closure is Closure.HELD or not seen.read_only or reachable > 2:
+        return True
+    return context.stall is not None and context.stall.where == "election" and reachable == len(state.sync_set) == 2
 
 
 def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:

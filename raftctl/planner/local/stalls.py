@@ -20,7 +20,7 @@ APPLIER_REST_SECONDS_MAX: Final = 60.0
 JOIN_SECONDS: Final = 2.0  # the shortest time between two attempts to join a MySQL group
 JOIN_SECONDS_MAX: Final = 120.0
 STALL_SECONDS: Final = 20.0  # a primary on which no write finishes for this long has failed (rule R18)
-STALLED_GROUP_SECONDS: Final = 60.0  # the same for commits in a group, which also wait while others purge binary logs
+STALLED_GROUP_SECONDS: Final = 60.0  # the same for a group's commits and elections, which also wait for others
 HANGING_SECONDS: Final = 30.0  # wait this long for a mysqld that does not answer: it may still serve clients
 STALLED_LOGINS_SECONDS: Final = HANGING_SECONDS  # its old connections may, too
 CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything becomes writable within this time
@@ -212,7 +212,7 @@ class JoinBackoff(Backoff):
 
 
 def has_stalled(stall: Stall, *, in_group: bool) -> bool:
-    limit = STALLED_GROUP_SECONDS if in_group and stall.where == "commit" else STALL_SECONDS
+    limit = STALLED_GROUP_SECONDS if in_group and stall.where in ("commit", "election") else STALL_SECONDS
     if stall.of_logins:
         limit = STALLED_LOGINS_SECONDS
     return stall.seconds >= limit and not stall.is_on_purpose
@@ -227,7 +227,8 @@ class Sessions(NamedTuple):
     """`slow`: clients' statements that have run for a second, with the `state` of one. `committing`: those in a commit.
 
     `locked`: writes that wait for a global read lock. `blocked`: those that wait for the lock of a table.
-    `tests`: raftctl's empty transactions that have not finished. `holders`: who has the global read lock."""
+    `tests`: raftctl's empty transactions that have not finished. `holders`: who has the global read lock.
+    `held`: transactions that a group has not let begin for a second. `elections`: 1 while it makes this its primary."""
 
     slow: int = 0
     state: str | None = None
@@ -237,13 +238,26 @@ class Sessions(NamedTuple):
     tests: int = 0
     hanging_tests: int = 0
     holders: str = ""
+    held: int = 0
+    elections: int = 0
 
 
 class WriteTest(NamedTuple):
-    """raftctl's write to a temporary table. `hangs_since`: when it began, if it has not ended. `refusal`: its error."""
+    """raftctl's write to a temporary table. `hangs_since`: when it began, if it has not ended. `refusal`: its error.
+
+    `primary_changes`: the error says that the group is replacing this primary."""
 
     hangs_since: float | None = None
     refusal: str = ""
+    primary_changes: bool = False
+
+
+class Election(enum.Enum):
+    """Whether a group's change of primary keeps writes out, and why; see `planner/group/election.py`."""
+
+    NOT_IN_THE_WAY = "not-in-the-way"  # there is none, it lets writes in, or other rules watch its work
+    AWAITS_FORMER_PRIMARY = "awaits-former-primary"  # which changes a table, or may be doing so
+    HANGS = "hangs"
 
 
 class Acks(enum.Enum):
@@ -268,7 +282,16 @@ class StallJudge:
         self._logged_bytes = 0
         self._synced_by = float("-inf")
 
-    def note(self, sessions: Sessions, test: WriteTest, now: float, *, logged_bytes: int, acks: Acks) -> None:
+    def note(
+        self,
+        sessions: Sessions,
+        test: WriteTest,
+        now: float,
+        *,
+        logged_bytes: int,
+        acks: Acks,
+        election: Election = Election.NOT_IN_THE_WAY,
+    ) -> None:
         if self._logged_bytes not in (0, logged_bytes):
             self._synced_by = synced_by(self._synced_by, logged_bytes - self._logged_bytes, now)
         # Commits that wait for replicas have their own rules. A large one moves while the binary log grows.
@@ -276,7 +299,7 @@ class StallJudge:
         is_own_wait = acks is Acks.IGNORED or (acks is Acks.NOT_AWAITED and now > self._synced_by)
         self._logged_bytes = logged_bytes
         self.commit_is_slow = bool(sessions.committing and not sessions.tests) and is_own_wait
-        causes = _causes(sessions, test, is_own_wait=is_own_wait)
+        causes = _causes(sessions, test, election, is_own_wait=is_own_wait)
         if "lock" in causes:
             self._locked_at = now
         elif self.stall and self.stall.where == "lock" and now - self._locked_at <= PAUSE_SECONDS:
@@ -289,7 +312,7 @@ class StallJudge:
         self.stall = max(stalls, key=lambda stall: min(stall.seconds, STALLED_SECONDS), default=None)
 
 
-def _causes(sessions: Sessions, test: WriteTest, *, is_own_wait: bool) -> dict[str, str]:
+def _causes(sessions: Sessions, test: WriteTest, election: Election, *, is_own_wait: bool) -> dict[str, str]:
     """A global read lock explains everything. A lock of a table comes last: its holder may itself wait for InnoDB."""
     if sessions.locked:
         return {"lock": f"they wait for the global read lock of session {sessions.holders or 'unknown'}"}
@@ -299,7 +322,11 @@ def _causes(sessions: Sessions, test: WriteTest, *, is_own_wait: bool) -> dict[s
         causes["innodb"] = f"InnoDB takes no write{waiting}"
     if sessions.hanging_tests and is_own_wait:
         causes["commit"] = f"even an empty transaction does not commit{waiting}"
-    if test.refusal:
+    if election is Election.HANGS:
+        causes["election"] = "the group's change of primary does not end; see performance_schema.events_stages_current"
+    elif election is Election.AWAITS_FORMER_PRIMARY:
+        causes["lock"] = "the group's change of primary waits, perhaps for an ALTER TABLE on the former primary"
+    elif test.refusal:
         causes["refused"] = f"mysqld refuses them: {test.refusal}"
     if sessions.blocked:
         causes["lock"] = f"{sessions.blocked} of them wait for a locked table; see sys.schema_table_lock_waits"
