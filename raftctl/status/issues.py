@@ -181,7 +181,7 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
             yield Issue(IssueCode.PRIMARY_UNREACHABLE, state.primary, text)
         return
     # A group's former primary refuses all statements until the change has ended, although `read_only` may be off.
-    if not mysql.writable or (mysql.group and mysql.state == MySQLState.REPLICA):
+    if not mysql.writable or (mysql.group and mysql.group.role == "secondary"):
         text = f"the primary is not writable: its state is {mysql.state}"
         yield Issue(IssueCode.PRIMARY_NOT_WRITABLE, state.primary, text)
         return

@@ -340,6 +340,7 @@ MUTANTS += [
     Mutant(
         "R18: overlook a primary that is never replaced", ELECTION, "if test.primary_changes:", "if False:", HANGING
     ),
+    Mutant("R18: end a change that waits for a client", ELECTION, "if sessions.awaited", "if False", HANGING),
     Mutant("R18: take a backlog for a hanging election", ELECTION, " or seen.backlog", "", HANGING),
     Mutant("R18: end an election that waits for DDL", ELECTION, " or any(map(_changes_table, others))", "", HANGING),
     Mutant("R18: end an election beside an unheard member", ELECTION, "if unheard or ", "if ", HANGING),

@@ -28,12 +28,14 @@ from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.connection.client import connect, connect_aside
 from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout, PrimaryChanges
 from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.mysql.group.plugin import long_running
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.group.election import judge_election
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.verdict import BUSY_SECONDS
+from raftctl.planner.view import UP_STATES
 
 LOOK_SECONDS: Final = 1.0
 IDLE_LOOK_SECONDS: Final = 2.0
@@ -137,9 +139,11 @@ class ProgressWatch(Watcher):
         return sessions
 
     def _others(self) -> list[MySQLObservation]:
+        """Return the fresh observations of the other members. A controller repeats its last one if it gets no other."""
         context = self._context
         heard = (report for name, report in context.reports().items() if name != context.me and context.hears(name))
-        return [report.observation for report in heard if report.observation]
+        up = (one for one in heard if one.mysql and one.mysql.state in UP_STATES)
+        return [one.observation for one in up if one.observation and one.unanswered_seconds < BUSY_SECONDS]
 
     def _acks(self, seen: MySQLObservation) -> Acks:
         """Judge by the commits that waited a few looks ago, because the replicas' reports lack the newest ones.
@@ -160,6 +164,8 @@ class ProgressWatch(Watcher):
     def _read(self) -> tuple[Sessions, int]:
         conn, logged = self._looking.open(), 0
         sessions = Sessions(**progress.count_sessions(conn))
+        if self._test.primary_changes:
+            sessions = sessions._replace(awaited=len(long_running(conn, older_than_seconds=1)))
         if sessions.committing and (files := self._mysqld.files):
             with contextlib.suppress(OSError, BinlogError):
                 logged = last_file(files).lstat().st_size

@@ -422,13 +422,18 @@ def _bootstrapping(conn: Connection, *, timeout: float) -> Iterator[None]:
 # --- clients that stand in a group's way --------------------------------------------------------------
 
 
+def long_running(conn: Connection, *, older_than_seconds: int, timeout: float | None = None) -> Sequence[Row]:
+    """Return `id` and `account` of the clients' sessions for which a change of primary waits."""
+    limits = (older_than_seconds * _PICOSECONDS, older_than_seconds)
+    return conn.query(_LONG_RUNNING, (conn.endpoint.user, REPLICATION_USERS_LIKE, *limits), timeout=timeout)
+
+
 def end_transactions(conn: Connection, *, older_than_seconds: int, timeout: float) -> list[str]:
     """Kill the clients whose transaction or statement is older than this. Return their accounts.
 
     A change of primary waits for all of them, and cannot be cancelled. MySQL's own time limit ends only some.
     Meanwhile, MySQL may refuse KILL. Then turn offline_mode on, which ends all clients except administrators."""
-    limits = (older_than_seconds * _PICOSECONDS, older_than_seconds)
-    rows = conn.query(_LONG_RUNNING, (conn.endpoint.user, REPLICATION_USERS_LIKE, *limits), timeout=timeout)
+    rows = long_running(conn, older_than_seconds=older_than_seconds, timeout=timeout)
     try:
         for row in rows:
             kill(conn, row["id"])

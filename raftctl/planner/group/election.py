@@ -16,11 +16,11 @@ from raftctl.planner.local.stalls import Election, Sessions, WriteTest
 def judge_election(
     seen: MySQLObservation, others: Collection[MySQLObservation], sessions: Sessions, test: WriteTest
 ) -> Election:
-    """Judge on the member that MySQL lists as the primary. `others`: what the other controllers report."""
+    """Judge on the member that MySQL lists as the primary. `others`: what the other controllers have just observed."""
     if seen.group is None or seen.backlog or _changes_table(seen):
         return Election.NOT_IN_THE_WAY
-    if test.primary_changes:
-        return Election.HANGS
+    if test.primary_changes:  # a person who has called the function may have given the transactions much time
+        return Election.NOT_IN_THE_WAY if sessions.awaited else Election.HANGS
     if not sessions.elections or (seen.writable and not sessions.held):
         return Election.NOT_IN_THE_WAY
     # A group does not certify DDL, so no member may take writes before the former primary's ALTER TABLE has ended.

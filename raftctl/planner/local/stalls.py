@@ -228,7 +228,8 @@ class Sessions(NamedTuple):
 
     `locked`: writes that wait for a global read lock. `blocked`: those that wait for the lock of a table.
     `tests`: raftctl's empty transactions that have not finished. `holders`: who has the global read lock.
-    `held`: transactions that a group has not let begin for a second. `elections`: 1 while it makes this its primary."""
+    `held`: transactions that a group has not let begin for a second. `elections`: 1 while it makes this its primary.
+    `awaited`: clients' transactions for which it waits before it replaces this primary."""
 
     slow: int = 0
     state: str | None = None
@@ -240,6 +241,7 @@ class Sessions(NamedTuple):
     holders: str = ""
     held: int = 0
     elections: int = 0
+    awaited: int = 0
 
 
 class WriteTest(NamedTuple):
@@ -325,7 +327,7 @@ def _causes(sessions: Sessions, test: WriteTest, election: Election, *, is_own_w
     if election is Election.HANGS:
         causes["election"] = "the group's change of primary does not end; see performance_schema.events_stages_current"
     elif election is Election.AWAITS_FORMER_PRIMARY:
-        causes["lock"] = "the group's change of primary waits, perhaps for an ALTER TABLE on the former primary"
+        causes["lock"] = "the group's change of primary waits. Another member changes a table, or does not report"
     elif test.refusal:
         causes["refused"] = f"mysqld refuses them: {test.refusal}"
     if sessions.blocked:

@@ -6,8 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from raftctl.planner.local.stalls import STALLED_GROUP_SECONDS
 from tests.support.as_root import codes, roles, root, sql
-from tests.support.faults.frozen_thread import frozen
+from tests.support.faults.frozen_thread import frozen, frozen_asleep
 from tests.support.stage import CALM, start_stage
 from tests.support.waiting import wait_until
 
@@ -24,21 +25,31 @@ def thread_of(stage, member, like):
     return int(wait_until(lambda: sql(stage, member, find), what=like, timeout=30)[0][0])
 
 
+def stalled_seconds(stage, member):
+    stall = stage.cluster.ask(stage.cluster.inventory.members()[member], 5.0).report.stall
+    return stall.seconds if stall else 0
+
+
 def assert_recovers(stage, writer, problem, *, restarted):
     stage.wait(lambda s: problem in codes(s), f"status to report {problem}")
     assert writer.wait_for(20, RECOVERY_SECONDS), stage.story()
     stage.wait_for_entries("mysqld-killed", restarted)
 
 
-def test_the_old_primary_refuses_all_statements_and_is_never_replaced(distribution):
+def test_the_old_primary_is_spared_while_a_transaction_has_time_and_restarts_if_the_change_then_hangs(distribution):
     with start_stage(settings=GROUP) as stage, ThreadPoolExecutor(1) as pool:
         old, (target, _) = roles(stage)
         with stage.writing() as writer, root(stage, old) as client:
             for statement in ("CREATE TABLE {}.t (n SERIAL)", "BEGIN", "INSERT INTO {}.t VALUES (1)"):
-                client.query(statement.format(stage.database))  # MySQL waits for it, which gives time for the fault
-            pool.submit(sql, stage, target, "SELECT group_replication_set_as_primary(@@server_uuid, 10)")
-            with frozen(thread_of(stage, old, "pending transactions to finish")):
+                client.query(statement.format(stage.database))
+            pool.submit(sql, stage, target, "SELECT group_replication_set_as_primary(@@server_uuid, 600)")
+            with frozen_asleep(thread_of(stage, old, "pending transactions to finish")):
+                wait_until(
+                    lambda: stalled_seconds(stage, old) > STALLED_GROUP_SECONDS + 5, what="a long wait", timeout=150
+                )
+                client.commit()
                 assert_recovers(stage, writer, "writes-stalled", restarted=old)
+            assert sql(stage, target, f"SELECT n FROM {stage.database}.t") == ((1,),)
         stage.verify(writer)
 
 

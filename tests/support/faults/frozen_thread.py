@@ -8,10 +8,13 @@ import os
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 _SEIZE, _INTERRUPT, _DETACH = 0x4206, 0x4207, 17
 _ALL_THREADS = 0x40000000  # __WALL
 _PAUSE_SECONDS = 0.1
+_ATTEMPTS = 200
+_SLEEPS = {"23", "35", "219", "230", "270"}  # on x86_64: select, nanosleep, restart_syscall, clock_nanosleep, pselect6
 
 
 @contextlib.contextmanager
@@ -27,6 +30,17 @@ def frozen(thread: int) -> Iterator[None]:
         finally:
             over.set()
             tracing.result()
+
+
+@contextlib.contextmanager
+def frozen_asleep(thread: int) -> Iterator[None]:
+    """Stop a thread that polls, between two of its rounds. During one, it may hold a lock that all others need."""
+    for _ in range(_ATTEMPTS):
+        with frozen(thread):
+            if Path(f"/proc/{thread}/syscall").read_text().split()[0] in _SLEEPS:
+                yield
+                return
+    raise AssertionError(f"thread {thread} was never found asleep")
 
 
 def _freeze(thread: int, is_frozen: threading.Event, over: threading.Event) -> None:

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import PathFailure, Stall
+from raftctl.cluster.facts import MySQLState, PathFailure, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import Engine, Pause
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -53,6 +53,7 @@ def is_killed(state, seen, stall):
     ("seen", "others", "sessions", "test", "where"),
     [
         pytest.param(OPEN, (), IDLE, REFUSED, "election", id="the old primary is never replaced"),
+        pytest.param(OPEN, OTHERS, Sessions(awaited=1), REFUSED, "refused", id="a client's transaction has time left"),
         pytest.param(OPEN, OTHERS, HOLDING, WORKS, "election", id="the new primary holds its clients"),
         pytest.param(CLOSED, OTHERS, ELECTING, WORKS, "election", id="the new primary stays read-only"),
         pytest.param(OPEN, OTHERS, ELECTING, WORKS, None, id="with EVENTUAL, it holds nobody"),
@@ -82,6 +83,17 @@ async def test_only_a_change_that_waits_for_nothing_ends_the_primary(tmp_path, s
         killed_at += [now] if is_killed(THREE, seen, watch.judge.stall) else []
     assert (watch.judge.stall and watch.judge.stall.where) == where
     assert killed_at == ([STALLED_GROUP_SECONDS] if where == "election" else [])
+
+
+@pytest.mark.parametrize(("mysql_state", "unanswered"), [(MySQLState.UNKNOWN, 0.0), (MySQLState.REPLICA, 10.0)])
+async def test_an_old_observation_does_not_show_that_no_table_is_being_changed(tmp_path, mysql_state, unanswered):
+    watch = watch_of(tmp_path)
+    old, fresh = (a_report(one.server_uuid, state=THREE, seen=one) for one in OTHERS)
+    old = replace(old, mysql=replace(old.mysql, state=mysql_state), unanswered_seconds=unanswered)
+    watch._context = dataclasses.replace(watch._context, reports=lambda: {"db2": old, "db3": fresh}, hears=bool)
+    watch._read = lambda: (HOLDING, 0)
+    await watch._look(OPEN)
+    assert watch.judge.stall.where == "lock"
 
 
 @pytest.mark.parametrize(
