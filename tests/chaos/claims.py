@@ -252,7 +252,8 @@ def is_settled(looks: Sequence[Look]) -> bool:
     if {Promise.HARM_WARNS, Promise.WARNING_IS_SENT} & {found.promise for found in check_looks(looks)}:
         return True
     harmed = list(itertools.takewhile(lambda look: look.harm, reversed(looks)))[::-1]
-    needed_seconds = MINUTE if last.says_wait else NOTICE_SECONDS + 2 * LAG_TOLERANCE_SECONDS
+    may_tell_more = last.says_wait or last.warnings - last.notified  # each warning has its own delay
+    needed_seconds = MINUTE if may_tell_more else NOTICE_SECONDS + 2 * LAG_TOLERANCE_SECONDS
     if not harmed or last.at - harmed[0].at < needed_seconds:
         return False
     recent = [look for look in harmed if last.at - look.at <= NOTICE_SECONDS]

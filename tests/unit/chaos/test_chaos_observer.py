@@ -150,6 +150,8 @@ def test_only_a_copy_that_does_not_advance_may_be_reported():
 def test_a_fault_is_held_until_it_is_told_or_the_time_has_run_out():
     assert (is_settled(lasting(TOLD, 25)), is_settled(lasting(TOLD, 30))) == (False, True)
     assert (is_settled(lasting(QUIET, 55)), is_settled(lasting(QUIET, 60))) == (False, True)
+    half_told = replace(TOLD, warnings=LAGGING | {"member-slow"}, notified=frozenset({"member-slow"}))
+    assert (is_settled(lasting(half_told, 55)), is_settled(lasting(half_told, 60))) == (False, True)
     waiting = replace(TOLD, next_step="wait")
     assert (is_settled(lasting(waiting, 55)), is_settled(lasting(waiting, 60))) == (False, True)
     assert not is_settled(copying(lasting(waiting, 100), lambda at: 1 + at))
