@@ -97,8 +97,8 @@ class Stall(msgspec.Struct, frozen=True):
     """Writes have begun on a mysqld, and none has finished for `seconds` (rule R18).
 
     `where`: `innodb` or `commit` if raftctl's own test hangs there too; `refused` if it gets an error; `lock` if the
-    writes wait for a global read lock or a locked table; `election` if a group's change of primary hangs.
-    `text`: what the sessions show.
+    writes wait for a global read lock or a locked table; `election` if a group's change of primary hangs, but `lock`
+    if that change may be waiting for an ALTER TABLE on another member. `text`: what the sessions show.
     `of_logins`: instead, no new login has finished. `where` is then `login`, or `refused` if no member does better."""
 
     where: str

@@ -160,8 +160,8 @@ def _has_stalled(context: LocalContext) -> bool:
 def _may_end(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
     """Whether a primary that has stalled may be killed. One that has yet to open may hold writes only in memory.
 
-    So it gives way only if the others keep their majority, or if a switchover between the last two members hangs:
-    the former primary has every acknowledged write on its disk then."""
+    So it gives way only if the others keep their majority, or if its election hangs and the sync set has just the two
+    members that are in the group. Then no acknowledged write is only on the disk of a member that was lost."""
     reachable = view_of(seen).reachable
     if context.group.closure is Closure.HELD or not seen.read_only or reachable > 2:
         return True

@@ -20,7 +20,8 @@ APPLIER_REST_SECONDS_MAX: Final = 60.0
 JOIN_SECONDS: Final = 2.0  # the shortest time between two attempts to join a MySQL group
 JOIN_SECONDS_MAX: Final = 120.0
 STALL_SECONDS: Final = 20.0  # a primary on which no write finishes for this long has failed (rule R18)
-STALLED_GROUP_SECONDS: Final = 60.0  # the same for a group's commits and elections, which also wait for others
+# The same for a group's change of primary, and for its commits, which also wait while others purge binary logs.
+STALLED_GROUP_SECONDS: Final = 60.0
 HANGING_SECONDS: Final = 30.0  # wait this long for a mysqld that does not answer: it may still serve clients
 STALLED_LOGINS_SECONDS: Final = HANGING_SECONDS  # its old connections may, too
 CLOSED_SECONDS: Final = 5.0  # a new primary that has applied everything becomes writable within this time
@@ -228,8 +229,9 @@ class Sessions(NamedTuple):
 
     `locked`: writes that wait for a global read lock. `blocked`: those that wait for the lock of a table.
     `tests`: raftctl's empty transactions that have not finished. `holders`: who has the global read lock.
-    `held`: transactions that a group has not let begin for a second. `elections`: 1 while it makes this its primary.
-    `awaited`: clients' transactions for which it waits before it replaces this primary."""
+    `held`: transactions that Group Replication has kept from beginning for a second or more.
+    `elections`: 1 while MySQL makes this server the primary of its group, else 0.
+    `awaited`: clients' transactions that must end before MySQL replaces this primary."""
 
     slow: int = 0
     state: str | None = None
