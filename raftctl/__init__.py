@@ -1,3 +1,3 @@
 """raftctl: automatic failover for MySQL, decided through a Raft log."""
 
-__version__ = "1.5.0"
+__version__ = "1.6.0"
