@@ -33,6 +33,7 @@ from raftctl.cluster.facts import MemberFacts, MySQLFacts
 from raftctl.cluster.state import AccessRole, HistoryEntry, Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, RaftctlError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType, usable
+from raftctl.migrations.log.phrases import marked
 from raftctl.status.build import build_status
 from raftctl.status.clocks import best_informed
 from raftctl.status.evidence import RESTORING, Answer, DirectAnswer
@@ -174,7 +175,7 @@ class Cluster:
             raise NoQuorumError(
                 "cannot read the history from any controller", causes=causes, hint="see `raftctl status`"
             )
-        return max(found, key=lambda entries: entries[-1].index if entries else 0)
+        return list(map(marked, max(found, key=lambda entries: entries[-1].index if entries else 0)))
 
     def now(self, timeout: float | None = None) -> float | None:
         """Return the cluster's time, or None if no controller tells it; those before 1.4.0 do not.

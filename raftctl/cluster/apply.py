@@ -7,34 +7,40 @@ leader's own checks. `assert_invariants` lists what holds after every command.""
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from raftctl.cluster import access, group, maintenance, membership, semi_sync, sources, timers, variables
+from raftctl.cluster import (
+    access,
+    changes,
+    group,
+    history,
+    losses,
+    maintenance,
+    membership,
+    rebuilds,
+    semi_sync,
+    sources,
+    stops,
+    timers,
+)
 from raftctl.cluster import commands as c
-from raftctl.cluster.codec import unpack
-from raftctl.cluster.commands import Handler, RaiseVersion, Rejection
+from raftctl.cluster.commands import Handler, Rejection
 from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import (
-    FIRST_CLUSTER_VERSION,
-    HISTORY_LIMIT,
+    CLUSTER_VERSION,
     ClusterState,
     Engine,
-    HistoryEntry,
     Member,
     MemberRole,
     Phase,
     Settings,
 )
-from raftctl.cluster.versions import unwrap
 
 replace = msgspec.structs.replace
 CERTIFICATE_BYTES_MAX = 16384  # limited, because every member keeps all certificates in memory
-
-GTID_BYTES_MAX: Final = 2 << 20
-_RAISED: Final = RaiseVersion.__struct_config__.tag
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -57,14 +63,18 @@ def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[Clust
         held = {m: gtids for m, gtids in result.held.items() if m in result.sync_set}
         passive = () if result.is_async else tuple(m for m in result.passive if m in result.sync_set)
         result = replace(result, version=state.version + 1, held=held, passive=passive)
-    result = replace(result, history=_history_with(result, _entry(state, result, command, index))[-HISTORY_LIMIT:])
+    result = remember(result, command, was_primary=state.primary, index=index)
+    result = replace(result, history=history.extended(state, result, command, index))
     assert_invariants(result, before=state)
     return result, Outcome()
 
 
-def apply_entry(state: ClusterState, data: bytes, index: int) -> tuple[ClusterState, Outcome]:
-    """Decode and apply a log entry. Raises LaterFormatError if it is too new for this program."""
-    return apply(state, unpack(unwrap(data), c.AnyCommand), index)
+def remember(state: ClusterState, command: c.AnyCommand, *, was_primary: str, index: int) -> ClusterState:
+    """Update the fields that several commands affect. `state`: the result of the command's own handler."""
+    if isinstance(command, c.Record):
+        return state
+    state = changes.remember(state, command, was_primary=was_primary)
+    return stops.remember(rebuilds.remember(losses.remember(state, command), command), command, index)
 
 
 def _handler(state: ClusterState, command: c.AnyCommand) -> Handler:
@@ -79,8 +89,6 @@ def _general_rejection(state: ClusterState, command: c.AnyCommand) -> Rejection 
         return Rejection.NOT_INITIALIZED
     if isinstance(command, c.Decision) and command.based_on != state.version:
         return Rejection.STALE
-    if command.needs_version > state.cluster_version and not isinstance(command, c.RaiseVersion):
-        return Rejection.NEEDS_UPGRADE
     return None
 
 
@@ -94,6 +102,8 @@ def assert_invariants(state: ClusterState, *, before: ClusterState | None = None
     if state.phase is not Phase.UNINITIALIZED:
         assert bool(state.primary) != changing, "there is a primary unless a switchover or failover runs"
         _ENGINES[state.engine].assert_invariants(state)
+    for part in (changes, losses, rebuilds, stops):
+        part.assert_invariants(state)
     if before is not None and state.incarnation == before.incarnation:
         assert state.epoch - before.epoch in (0, 1), "epochs grow by one"
         assert before.required_gtids <= state.required_gtids, "the set `required_gtids` never shrinks"
@@ -116,8 +126,7 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
     if command.primary not in data or command.primary not in command.sync_set or not set(command.sync_set) <= data:
         return Rejection.INVALID_SET
     created = replace(state, cluster=command.cluster, engine=command.engine, members=members, settings=command.settings)
-    if command.needs_version > state.cluster_version:
-        created = replace(created, cluster_version=command.needs_version, raised_by=command.program)
+    created = replace(created, cluster_version=CLUSTER_VERSION, raised_by=command.program)
     initialize: Handler = _ENGINES[command.engine].HANDLERS[c.InitCluster]
     return initialize(created, command)
 
@@ -208,13 +217,11 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.INVALID_SETTINGS
     if state.sources and not sources.has_one_writer(state, command.settings):
         return Rejection.INVALID_SETTINGS
-    if timers.version_for(state, command.settings) > state.cluster_version:  # as 1.0.0 rejected new timers
-        return Rejection.INVALID_SETTINGS
     if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
         return Rejection.INVALID_SETTINGS
-    after = _with_settings(state, command.settings)
-    if command.by == "raftctl" and command.settings.mysqld != state.settings.mysqld:
-        after = replace(after, settings_before=state.settings_before)  # an undo must not bring a fatal value back
+    after = changes.after_settings(_with_settings(state, command.settings), state.settings)
+    if command.takes_back:
+        after = replace(after, settings_before=state.settings_before)
     if command.settings.durability_policy != "available":
         return after
     # The policy `available` never requires more acknowledgements than there are replicas in the sync set.
@@ -250,7 +257,11 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.ForceMembers: _force_members,
     c.ChangeSettings: _change_settings,
     c.AdvanceTimers: timers.advance,
+    **changes.HANDLERS,
+    **losses.HANDLERS,
     **membership.HANDLERS,
+    **rebuilds.HANDLERS,
+    **stops.HANDLERS,
     c.RaiseVersion: _raise_version,
     **access.HANDLERS,
     **sources.HANDLERS,
@@ -258,108 +269,3 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.LearnCertificate: _learn_certificate,
     c.Record: _record,
 }
-
-
-# --- history ----------------------------------------------------------------------------------------
-
-
-def _entry(before: ClusterState, after: ClusterState, command: c.AnyCommand, index: int) -> HistoryEntry:
-    kind = command.kind if isinstance(command, c.Record) else type(command).__struct_config__.tag
-    return HistoryEntry(
-        index=index,
-        at_ms=command.at_ms,
-        kind=str(kind),
-        epoch=after.epoch,
-        by=command.by,
-        member=_member(command),
-        why=_why(command),
-        before=before.primary,
-        after=after.primary,
-        detail=_detail(before, command),
-    )
-
-
-def _why(command: c.AnyCommand) -> str:
-    if isinstance(command, c.GrantAccess):
-        new = command.credential
-        return f"{new.name} has the role {new.role} until {maintenance.utc(new.expires_ms)}"
-    if isinstance(command, c.RevokeAccess):
-        return f"the credential of {command.name} is revoked"
-    return getattr(command, "why", "") or getattr(command, "reason", "")
-
-
-def _member(command: c.AnyCommand) -> str:
-    if isinstance(command, c.ShrinkSyncSet):
-        return ",".join(command.members)
-    if isinstance(command, c.AddMember):
-        return command.member.name
-    return getattr(command, "member", "") or getattr(command, "target", "")
-
-
-def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
-    match command:
-        case c.ChangeSettings():
-            return _changed_settings(before, command.settings)
-        case c.Record():
-            return dict(command.detail)
-        case c.BeginFailover():
-            return {"cause": command.cause.value}
-        case c.Promote():
-            return {
-                "proof": command.proof.value,
-                "reporters": list(command.reporters),
-                "sync_set": list(command.sync_set),
-                "required_acks": command.required_acks,
-                "certificate": str(command.certificate),
-            } | ({"passive": list(command.passive)} if command.passive else {})
-        case c.AddMember():
-            without_vote = {} if command.member.vote else {"vote": "false"}
-            return {"role": command.member.role.value, "address": command.member.raft} | without_vote
-        case c.SetMember():
-            wanted = {"role": command.role, "zone": command.zone, "priority": command.priority}
-            wanted["vote"] = None if command.vote is None else str(command.vote).lower()
-            return {name: str(value) for name, value in wanted.items() if value is not None}
-        case c.PauseFailover() | c.DrainMember() if command.seconds:
-            return {"until": maintenance.utc(maintenance.until_ms(command))}
-        case c.ShrinkSyncSet():
-            return {"required_acks": command.required_acks}
-        case c.ChangeAcks():
-            return {"required_acks": command.required_acks, "source_acks": command.source_acks}
-        case c.ForceMembers():
-            return {
-                "incarnation": command.incarnation,
-                "survivors": list(command.survivors),
-                "certificate": str(command.certificate),
-                **({"promoted": list(command.promoted), "demoted": list(command.demoted)} if command.promoted else {}),
-                **(_changed_settings(before, command.settings) if command.settings else {}),
-            }
-        case _:
-            return {}
-
-
-def _changed_settings(before: ClusterState, settings: Settings) -> dict[str, str]:
-    then, now = msgspec.structs.asdict(timers.asked_for(before)), msgspec.structs.asdict(settings)
-    of_mysqld = variables.changes(then.pop("mysqld"), now.pop("mysqld"))
-    return {name: f"{then[name]} -> {value}" for name, value in now.items() if value != then[name]} | of_mysqld
-
-
-def _history_with(state: ClusterState, entry: HistoryEntry) -> tuple[HistoryEntry, ...]:
-    """Return the history and `entry`. Beyond GTID_BYTES_MAX, the oldest entries lose their GTID set.
-
-    Each promotion's entry has the new primary's whole GTID set, about 50 bytes for each server UUID. With thousands of
-    UUIDs, some dozens of promotions would make the state too large for a snapshot.
-    In the first cluster version the entries keep it, because all members need the same state as release 1.0.0."""
-    entries = [*state.history, entry]
-    if state.cluster_version > FIRST_CLUSTER_VERSION and (_gtid_bytes(entry) or entry.kind == _RAISED):
-        excess = sum(map(_gtid_bytes, entries)) - GTID_BYTES_MAX
-        for at, old in enumerate(state.history):
-            if excess > 0 and (size := _gtid_bytes(old)):
-                excess -= size
-                detail = old.detail | {"certificate": "", "certificate_omitted": True}
-                entries[at] = msgspec.structs.replace(old, detail=detail)
-    return tuple(entries)
-
-
-def _gtid_bytes(entry: HistoryEntry) -> int:
-    gtids = entry.detail.get("certificate")
-    return len(gtids) if isinstance(gtids, str) else 0

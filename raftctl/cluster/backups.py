@@ -14,8 +14,8 @@ from raftctl.cluster.gtid import GTIDSet
 class Lineage(msgspec.Struct, frozen=True, kw_only=True):
     """While this stays the same, a committed GTID names one transaction. After a loss, MySQL uses numbers again.
 
-    `founded`: when the Raft log began. `loss_epoch`: the last failover that was allowed to lose writes. Both come from
-    the cluster's history, and are 0 once their entry has left it."""
+    `founded`: when the Raft log began. `loss_epoch`: the last failover that was allowed to lose writes. Both are 0 if
+    the cluster's state does not know them."""
 
     cluster_id: str
     founded: int = 0

@@ -15,12 +15,6 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import (
-    ACCESS_VERSION,
-    FIRST_CLUSTER_VERSION,
-    MAINTENANCE_VERSION,
-    SOURCES_VERSION,
-    TIMERS_VERSION,
-    ZONES_VERSION,
     ClusterState,
     Credential,
     Engine,
@@ -54,18 +48,22 @@ class Proof(enum.StrEnum):
     ASYNC_MAJORITY = "async-majority"  # no proof: wait until the lease ends, take the most advanced of a majority
 
 
+class Motive(enum.StrEnum):
+    """Why a switchover began."""
+
+    REQUESTED = "requested"  # a person has chosen the next primary
+    SLOW_PRIMARY = "slow-primary"  # by `failover.when_slow`
+    AUTOMATIC = "automatic"  # for a planned stop, a drain, a removal or the preferred zone
+
+
 class Command(msgspec.Struct, frozen=True, kw_only=True, tag_field="command"):
     """Base of all commands.
 
-    `at_ms`: the proposer's wall clock. `by`: who asked ("raftctl" for automatic decisions)."""
+    `at_ms`: the proposer's wall clock. `by`: who asked ("raftctl" for automatic decisions).
+    `by` and each `why` are text for people, and decide nothing."""
 
     at_ms: int = 0
     by: str = "raftctl"
-
-    @property
-    def needs_version(self) -> int:
-        """The cluster version that every member must know to read this command."""
-        return FIRST_CLUSTER_VERSION
 
 
 class Decision(Command, frozen=True, kw_only=True):
@@ -73,7 +71,7 @@ class Decision(Command, frozen=True, kw_only=True):
 
 
 class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
-    """Create the cluster, with the cluster version that its settings need. Rejected if it exists already."""
+    """Create the cluster. Rejected if it exists already."""
 
     cluster: str
     engine: Engine
@@ -87,15 +85,23 @@ class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
     xcom_addresses: dict[str, str] = {}  # see ClusterState
     program: str = ""  # the version of raftctl that creates it
 
-    @property
-    def needs_version(self) -> int:
-        return max([self.settings.needs_version, *(member.needs_version for member in self.members)])
-
 
 class BeginFailover(Decision, frozen=True, kw_only=True, tag="begin-failover"):
     cause: Cause
     why: str = ""
     target: str = ""  # the preferred new primary; it is chosen only if it lacks no transaction
+    accepts_loss: bool = False  # a person lets it promote a member that may lack acknowledged writes
+    loss: str = ""  # what that person was told, for the history
+
+    def acceptance(self, epoch: int) -> AcceptLoss:
+        return AcceptLoss(at_ms=self.at_ms, by=self.by, epoch=epoch, why=self.loss)
+
+
+class AcceptLoss(Command, frozen=True, kw_only=True, tag="loss-accepted"):
+    """Let the failover of `epoch`, which has begun, promote a member that may lack acknowledged writes."""
+
+    epoch: int
+    why: str = ""
 
 
 class BeginSwitchover(Decision, frozen=True, kw_only=True, tag="begin-switchover"):
@@ -106,6 +112,7 @@ class BeginSwitchover(Decision, frozen=True, kw_only=True, tag="begin-switchover
     target: str
     early: tuple[str, ...] = ()
     why: str = ""
+    motive: Motive = Motive.AUTOMATIC
 
 
 class StopWrites(Decision, frozen=True, kw_only=True, tag="stop-writes"):
@@ -129,10 +136,7 @@ class Promote(Decision, frozen=True, kw_only=True, tag="promote"):
     reporters: tuple[str, ...]
     why: str = ""
     passive: tuple[str, ...] = ()  # none of them may be able to acknowledge to `target`
-
-    @property
-    def needs_version(self) -> int:
-        return ZONES_VERSION if self.passive else FIRST_CLUSTER_VERSION
+    in_one_zone: bool = False  # for the history: `durability: zone` has no other zone left
 
 
 class AbortSwitchover(Decision, frozen=True, kw_only=True, tag="abort-switchover"):
@@ -161,6 +165,7 @@ class Lockout(Decision, frozen=True, kw_only=True, tag="lockout"):
 
     member: str
     why: str
+    becomes_passive: bool = False  # for the history: the member works, and returns as a passive replica
 
 
 class ShrinkSyncSet(Decision, frozen=True, kw_only=True, tag="shrink-sync-set"):
@@ -193,11 +198,8 @@ class GrowSyncSet(Decision, frozen=True, kw_only=True, tag="grow-sync-set"):
 
     member: str
     passive: bool = False
-    why: str = ""  # only with zones, because earlier releases would write another history
-
-    @property
-    def needs_version(self) -> int:
-        return ZONES_VERSION if self.passive else FIRST_CLUSTER_VERSION
+    why: str = ""
+    in_one_zone: bool = False  # as in Promote
 
 
 class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
@@ -233,22 +235,21 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     revoked: tuple[str, ...] = ()  # the uids of credentials whose revocation this log may lack
     is_restore: bool = False  # it ends all sources, which would bring back what the restore has left out
 
-    @property
-    def needs_version(self) -> int:
-        if self.settings:
-            return max(ZONES_VERSION, self.settings.needs_version)
-        return ZONES_VERSION if self.promoted or self.demoted else FIRST_CLUSTER_VERSION
-
 
 class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):
-    """Replace the settings, if `replaces` is still the current `settings_number`."""
+    """Replace the settings, if `replaces` is still the current `settings_number`.
+
+    `takes_back`: the leader withdraws values with which a mysqld did not start. An undo must not restore them."""
 
     replaces: int
     settings: Settings
+    takes_back: bool = False
 
-    @property
-    def needs_version(self) -> int:
-        return self.settings.needs_version
+
+class PreferZone(Command, frozen=True, kw_only=True, tag="zone-preferred"):
+    """A person has set `failover.prefer_zone` to the zone that it names already, so that the primary returns there."""
+
+    why: str = ""
 
 
 class AdvanceTimers(Command, frozen=True, kw_only=True, tag="change-timers"):
@@ -256,10 +257,6 @@ class AdvanceTimers(Command, frozen=True, kw_only=True, tag="change-timers"):
 
     serial: int
     why: str = ""
-
-    @property
-    def needs_version(self) -> int:
-        return TIMERS_VERSION
 
 
 class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
@@ -269,10 +266,6 @@ class AddMember(Decision, frozen=True, kw_only=True, tag="add-member"):
 
     member: Member
     why: str = ""
-
-    @property
-    def needs_version(self) -> int:
-        return self.member.needs_version
 
 
 class CompleteJoin(Decision, frozen=True, kw_only=True, tag="complete-join"):
@@ -317,10 +310,6 @@ class SetMember(Decision, frozen=True, kw_only=True, tag="set-member"):
     why: str = ""
     vote: bool | None = None
 
-    @property
-    def needs_version(self) -> int:
-        return FIRST_CLUSTER_VERSION if self.vote is None else ZONES_VERSION
-
 
 class CompleteRetirement(Decision, frozen=True, kw_only=True, tag="complete-retirement"):
     """Change a member's role from `data` to `async`. Rejected if it can still acknowledge."""
@@ -331,17 +320,52 @@ class CompleteRetirement(Decision, frozen=True, kw_only=True, tag="complete-reti
 class BeginRebuild(Decision, frozen=True, kw_only=True, tag="begin-rebuild"):
     """Start to replace a member's data with a CLONE. First, the member stops acknowledging.
 
-    `server_uuid` is the UUID of the server with the old data. A rebuilt server has a new UUID."""
+    `server_uuid` is the UUID of the server with the old data. A rebuilt server has a new UUID.
+    `is_accepted`: a person has asked, so the CLONE may erase what only this member has (rule R15).
+    `from_primary`: the primary is the donor, even if a replica is nearer."""
 
     member: str
     server_uuid: str
     why: str = ""
+    is_accepted: bool = False
+    from_primary: bool = False
+
+
+class AcceptRebuild(Command, frozen=True, kw_only=True, tag="accept-rebuild"):
+    """A person asks for a rebuild that is requested already: by raftctl, or before a cancellation."""
+
+    member: str
+    why: str = ""
+
+
+class CancelRebuild(Command, frozen=True, kw_only=True, tag="rebuild-cancelled"):
+    """Withdraw the request for a rebuild. CompleteRebuild ends it once the member reports that its data are whole."""
+
+    member: str
+    why: str = ""
 
 
 class CompleteRebuild(Decision, frozen=True, kw_only=True, tag="complete-rebuild"):
-    """End a rebuild. The member's server has a new UUID, or else the request is cancelled (`planner.rebuilds`)."""
+    """End a rebuild. The member's server has a new UUID, or it has its old data after a cancellation."""
 
     member: str
+    is_cancelled: bool = False
+
+
+class AnnounceStop(Command, frozen=True, kw_only=True, tag="planned-stop"):
+    """A member's mysqld is about to stop. `is_restart`: by `raftctl restart`, and not by its service manager."""
+
+    member: str
+    is_restart: bool
+    why: str = ""
+
+
+class EndStop(Command, frozen=True, kw_only=True, tag="planned-stop-ended"):
+    """End the stop that the entry at the index `announcement` began. A late command must not end the next stop."""
+
+    member: str
+    announcement: int
+    why: str = ""
 
 
 class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise-version"):
@@ -353,10 +377,6 @@ class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise-version"):
     program: str
     why: str = ""
 
-    @property
-    def needs_version(self) -> int:
-        return self.version
-
 
 class PauseFailover(Command, frozen=True, kw_only=True, tag="pause"):
     """Pause automatic failover for `seconds`; 0 means no end. In a pause, this replaces its end."""
@@ -364,19 +384,11 @@ class PauseFailover(Command, frozen=True, kw_only=True, tag="pause"):
     reason: str
     seconds: float = 0.0
 
-    @property
-    def needs_version(self) -> int:
-        return MAINTENANCE_VERSION if self.seconds else FIRST_CLUSTER_VERSION
-
 
 class ResumeFailover(Command, frozen=True, kw_only=True, tag="resume"):
     """End the pause. With `due_ms`, only if that is still its end: an operator may just have extended it."""
 
     due_ms: int = 0
-
-    @property
-    def needs_version(self) -> int:
-        return MAINTENANCE_VERSION if self.due_ms else FIRST_CLUSTER_VERSION
 
 
 class DrainMember(Decision, frozen=True, kw_only=True, tag="drain"):
@@ -386,20 +398,12 @@ class DrainMember(Decision, frozen=True, kw_only=True, tag="drain"):
     seconds: float = 0.0
     reason: str = ""
 
-    @property
-    def needs_version(self) -> int:
-        return MAINTENANCE_VERSION
-
 
 class Undrain(Command, frozen=True, kw_only=True, tag="undrain"):
     """End a member's drain. `due_ms` is as in ResumeFailover."""
 
     member: str
     due_ms: int = 0
-
-    @property
-    def needs_version(self) -> int:
-        return MAINTENANCE_VERSION
 
 
 class LearnCertificate(Command, frozen=True, kw_only=True, tag="learn-certificate"):
@@ -415,17 +419,9 @@ class GrantAccess(Command, frozen=True, kw_only=True, tag="grant-access"):
     credential: Credential
     replaces: str = ""  # the uid of an expired or void credential with this name
 
-    @property
-    def needs_version(self) -> int:
-        return ACCESS_VERSION
-
 
 class RevokeAccess(Command, frozen=True, kw_only=True, tag="revoke-access"):
     name: str
-
-    @property
-    def needs_version(self) -> int:
-        return ACCESS_VERSION
 
 
 class SetSource(Command, frozen=True, kw_only=True, tag="set-source"):
@@ -434,10 +430,6 @@ class SetSource(Command, frozen=True, kw_only=True, tag="set-source"):
     source: OutsideSource
     replaces: str = ""
     copied: GTIDSet = GTIDSet()
-
-    @property
-    def needs_version(self) -> int:
-        return SOURCES_VERSION
 
     @property
     def why(self) -> str:
@@ -453,10 +445,6 @@ class RemoveSource(Command, frozen=True, kw_only=True, tag="remove-source"):
     epoch: int | None = None
 
     @property
-    def needs_version(self) -> int:
-        return SOURCES_VERSION
-
-    @property
     def why(self) -> str:
         return (
             f"the cluster {'no longer follows' if self.epoch is None else 'has cut over from'} the source {self.name}"
@@ -464,7 +452,7 @@ class RemoveSource(Command, frozen=True, kw_only=True, tag="remove-source"):
 
 
 class Record(Command, frozen=True, kw_only=True, tag="record"):
-    """Add an action of a member to the history: a fencing step, a rejoin, a rebuild."""
+    """Add an action of a member to the history, such as a fencing step. It changes nothing else."""
 
     kind: str
     member: str
@@ -476,6 +464,7 @@ class Record(Command, frozen=True, kw_only=True, tag="record"):
 AnyCommand = (
     InitCluster
     | BeginFailover
+    | AcceptLoss
     | BeginSwitchover
     | StopWrites
     | Promote
@@ -489,6 +478,7 @@ AnyCommand = (
     | ChangeAcks
     | ForceMembers
     | ChangeSettings
+    | PreferZone
     | AdvanceTimers
     | AddMember
     | CompleteJoin
@@ -498,7 +488,11 @@ AnyCommand = (
     | SetMember
     | CompleteRetirement
     | BeginRebuild
+    | AcceptRebuild
+    | CancelRebuild
     | CompleteRebuild
+    | AnnounceStop
+    | EndStop
     | RaiseVersion
     | PauseFailover
     | ResumeFailover
@@ -518,7 +512,7 @@ class Rejection(enum.StrEnum):
     ALREADY_INITIALIZED = "already-initialized"
     NOT_INITIALIZED = "not-initialized"
     WRONG_ENGINE = "wrong-engine"  # a command of another replication engine
-    NEEDS_UPGRADE = "needs-upgrade"  # a member still runs a raftctl that cannot read the command
+    NEEDS_UPGRADE = "needs-upgrade"  # the cluster version is too low for the command
     WRONG_PHASE = "wrong-phase"
     UNKNOWN_MEMBER = "unknown-member"
     NOT_ELIGIBLE = "not-eligible"  # the target cannot become primary, for example it is not in the sync set

@@ -70,6 +70,11 @@ class Event(enum.StrEnum):
     REVOKE_ACCESS = "revoke-access", Severity.INFO
     SET_SOURCE = "set-source", Severity.INFO
     REMOVE_SOURCE = "remove-source", Severity.INFO
+    ZONE_PREFERRED = "zone-preferred", Severity.INFO
+    PLANNED_STOP = "planned-stop", Severity.INFO
+    PLANNED_STOP_ENDED = "planned-stop-ended", Severity.INFO
+    LOSS_ACCEPTED = "loss-accepted", Severity.CRITICAL
+    REBUILD_CANCELLED = "rebuild-cancelled", Severity.WARNING
 
     # What members report with the command `Record`
     OPENED = "opened", Severity.INFO, "is writable"  # its commits may still wait for a replica
@@ -77,9 +82,6 @@ class Event(enum.StrEnum):
     REJOINED = "rejoined", Severity.INFO
     HOOK = "hook", Severity.INFO
     HELD_BACK = "held-back", Severity.WARNING
-    ZONE_PREFERRED = "zone-preferred", Severity.INFO
-    PLANNED_STOP = "planned-stop", Severity.INFO
-    PLANNED_STOP_ENDED = "planned-stop-ended", Severity.INFO
     FAILSAFE = "failsafe", Severity.WARNING
     FENCED = "fenced", Severity.WARNING
     FENCING_FAILED = "fencing-failed", Severity.CRITICAL
@@ -106,7 +108,6 @@ class Event(enum.StrEnum):
     DATA_NOT_KEPT = "data-not-kept", Severity.WARNING
     KEPT_DATA_REMOVED = "kept-data-removed", Severity.INFO
     WENT_BACKWARDS = "went-backwards", Severity.WARNING
-    LOSS_ACCEPTED = "loss-accepted", Severity.CRITICAL
     ACCOUNTS_REPAIRED = "accounts-repaired", Severity.WARNING
     EVENTS_ENABLED = "scheduled-events-enabled", Severity.INFO
     EVENTS_NOT_ENABLED = "scheduled-events-not-enabled", Severity.WARNING
@@ -120,7 +121,6 @@ class Event(enum.StrEnum):
     CHANNEL_STOPPED = "channel-stopped", Severity.WARNING
     APPLIER_STOPPED = "applier-stopped", Severity.WARNING
     REBUILD_STARTED = "rebuild-started", Severity.WARNING
-    REBUILD_CANCELLED = "rebuild-cancelled", Severity.WARNING
     XA_DISCARDED = "xa-discarded", Severity.INFO
     REBUILT = "rebuilt", Severity.INFO
     WATCHDOG_DOWN = "watchdog-down", Severity.CRITICAL

@@ -14,7 +14,7 @@ from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservati
 from raftctl.cluster.publishing import Publication
 from raftctl.cluster.router_metadata import Trouble
 from raftctl.cluster.source_findings import SourceHistory
-from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
 from raftctl.cluster.variables import ClientUsage, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 
@@ -297,7 +297,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     has_outside_acks: bool = False
     mysql: MySQLFacts | None = None  # None on a witness
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it
-    knows_version: int = FIRST_CLUSTER_VERSION  # the highest cluster version that its program knows
+    knows_version: int = CLUSTER_VERSION  # the highest cluster version that its program knows
     long_names: bool = False  # its program can work with the names of `raftctl.cluster.names.is_long`
     timers: int | None = None  # the serial of the Raft timers that it uses; None if its program cannot change them
     fitness: Fitness = Fitness()  # by the table of requirements

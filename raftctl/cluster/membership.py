@@ -218,24 +218,6 @@ def _complete_retirement(state: ClusterState, command: c.CompleteRetirement) -> 
     )
 
 
-def _begin_rebuild(state: ClusterState, command: c.BeginRebuild) -> ClusterState | Rejection:
-    if command.member not in state.members or state.members[command.member].mysql is None:
-        return Rejection.UNKNOWN_MEMBER
-    if not state.primary:
-        return Rejection.WRONG_PHASE
-    if command.member == state.primary:
-        return Rejection.STILL_NEEDED
-    if state.rebuilds.get(command.member) == command.server_uuid:
-        return Rejection.NOTHING_TO_DO
-    return replace(state, rebuilds=state.rebuilds | {command.member: command.server_uuid})
-
-
-def _complete_rebuild(state: ClusterState, command: c.CompleteRebuild) -> ClusterState | Rejection:
-    if command.member not in state.rebuilds:
-        return Rejection.NOTHING_TO_DO
-    return replace(state, rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != command.member})
-
-
 HANDLERS: dict[type, c.Handler] = {
     c.AddMember: _add,
     c.CompleteJoin: _complete_join,
@@ -244,6 +226,4 @@ HANDLERS: dict[type, c.Handler] = {
     c.RemoveMember: _remove,
     c.SetMember: _set_member,
     c.CompleteRetirement: _complete_retirement,
-    c.BeginRebuild: _begin_rebuild,
-    c.CompleteRebuild: _complete_rebuild,
 }

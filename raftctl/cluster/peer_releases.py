@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.state import CATCH_UP_VERSION, ZONES_VERSION
+
+CATCH_UP_VERSION, ZONES_VERSION = 5, 4
 
 _HIGHEST_CLUSTER_VERSION: Final = {"1.0.0": 2, "1.1.0": 3, "1.2.0": 4}  # of the releases that lack today's
 

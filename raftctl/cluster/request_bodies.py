@@ -177,10 +177,14 @@ class RemoveSourceRequest(_Body, frozen=True):
     epoch: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)] | None = None
 
 
+class RaiseRequest(_Body, frozen=True):
+    """POST /v1/raise-version. Afterwards, no member can run the release before this one."""
+
+
 class RecoveredRequest(_Body, frozen=True):
     """POST /v1/access/recovered."""
 
 
 MemberChange = AddRequest | RemoveRequest | RebuildRequest | RejoinRequest | SetRequest | DrainRequest | UndrainRequest
-PlannedRequest = SwitchoverRequest | FailoverRequest | RestartRequest | MemberChange
+PlannedRequest = SwitchoverRequest | FailoverRequest | RestartRequest | RaiseRequest | MemberChange
 """The requests that the leader plans, and that `?dry_run=1` only shows."""

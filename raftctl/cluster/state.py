@@ -97,10 +97,6 @@ class Member(msgspec.Struct, frozen=True):
     def should_vote(self) -> bool:
         return self.vote or self.role is MemberRole.DATA
 
-    @property
-    def needs_version(self) -> int:
-        return FIRST_CLUSTER_VERSION if self.vote else ZONES_VERSION
-
 
 class ServerCertificate(msgspec.Struct, frozen=True):
     """The TLS certificate that a member's mysqld shows, and its issuer, both in DER.
@@ -111,27 +107,8 @@ class ServerCertificate(msgspec.Struct, frozen=True):
     authority: bytes = b""
 
 
-FIRST_CLUSTER_VERSION = 2  # what holds where no version is named
-TIMERS_VERSION = 3  # the cluster version from which the Raft timers can change
-MAINTENANCE_VERSION = 3  # the same for a drain, and for a pause with an end
-ZONES_VERSION = 4  # the same for `durability: zone`, a preferred zone, and members that do not vote
-ACCESS_VERSION = 4  # the same for the credentials of viewers and operators
-SOURCES_VERSION = 5  # the same for outside sources
+CLUSTER_VERSION: Final = 6  # what this program writes, see `raftctl.cluster.versions`
 ZONE_DURABILITY: Final = "zone"
-# The cluster version that any value but the default needs.
-SETTING_VERSIONS = {
-    "acknowledge_from": 3,
-    "vip_address": 3,
-    "vip_interface": 3,
-    "failover_prefer_zone": 4,
-    "switchover_grace": 4,
-    "max_outage": 5,
-    "fast_catch_up": 5,
-    "rebuild_max_bandwidth": 5,
-    "when_slow": 5,
-    "mysqld": 5,
-}
-CATCH_UP_VERSION: Final = 5  # a program that knows it follows a new primary with its backlog, and knows rule R21
 BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_network_bandwidth takes
 
 
@@ -165,13 +142,6 @@ class Settings(msgspec.Struct, frozen=True):
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
     when_slow: str = "warn"  # warn | switchover, for a slow primary. A stored state without this key has `warn`
     mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.variables`)
-
-    @property
-    def needs_version(self) -> int:
-        """The lowest cluster version that can hold these settings (`raftctl.cluster.versions`)."""
-        usual = Settings()
-        needed = (number for name, number in SETTING_VERSIONS.items() if getattr(self, name) != getattr(usual, name))
-        return max((*needed, ZONES_VERSION if self.durability == ZONE_DURABILITY else FIRST_CLUSTER_VERSION))
 
     @property
     def lease_ttl(self) -> float:
@@ -292,10 +262,66 @@ class OutsideSource(msgspec.Struct, frozen=True):
         return self.loaded is not None and self.loaded <= executed
 
 
-class HistoryEntry(msgspec.Struct, frozen=True):
-    """One line of `raftctl history`.
+class PrimaryChange(msgspec.Struct, frozen=True):
+    """When the last change of primary began, and when it was complete: 0 until then."""
 
-    `at_ms`: the proposer's wall-clock time (Unix milliseconds), for display only; no decision uses it.
+    began_ms: int = 0
+    completed_ms: int = 0
+
+
+class Failover(msgspec.Struct, frozen=True):
+    """How the last failover began. One that turns to another target before it is complete is still the same."""
+
+    previous_primary: str
+    at_ms: int
+    why: str
+    is_complete: bool = False
+
+
+class SwitchBack(msgspec.Struct, frozen=True):
+    """What holds back the primary's return to `failover.prefer_zone`. Setting the zone again clears it.
+
+    `attempts`: raftctl's switchovers into the zone since the primary last stayed there. `began_ms`: of the last one.
+    `chosen`: the primary that a person has chosen, until another member of the zone has been the primary.
+    `chosen_before`: what `chosen` becomes again if the present switchover is aborted."""
+
+    attempts: int = 0
+    began_ms: int = 0
+    chosen: str = ""
+    chosen_before: str = ""
+
+
+class Loss(msgspec.Struct, frozen=True):
+    """A person has let the cluster go on in `epoch`, although acknowledged writes may be missing (rule R16).
+
+    `kept`: the new primary's transactions. None until one is promoted, and empty if they were too many to store.
+    `is_forced`: by `force-members` or a restore, and not by a failover."""
+
+    epoch: int
+    kept: GTIDSet | None = None
+    is_forced: bool = False
+
+
+class CompletedRebuild(msgspec.Struct, frozen=True):
+    member: str = ""
+    at_ms: int = 0
+
+
+class PlannedStop(msgspec.Struct, frozen=True):
+    """An announced stop of a member's mysqld (rule R23).
+
+    `index`: of the announcement in the log. `is_restart`: `raftctl restart` has announced it."""
+
+    index: int
+    at_ms: int
+    by: str
+    is_restart: bool
+
+
+class HistoryEntry(msgspec.Struct, frozen=True):
+    """One line of `raftctl history`. It is for people: what decides anything is a field of `ClusterState`.
+
+    `index`: of the command in the log. `at_ms`: the proposer's wall-clock time (Unix milliseconds).
     `before`, `after`: the primary before and after the command."""
 
     index: int
@@ -308,9 +334,6 @@ class HistoryEntry(msgspec.Struct, frozen=True):
     before: str = ""
     after: str = ""
     detail: dict[str, Any] = {}
-
-
-HISTORY_LIMIT = 1000
 
 
 class ClusterState(msgspec.Struct, frozen=True):
@@ -353,7 +376,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     timers: Timers | None = None  # None until the Raft timers are changed
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()
-    cluster_version: int = FIRST_CLUSTER_VERSION  # see `raftctl.cluster.versions`
+    cluster_version: int = CLUSTER_VERSION  # see `raftctl.cluster.versions`
     raised_by: str = ""  # the version of raftctl that raised `cluster_version`
     drains: dict[str, Drain] = {}  # members that get no reads, and are promoted only as a last resort
     passive: tuple[str, ...] = ()  # replicas of the sync set that cannot acknowledge to this primary (rule R20)
@@ -362,6 +385,29 @@ class ClusterState(msgspec.Struct, frozen=True):
     # The sources' transactions whose rows came by a copy. Each member adds them to its gtid_purged, however late.
     copied_gtids: GTIDSet = GTIDSet()
     followed: dict[str, tuple[str, ...]] = {}  # the last `databases` of each source ever, by its server UUID
+
+    # Changes of primary (`raftctl.cluster.changes`)
+    founded_ms: int = 0  # when the cluster began, 0 if that is unknown
+    promoted_epoch: int = 0  # of the last `Promote`; at most `epoch`
+    aborted_version: int = 0  # the `version` after an aborted switchover; 0 once a new primary is chosen
+    founding_attempts: int = 0  # promotions since one was last complete; each founds a MySQL group anew
+    handover_attempts: int = 0  # switchovers from a slow primary, since a person chose a primary or set `when_slow`
+    # Members that have been replicas since they were last the primary, so they have no unacknowledged writes of their
+    # own (rule R9). The primary is never among them, and `force-members` empties the list.
+    proven_replicas: tuple[str, ...] = ()
+    last_change: PrimaryChange = PrimaryChange()
+    last_failover: Failover | None = None
+    switch_back: SwitchBack = SwitchBack()
+
+    losses: tuple[Loss, ...] = ()  # in the order of their epochs (`raftctl.cluster.losses`)
+
+    # What people have said about rebuilds (`raftctl.cluster.rebuilds`)
+    accepted_rebuilds: tuple[str, ...] = ()  # of `rebuilds` and `joining`: the CLONE may erase the only copy (rule R15)
+    rebuilds_from_primary: tuple[str, ...] = ()  # of `rebuilds`: no nearer replica may be the donor
+    cancelled_rebuilds: tuple[str, ...] = ()  # members whose last request was cancelled; none of them is accepted
+    last_rebuild: CompletedRebuild = CompletedRebuild()  # the last request that replaced a member's data
+
+    stops: dict[str, PlannedStop] = {}  # by member, until it works again (`raftctl.cluster.stops`)
 
     @property
     def accounts(self) -> int:
@@ -443,6 +489,17 @@ class ClusterState(msgspec.Struct, frozen=True):
 
         True after `force-members` or with `durability: async`. Otherwise the primary has every acknowledged write."""
         return self.incarnation > 1 or self.is_async
+
+    @property
+    def accepts_loss(self) -> bool:
+        """Whether a person has accepted that the failover of this epoch may lose acknowledged writes."""
+        return any(loss.epoch == self.epoch and not loss.is_forced for loss in self.losses[-1:])
+
+    def has_promoted_since(self, incarnation: int, epoch: int) -> bool:
+        """Whether a later promotion has decided again what the primary must have (rule R16).
+
+        An aborted switchover and an election in a MySQL group begin an epoch, too, but decide nothing about data."""
+        return (self.incarnation, self.promoted_epoch) > (incarnation, epoch)
 
     def lost_data(self, member: str, holds: GTIDSet) -> bool:
         """Whether `member` has lost data, possibly including writes that it acknowledged.

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import AdvanceTimers, Rejection
-from raftctl.cluster.state import TIMERS_VERSION, ClusterState, Settings, Timers
+from raftctl.cluster.state import ClusterState, Settings, Timers
 
 replace = msgspec.structs.replace
 
@@ -55,11 +55,6 @@ def timers_of(state: ClusterState) -> Timers:
 def asked_for(state: ClusterState) -> Settings:
     """Return the settings as the administrator gave them. Their timers may not be in force yet."""
     return with_times(state.settings, *timers_of(state).wanted)
-
-
-def version_for(state: ClusterState, wanted: Settings) -> int:
-    """Return the cluster version that a change to `wanted` needs."""
-    return max(wanted.needs_version, 0 if times_of(wanted) == timers_of(state).wanted else TIMERS_VERSION)
 
 
 def is_settled(state: ClusterState) -> bool:

@@ -11,24 +11,19 @@ import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-import msgspec
-
 from raftctl.cluster.events import Event
-from raftctl.cluster.state import FIRST_CLUSTER_VERSION, ClusterState
-from raftctl.cluster.versions import FIRST_RELEASE
+from raftctl.cluster.state import ClusterState
 from raftctl.controller.api.api_port import serving
 from raftctl.controller.api.routes import Api
-from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.credentials import Contexts
 from raftctl.controller.lasting_stop import LastingStop, stop_lasts
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import log_to_stderr
 from raftctl.controller.process.tasks import keep_alive, notify, retried, set_rounds
-from raftctl.durable_file import write_durably
-from raftctl.errors import RaftctlError, UsageError
+from raftctl.errors import RaftctlError
 from raftctl.hosts.services import CONTROLLER_UNIT, local_services
 from raftctl.inventory.notify_settings import Receivers
-from raftctl.member_files.config import ControllerConfig, Secrets, dump, load, load_secrets
+from raftctl.member_files.config import ControllerConfig, Secrets, load, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.notify import ON_EVENT, load_receivers
 from raftctl.tls import Subject
@@ -68,7 +63,6 @@ async def _serve(config: ControllerConfig, secrets: Secrets | None, config_path:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     node = Node(config, secrets)
-    guard(config_path, node.log)
     async with _api(node, config):
         running = asyncio.create_task(node.run())
         stopping = asyncio.create_task(stop.wait())
@@ -163,26 +157,3 @@ async def _api(node: Node, config: ControllerConfig) -> AsyncIterator[None]:
             yield
         finally:
             watching.cancel()
-
-
-def guard(path: Path, log: ClusterLog) -> None:
-    """Keep `bootstrap` of 1.0.0 away as soon as the state of `log` is one that 1.0.0 cannot run.
-
-    That release does not look at the cluster version. It would install itself on all hosts, and no controller would
-    start again. But it refuses, before any change, if a `controller.yaml` has an unknown key. So add one to `path`."""
-
-    def changed(before: ClusterState, after: ClusterState) -> None:
-        if before.cluster_version == FIRST_CLUSTER_VERSION < after.cluster_version:
-            asyncio.get_running_loop().run_in_executor(None, _forbid_rollback, path)
-
-    changed(ClusterState(), log.state)
-    log.listen(changed)
-
-
-def _forbid_rollback(path: Path) -> None:
-    """Add the key to the configuration at `path`. Never raises: the cluster works without it."""
-    try:
-        if not (now := load(path)).no_rollback_to:
-            write_durably(path, dump(msgspec.structs.replace(now, no_rollback_to=FIRST_RELEASE)), mode=0o600)
-    except (OSError, UsageError) as error:
-        logger.warning("cannot note in %s that raftctl %s must not be installed: %s", path, FIRST_RELEASE, error)

@@ -18,7 +18,6 @@ from raftctl.client.api import split_address
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
-from raftctl.cluster.history_questions import recent_failover
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
 from raftctl.cluster.state import ClusterState, Member, Phase
@@ -66,7 +65,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.role_hooks import Standing, standing
-from raftctl.planner.member_facts import member_facts
+from raftctl.planner.member_facts import member_facts, recent_failover
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode

@@ -11,14 +11,13 @@ from pathlib import Path
 
 import msgspec
 
-from raftctl.cluster.apply import apply, apply_entry
-from raftctl.cluster.commands import ForceMembers
+from raftctl.cluster.commands import ForceMembers, Rejection
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import EntryKind
 from raftctl.durable_file import sync_directory
 from raftctl.errors import HostError
 from raftctl.member_files import config, incarnation
+from raftctl.migrations.log import edge
 from raftctl.raftnode import forced_membership
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import Recovered
@@ -58,7 +57,7 @@ def logged_state(config_path: Path) -> ClusterState:
     try:
         log = incarnation.log_directory(directory, incarnation.current(directory))
         if not log.exists():  # no controller has run since `join_with_empty_log`
-            return ClusterState()
+            return edge.initial_state()
         with tempfile.TemporaryDirectory(dir=directory, prefix=".log-") as copy:
             shutil.copytree(log, copy, dirs_exist_ok=True)
             wal, recovered = Wal.open(Path(copy), cluster_id=settings.cluster_id, node_id=settings.node)
@@ -69,10 +68,10 @@ def logged_state(config_path: Path) -> ClusterState:
 
 
 def _state_of(recovered: Recovered) -> ClusterState:
-    state = read_snapshot(recovered.snapshot.data) if recovered.snapshot else ClusterState()
+    state = edge.read_snapshot(recovered.snapshot.data) if recovered.snapshot else edge.initial_state()
     for entry in recovered.entries:
         if entry.kind is EntryKind.COMMAND:
-            state, _ = apply_entry(state, entry.data, entry.index)
+            state, _ = edge.apply_entry(state, entry.data, entry.index)
     return state
 
 
@@ -101,9 +100,8 @@ def _branch(directory: Path, settings: config.ControllerConfig, before: int, com
     try:
         for leftover in (draft, new):  # an interrupted attempt left them
             shutil.rmtree(leftover, ignore_errors=True)
-        _require_effect(_state_of(recovered), command)
+        entry = _entry_for(_state_of(recovered), command)
         shutil.copytree(old, draft)
-        entry = wrap(command, command.needs_version)
         forced_membership.make_sole_voter(draft, **identity, learners=command.learners, command=entry)
         sync_directory(draft)
         draft.rename(new)
@@ -113,14 +111,19 @@ def _branch(directory: Path, settings: config.ControllerConfig, before: int, com
         wal.close()
 
 
-def _require_effect(state: ClusterState, command: ForceMembers) -> None:
-    """Raise HostError if the cluster state does not allow `command`."""
-    _, outcome = apply(state, command, 0)
-    if outcome.rejection is not None:
-        raise HostError(
-            f"the cluster state on this host does not allow `force-members`: {outcome.rejection.value}",
-            hint="nothing was changed: run `raftctl force-members` again, with `--dry-run` first",
-        )
+def _entry_for(state: ClusterState, command: ForceMembers) -> bytes:
+    """Encode `command`. Raises HostError if the cluster state does not allow it."""
+    entry = edge.write_entry(state, command)
+    if isinstance(entry, Rejection):
+        rejection = entry
+    elif (found := edge.apply_entry(state, entry, 0)[1].rejection) is None:
+        return entry
+    else:
+        rejection = found
+    raise HostError(
+        f"the cluster state on this host does not allow `force-members`: {rejection.value}",
+        hint="nothing was changed: run `raftctl force-members` again, with `--dry-run` first",
+    )
 
 
 def join_with_empty_log(config_path: Path, number: int, branch: str) -> None:

@@ -24,7 +24,6 @@ import yaml
 
 from raftctl.bootstrap.credentials.files import NEXT_SECRETS
 from raftctl.cluster.codec import from_json
-from raftctl.cluster.state import ClusterState
 from raftctl.errors import CorruptLogError, EarlierFormatError, RefusedError, UsageError
 from raftctl.hosts.base import Host
 from raftctl.hosts.local import LocalHost
@@ -33,6 +32,7 @@ from raftctl.member_files import config as today
 from raftctl.member_files import incarnation
 from raftctl.member_files.layout import HostLayout
 from raftctl.migrations import format1_log
+from raftctl.migrations.log.version5.state import ClusterState
 from raftctl.raftnode.wal import FILE_NAME, LOCK_NAME
 from raftctl.raftnode.wal_records import ReadLog, read_log
 from raftctl.secret import Secret

@@ -15,12 +15,13 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.cluster import commands as c
-from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.commands import Proof, Rejection
 from raftctl.consensus.membership import Membership
 from raftctl.consensus.types import EntryKind, HardState, Snapshot
+from raftctl.migrations.log.version5 import commands as c
+from raftctl.migrations.log.version5.apply import apply
+from raftctl.migrations.log.version5.state import ClusterState
 from raftctl.raftnode.wal_records import Batch, ReadLog, Recovered, encode_record
 
 _RENAMED: Final = {"floor": "required_gtids", "roster": "member_changes"}  # in commands and in the state
@@ -41,16 +42,19 @@ def _decode(data: bytes, kind: Any) -> Any:
 
 
 def _apply(state: ClusterState, command: c.AnyCommand, index: int) -> ClusterState:
-    """Today's `apply`, except where 0.1.0 differs. tests/unit/migrations compares this with 0.1.0 itself."""
+    """The rules of 1.0.0, except where 0.1.0 differs. tests/unit/migrations compares this with 0.1.0 itself."""
+    after = apply(state, command, index)
+    if isinstance(after, Rejection):
+        return state
     match command:
         case c.SetMember():  # an async member that got the role `data` was not locked out
-            return msgspec.structs.replace(apply(state, command, index)[0], locked=state.locked)
+            return msgspec.structs.replace(after, locked=state.locked)
         case c.CompleteRetirement() if command.member in state.locked:
             return state
-        case c.Promote(proof=c.Proof.ASYNC_MAJORITY):  # one reporter was not enough for two data members
+        case c.Promote(proof=Proof.ASYNC_MAJORITY):  # one reporter was not enough for two data members
             if len(set(command.reporters) & set(state.sync_set)) <= len(state.lasting_data_members) // 2:
                 return state
-    return apply(state, command, index)[0]
+    return after
 
 
 def position(log: Recovered) -> tuple[int, int]:

@@ -12,9 +12,9 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.events import Event, Severity
+from raftctl.cluster.history import HISTORY_LIMIT
 from raftctl.cluster.maintenance import utc
-from raftctl.cluster.state import HISTORY_LIMIT, HistoryEntry
-from raftctl.cluster.stored_results import StoredResult, result_of
+from raftctl.cluster.state import HistoryEntry
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
 from raftctl.status.catalogue import entry_of
 from raftctl.status.entry import Urgency
@@ -25,6 +25,8 @@ from raftctl.status.history import (
     accepts_failover_loss,
     changes_in,
     entry_why,
+    is_failed_role_hook,
+    was_out_of_reach,
 )
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 from raftctl.status.steps import advice
@@ -187,12 +189,12 @@ def _single(entry: HistoryEntry) -> Occurrence | None:
     if entry.kind in _UNTOLD:
         return None
     event = Event(entry.kind)
-    severity, result = event.severity, result_of(entry)
+    severity = event.severity
     if event is Event.HOOK:  # a refusal of `before_switchover` is shown to the person who asked
-        if result is not StoredResult.ROLE_HOOK_FAILED:
+        if not is_failed_role_hook(entry):
             return None
         severity = Severity.WARNING
-    elif result is StoredResult.NOT_FENCED:
+    elif was_out_of_reach(entry):
         severity = Severity.INFO  # usual for a lost host, and nothing depends on it
     words = entry.kind.replace("-", " ")
     summary = _SUMMARIES.get(event, "").format(member=entry.member)

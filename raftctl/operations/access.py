@@ -30,7 +30,7 @@ from raftctl.cluster.commands import Rejection
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.request_bodies import GrantRequest, RevokeRequest
-from raftctl.cluster.state import ACCESS_VERSION, FIRST_CLUSTER_VERSION, AccessRole, Credential, Member
+from raftctl.cluster.state import AccessRole, Credential, Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import from_stored, to_stored
 from raftctl.inventory.model import ClusterInventory
@@ -54,8 +54,6 @@ _ADVICE: Final[Mapping[str, tuple[str, str]]] = {
 
 def listed(cluster: Cluster, now: ClusterStatus, timeout: float | None) -> AccessList:
     """Return the credentials, according to the controller that has come furthest."""
-    if now.quorum.ok and (now.cluster_version or FIRST_CLUSTER_VERSION) < ACCESS_VERSION:
-        return AccessList((0, 0), {}, {})  # its controllers may be too old for the question
     members = cluster.in_order(now)
     return _newest(cluster.api, {name: members[name] for name in _answering(now) or members}, timeout)
 
@@ -140,15 +138,13 @@ class Granting:
         self.grant = Grant(cluster.name, valid or new, state.members)
         replaces = earlier.uid if earlier else ""
         self._request = None if valid else GrantRequest(by=requester(), credential=new, replaces=replaces)
-        rise = f"cluster version: {state.cluster_version} -> {ACCESS_VERSION}. This ends the way back to raftctl 1.1.0"
-        self.rise = [rise] if state.cluster_version < ACCESS_VERSION else []
 
     def plan(self) -> list[str]:
         one = self.grant.credential
         what = f"the role {one.role} in {self.grant.cluster} until {utc(one.expires_ms)}"
         if self.is_done:
             return [f"nothing to do: {self._out} gives {one.name} {what}"]
-        return [*self.rise, f"give {one.name} {what}", f"write the credential to {self._out}"]
+        return [f"give {one.name} {what}", f"write the credential to {self._out}"]
 
     def carry_out(self) -> list[str]:
         """Return the members that are not known to have applied the grant."""

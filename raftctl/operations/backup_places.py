@@ -221,7 +221,7 @@ class Places:
         for _ in Deadline(self._options.timeout or BASE_SECONDS).tries(1.0):
             if self.source or (seen := self.look()) is None or committed(*seen) is None:
                 return
-            if not ((summary := newest_summary(seen.reports)) and summary.misses(last_rebuild(*seen)[1])):
+            if not ((summary := newest_summary(seen.reports)) and summary.misses(last_rebuild(seen.state)[1])):
                 return
             progress("waiting: for the base backup that follows the last rebuild", None)
 

@@ -21,7 +21,6 @@ from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.peer_releases import knows_members_without_vote
 from raftctl.cluster.request_bodies import AddRequest, RebuildRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, Phase
-from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus
@@ -208,7 +207,7 @@ class MemberRequest(Request):
         self.wait(has_ended, lambda state: state.primary != name, seconds, progress)
         last = {entry.kind: entry for entry in self.cluster.history(DECISION_SECONDS) if entry.member == name}
         end, cancellation = last.get(Event.COMPLETE_REBUILD), last.get(Event.REBUILD_CANCELLED)
-        return cancellation.why if cancellation and end and end.by == BY_CANCELLATION else None
+        return cancellation.why if cancellation and end and "cancelled" in end.detail else None
 
     def wait_for_vote(self, seconds: float, progress: Callable[[str], None]) -> None:
         """Wait until Raft has committed the vote that the request asks for, and a voter leads."""

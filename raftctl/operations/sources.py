@@ -20,7 +20,7 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
 from raftctl.cluster.sources import SOURCES_MAX, SourceFacts, has_one_writer
-from raftctl.cluster.state import SOURCES_VERSION, Member, OutsideSource, Phase, SourceLogin
+from raftctl.cluster.state import Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.sources.differences import listed
@@ -148,8 +148,6 @@ class Addition(SourceChange):
         new = replace(new, server_id=int(facts.variables["server_id"]), server_uuid=facts.variables["server_uuid"])
         what = ", ".join(new.databases) or "all databases"
         plan = [f"follow {what} of {new.address} on the primary, now {primary}. Accounts are not replicated"]
-        if (version := self._state.cluster_version) < SOURCES_VERSION:
-            self.warnings.append(f"cluster version: {version} -> {SOURCES_VERSION}. This ends the way back to 1.2.0")
         steps = [Step(lambda: self._set(new))]
         follow = Step(self._wait_until_followed, "starting the channel", plan=plan)
         if old is not None and new.loaded is not None:

@@ -3,8 +3,8 @@
 The promise: a member is taken away beside another one only if the rest can still commit with the configured
 durability. Only such a second absence is held back: never the first, and never work on a member that is away already.
 
-The state has the rebuilds and removals. A stop of mysqld is announced by an entry of the history, which members of
-every release accept. Another entry ends it when the member works again, whatever has become of the command."""
+The state has the rebuilds, the removals and the announced stops of mysqld. The leader ends a stop when the member works
+again, whatever has become of the command."""
 
 from __future__ import annotations
 
@@ -13,15 +13,12 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftctl.cluster.commands import Record
+from raftctl.cluster.commands import AnnounceStop, EndStop
 from raftctl.cluster.durability import can_commit
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import members_needed
-from raftctl.cluster.history_questions import announced_stops
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.stored_results import ANNOUNCEMENT, IS_RESTART
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
 
@@ -50,7 +47,7 @@ class Absence(NamedTuple):
 
 def under_way(state: ClusterState, view: ClusterView) -> list[Absence]:
     """Return the absences of data members. Commits wait for no other member."""
-    stops, found = announced_stops(state), []
+    stops, found = state.stops, []
     for name in state.data_members:
         if name in (state.leaving, *state.retiring) and name not in state.sync_set:
             continue  # it has gone, and the cluster is smaller
@@ -145,19 +142,18 @@ def _is_returning(state: ClusterState, view: ClusterView, name: str) -> bool:
 # --- stops of mysqld ----------------------------------------------------------------------------------
 
 
-def announcement(state: ClusterState, name: str, *, by: str, is_restart: bool) -> Record:
+def announcement(name: str, *, by: str, is_restart: bool) -> AnnounceStop:
     why = f"restart requested by {by}" if is_restart else "its service stops"
-    detail: dict[str, str | int | float | bool] = {IS_RESTART: is_restart}
-    return Record(kind=Event.PLANNED_STOP, member=name, epoch=state.epoch, why=why, by=by, detail=detail)
+    return AnnounceStop(member=name, is_restart=is_restart, why=why, by=by)
 
 
-def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record | None:
-    """Return the entry that ends a stop: the member works with a new mysqld, or the stop has not come.
+def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> EndStop | None:
+    """Return the command that ends a stop: the member works with a new mysqld, or the stop has not come.
 
     `now_ms` is the cluster's time. If that steps, a stop ends early or late; no rule against loss depends on it."""
     if state.phase is not Phase.STEADY:
         return None
-    for name, stop in announced_stops(state).items():
+    for name, stop in state.stops.items():
         is_back = _works(state, view, name) if name in state.data_members else _fills_its_role(state, view, name)
         if not is_back or (seen := view.observation(state, name)) is None:
             continue
@@ -168,6 +164,5 @@ def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> Record |
             why = "mysqld has not stopped"
         else:
             continue
-        detail: dict[str, str | int | float | bool] = {ANNOUNCEMENT: stop.entry_index}
-        return Record(kind=Event.PLANNED_STOP_ENDED, member=name, epoch=state.epoch, why=why, detail=detail)
+        return EndStop(member=name, announcement=stop.index, why=why)
     return None

@@ -13,16 +13,10 @@ import functools
 from collections.abc import Mapping
 from typing import Final
 
+from raftctl.cluster import losses
 from raftctl.cluster.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import (
-    founded_ms,
-    has_history,
-    last_completed_rebuild,
-    lossy_failovers,
-    survived_losses,
-)
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
@@ -34,18 +28,13 @@ _NEEDS_NO_DONOR: Final = (MySQLState.PRIMARY, MySQLState.REPLICA, MySQLState.DOW
 
 
 def lineage_of(state: ClusterState, cluster_id: str) -> Lineage:
-    loss_epoch = max(lossy_failovers(state), default=0)
-    return Lineage(cluster_id=cluster_id, founded=founded_ms(state), branch=state.branch, loss_epoch=loss_epoch)
+    loss_epoch = losses.last_lossy_failover(state)
+    return Lineage(cluster_id=cluster_id, founded=state.founded_ms, branch=state.branch, loss_epoch=loss_epoch)
 
 
-def last_rebuild(state: ClusterState, reports: Reports) -> tuple[str, float]:
-    """Return the member and the time of the last rebuild that a person asked for: ("", 0) if there was none.
-
-    The state that a controller gives to commands has no history, so these take it from the reports."""
-    if has_history(state):
-        return last_completed_rebuild(state)
-    told = ((report.backup.rebuilt_member, report.backup.rebuilt_at) for report in reports.values() if report.backup)
-    return max(told, key=lambda pair: pair[1], default=("", 0.0))
+def last_rebuild(state: ClusterState) -> tuple[str, float]:
+    """Return the member and the Unix time of the last requested rebuild: ("", 0) if there was none."""
+    return state.last_rebuild.member, state.last_rebuild.at_ms / 1000
 
 
 class Unrestorable(enum.Enum):
@@ -109,7 +98,7 @@ def newest_origin(reports: Reports) -> BaseOrigin | None:
 
 
 def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) -> Order:
-    executed, (rebuilt, rebuilt_at) = committed(state, reports), last_rebuild(state, reports)
+    executed, (rebuilt, rebuilt_at) = committed(state, reports), last_rebuild(state)
     archivers = _with_backups([state.primary, *whole_replicas(state, reports)], reports)
     if state.primary not in reports:
         archivers = _with_backups(list(_following(state, reports)), reports)
@@ -136,7 +125,7 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         may_copy=not is_needed and me not in state.rebuilds,
         lost=functools.reduce(GTIDSet.__and__, lacking) if are_all_asked else GTIDSet(),
         required=state.required_gtids,
-        survived=survived_losses(state),
+        survived=losses.survivors(state),
         rebuilt=rebuilt_at,
         covers_rebuild=rebuilt in (me, state.primary) or is_rebuilt_unfit,
         unrestorable=origin if origin and why_unrestorable(origin, state, reports) else None,
@@ -159,7 +148,7 @@ def base_member(state: ClusterState, reports: Reports) -> str:
         if told.base.runs:
             return name
     candidates = _with_backups(base_candidates(state, reports), reports)
-    (rebuilt, at), summary = last_rebuild(state, reports), newest_summary(reports)
+    (rebuilt, at), summary = last_rebuild(state), newest_summary(reports)
     if (
         (its := candidates.get(rebuilt))
         and summary
@@ -176,7 +165,7 @@ def base_candidates(state: ClusterState, reports: Reports) -> list[str]:
     """The primary comes in only if no replica does, and none may need it as a donor: it gives one CLONE at a time."""
     replicas, (rebuilt, at), summary = (
         _base_replicas(state, reports),
-        last_rebuild(state, reports),
+        last_rebuild(state),
         newest_summary(reports),
     )
     if rebuilt in replicas:  # it alone may have rows that the primary got without the binary log

@@ -12,7 +12,6 @@ import msgspec
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.stored_results import planned_stop
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.requests import RequestPlan, plan_stop
 from raftctl.planner.view import ClusterView, Seen, receives
@@ -40,7 +39,7 @@ def plan_handover(state: ClusterState, view: ClusterView, member: str) -> Reques
     running = [name for name in present if view.report(state, name)]
     if refusal := refuse_handover(state, member, voters=view.voters, running=running):
         return [refusal]
-    plan = plan_stop(state, msgspec.structs.replace(view, members=present), planned_stop(member))
+    plan = plan_stop(state, msgspec.structs.replace(view, members=present), member)
     if isinstance(plan, list) or not isinstance(plan.command, BeginSwitchover):
         return plan
     return msgspec.structs.replace(plan, command=msgspec.structs.replace(plan.command, why=_why(member)))

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import must_copy_primary
 from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.backup_duties import Reports, whole_replicas
@@ -22,7 +21,7 @@ def neighbours(state: ClusterState, me: str) -> list[str]:
     zone = state.members[me].zone if me in state.members else ""
     if not zone or state.phase is not Phase.STEADY or state.members[state.primary].zone == zone:
         return []
-    if must_copy_primary(state, me):  # no GTID shows that rows differ
+    if me in state.rebuilds_from_primary:  # no GTID shows that rows differ
         return []
     # An async member beside a MySQL group is not set up like the members in it.
     takes_async = state.engine.traits.uses_channel or me not in state.data_members

@@ -9,10 +9,8 @@ from typing import Final
 import msgspec
 
 from raftctl.backoff import doubled
-from raftctl.cluster.commands import BeginSwitchover
-from raftctl.cluster.history_questions import handover_attempts
+from raftctl.cluster.commands import BeginSwitchover, Motive
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.stored_results import WHEN_SLOW
 from raftctl.cluster.vitals import Part
 from raftctl.cluster.zones import is_too_near, rank
 from raftctl.planner.local.vitals import is_far_above
@@ -21,6 +19,7 @@ from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.verdict import HANDOVER_SECONDS, Slow, Well, hands_over, judge, replicas_needed
 from raftctl.planner.view import ClusterView
 
+WHEN_SLOW: Final = "failover.when_slow"  # the author of such a switchover
 SETTLED_SECONDS: Final = 5.0  # since the last decision
 HELPED_SECONDS: Final = 1800.0  # a handover has helped if the cluster was then well for so long
 HELPED_SECONDS_MAX: Final = 2 * 86_400.0  # longer than the pause between two runs of a nightly job
@@ -46,7 +45,7 @@ def hand_over(state: ClusterState, view: ClusterView, rules: Membership) -> Begi
         elif isinstance(decided := rules.request_switchover(state, view, target=target, by=WHEN_SLOW), list):
             reasons += [f"a switchover to {target} is refused ({refusal.reason})" for refusal in decided]
         else:
-            return msgspec.structs.replace(decided, why=f"{name} is slow: {slow.why}")
+            return msgspec.structs.replace(decided, why=f"{name} is slow: {slow.why}", motive=Motive.SLOW_PRIMARY)
     why = "; ".join(dict.fromkeys(reasons)) or "no other data member can take over"
     return Refusal(Reason.NO_TARGET, f"{name} is slow, but {why}", name)
 
@@ -71,7 +70,7 @@ def _proof_seconds(state: ClusterState) -> float:
     """Return how long the cluster must have been unchanged before this primary became slow.
 
     The time doubles with each handover since a person last chose the primary, or set `failover.when_slow`."""
-    attempts = handover_attempts(state)
+    attempts = state.handover_attempts
     return doubled(HELPED_SECONDS, attempts - 1, most=HELPED_SECONDS_MAX) if attempts else float("-inf")
 
 

@@ -10,11 +10,10 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet, Interval
-from raftctl.cluster.history_questions import has_promoted_since, kept_at_accepted_loss
+from raftctl.cluster.losses import FLAG, kept_after
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
@@ -63,7 +62,7 @@ class HighWater:
         """Take an observation. Return how mysqld has gone backwards since the last one, "" if it has not."""
         if state.phase is Phase.UNINITIALIZED:
             return ""
-        if state.primary == me and has_promoted_since(state, self.held.promoted):
+        if state.primary == me and state.has_promoted_since(*self.held.promoted):
             self.held = Held()  # now the required GTIDs say what it must have
         held, executed = self.held, seen.gtid_executed
         lost = held.executed - executed
@@ -73,7 +72,7 @@ class HighWater:
         received = seen.gtid_received if seen.semi_sync.replica_enabled else held.received - dropped
         forgot = held.forgot or bool(lost or dropped) or is_broken
         given_up, all_lost = held.given_up, held.lost | lost
-        if (kept := kept_at_accepted_loss(state, held.promoted)) is not None:
+        if (kept := kept_after(state, *held.promoted)) is not None:
             more = (seen.holds if me in state.data_members else executed) - kept
             given_up |= more - more.restrict(seen.server_uuid)  # no other server uses this one's numbers
             if state.engine.traits.needs_all_reports:  # the next attempt to bootstrap must not ask again
@@ -153,7 +152,7 @@ def committed(state: ClusterState, view: ClusterView) -> GTIDSet:
     its_epoch = _primary_epoch(state)
     # Epochs can pass without a new primary. Then the record counts if no later primary is known.
     is_last = seen.committed_in >= max((state.incarnation, 0), *(other.committed_in for other in view.members.values()))
-    counts = seen.committed_in == its_epoch or (is_last and not has_promoted_since(state, seen.committed_in))
+    counts = seen.committed_in == its_epoch or (is_last and not state.has_promoted_since(*seen.committed_in))
     heard = seen.committed if counts else GTIDSet()
     # A promotion ends the member's own doubts, so only a report from after it counts.
     is_current = seen.report.version == state.version if state.primary else seen.report.epoch >= its_epoch[1]

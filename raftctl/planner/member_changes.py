@@ -11,7 +11,6 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
-from raftctl.cluster.history_questions import announced_stops, was_last_switchover_aborted
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.zones import rank
 from raftctl.planner.handover import hand_over
@@ -42,7 +41,7 @@ def keep_members(state: ClusterState, view: ClusterView, rules: Membership) -> V
     if isinstance(handover := hand_over(state, view, rules), BeginSwitchover):
         return Verdict(handover, reshape=reshape)
     refusals = (*waits, *(repairs or ()), *filter(None, [handover]))
-    if state.phase is Phase.STEADY and state.primary in state.drains and was_last_switchover_aborted(state):
+    if state.phase is Phase.STEADY and state.primary in state.drains and state.aborted_version:
         # Each further try would interrupt writes again.
         text = f"{state.primary} is drained, but the switchover from it was aborted: run `raftctl switchover`"
         return Verdict(refusals=(*refusals, Refusal(Reason.DRAINED, text, state.primary)), reshape=reshape)
@@ -135,5 +134,4 @@ def switchover_target(
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
     drawbacks = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
-    stopping = announced_stops(state)
-    return min(fit, key=lambda m: (m in stopping, drawbacks[m], rank(state, m), m))
+    return min(fit, key=lambda m: (m in state.stops, drawbacks[m], rank(state, m), m))

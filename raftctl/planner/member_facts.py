@@ -4,16 +4,19 @@ The controller adds what only its host knows, such as its certificates. The simu
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from raftctl import __version__
-from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts
+from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts, RecentFailover
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.sources import in_brief
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.reports import ReportBook
+
+RECENT_SECONDS: Final = 3600.0
 
 
 def member_facts(
@@ -27,7 +30,7 @@ def member_facts(
         node=report.member,
         version=__version__,
         raft=raft,
-        report=replace(report, knows_version=CLUSTER_VERSION, unheard=unheard),
+        report=replace(report, unheard=unheard),
         state=replace(state, history=(), credentials={}, sources=in_brief(state)),
         primary_held=of_primary.transactions if of_primary else GTIDSet(),
         executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
@@ -35,3 +38,11 @@ def member_facts(
         still_seconds=round(now - memory.moved_at, 1) if memory else None,
         wait=memory.waiting.wait(now) if memory else None,
     )
+
+
+def recent_failover(state: ClusterState, now_ms: int) -> RecentFailover | None:
+    """Return how the last failover began, if `status` should still mention it."""
+    last = state.last_failover
+    if last is None or (seconds := (now_ms - last.at_ms) / 1000) > RECENT_SECONDS:
+        return None
+    return RecentFailover(last.previous_primary, round(max(seconds, 0.0)), last.why)

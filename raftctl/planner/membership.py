@@ -14,36 +14,33 @@ from typing import Protocol
 
 import msgspec
 
-from raftctl.cluster.accepted_loss import rebuild_acceptance
 from raftctl.cluster.commands import (
+    AcceptRebuild,
     AddMember,
     Admit,
     BeginRebuild,
     BeginRemoval,
     BeginSwitchover,
+    CancelRebuild,
     CancelRemoval,
     CompleteJoin,
     CompleteRebuild,
     CompleteRetirement,
-    Record,
     RemoveMember,
     SetMember,
 )
-from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import shows_invalid_certificate
-from raftctl.cluster.history_questions import accepts_rebuild
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.peer_releases import may_report_filters
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
-from raftctl.cluster.stored_results import FROM_PRIMARY, asks_for_primary
 from raftctl.planner import donors, layout, rebuilds
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
 
-Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | Admit | SetMember | Record
+Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | AcceptRebuild | CancelRebuild | Admit | SetMember
 Step = BeginSwitchover | RemoveMember | CompleteJoin | CompleteRebuild | CompleteRetirement
 
 
@@ -176,7 +173,7 @@ class Membership:
             return [refusal]
         member, why = layout.intended(state, name), f"requested by {by}"
         if vote == member.vote and (vote or role is not MemberRole.DATA):
-            vote = None  # it must not raise the cluster version for nothing
+            vote = None  # unchanged
         command = SetMember(
             based_on=state.version, member=name, role=role, zone=zone, priority=priority, vote=vote, why=why, by=by
         )
@@ -207,7 +204,7 @@ class Membership:
 
     def request_rebuild(
         self, state: ClusterState, view: ClusterView, name: str, *, by: str, from_primary: bool = False
-    ) -> BeginRebuild | Record | list[Refusal]:
+    ) -> BeginRebuild | AcceptRebuild | list[Refusal]:
         """Replace a member's data with a CLONE of the primary's. A new primary may be waiting for just that."""
         if refusal := (not_now if state.is_short_of_replicas() else not_steady)(state) or unknown_member(state, name):
             return [refusal]
@@ -218,8 +215,9 @@ class Membership:
             return [
                 Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary, and only a replica can be rebuilt", name, hint)
             ]
-        if name in state.rebuilds and not accepts_rebuild(state, name):  # it may wait for this (rule R15)
-            return rebuild_acceptance(state, name, by=by)
+        if name in state.rebuilds and name not in state.accepted_rebuilds:  # it may wait for this (rule R15)
+            why = f"{by} has requested the rebuild, also if it erases data that only {name} has"
+            return AcceptRebuild(member=name, why=why, by=by)
         if name == state.leaving or name in state.rebuilds:
             what = "rebuilt" if name in state.rebuilds else "removed"
             return [Refusal(Reason.ALREADY_UNDER_WAY, f"{name} is being {what} already", name)]
@@ -233,8 +231,16 @@ class Membership:
         if report.mysql.observation is None:
             return [Refusal(Reason.NOT_REPORTING, f"{name}'s controller has not read the state of mysqld yet", name)]
         uuid = report.mysql.observation.server_uuid
-        why = f"requested by {by}" + (FROM_PRIMARY if from_primary else "")
-        return BeginRebuild(based_on=state.version, member=name, server_uuid=uuid, why=why, by=by)
+        why = f"requested by {by}" + (", as a copy of the primary" if from_primary else "")
+        return BeginRebuild(
+            based_on=state.version,
+            member=name,
+            server_uuid=uuid,
+            why=why,
+            by=by,
+            is_accepted=True,
+            from_primary=from_primary,
+        )
 
     def request_rejoin(
         self, state: ClusterState, view: ClusterView, name: str, *, by: str
@@ -275,11 +281,12 @@ class Membership:
                 return self._steps_of_joining(state, member)
             case BeginRemoval(member=name):
                 return self._steps_of_leaving(state, name)
-            case Record(kind=Event.REBUILD_CANCELLED, member=name):
+            case CancelRebuild(member=name):
                 return (f"{name} keeps its data, and goes back to what it did before the request",)
-            case BeginRebuild(member=name) | Record(member=name):
+            case BeginRebuild(member=name) | AcceptRebuild(member=name):
                 leaves = (f"{name} leaves {self.circle}",) if name in state.sync_set else ()
-                nearer = "" if asks_for_primary(decided.why) else _or_nearer(state, state.members[name])
+                from_primary = isinstance(decided, BeginRebuild) and decided.from_primary
+                nearer = "" if from_primary else _or_nearer(state, state.members[name])
                 source = f"{state.primary}'s{nearer}"
                 clone = f"{name}'s data are replaced with a CLONE of {source}; rows that only {name} has are lost"
                 is_data = name in state.data_members

@@ -1,20 +1,16 @@
 """Whether a requested rebuild can succeed, and how it is cancelled (rule R23). For both engines.
 
-A cancellation is an entry of the history, which a person or the member itself writes. The leader then ends the request
-with the command that ends every rebuild, so this works beside earlier releases. It clears no mark: a member that needs
-a copy for a reason of its own still gets one."""
+A person or the member itself cancels. The leader then ends the request, once it knows that no copy has begun. A
+cancellation clears no mark: a member that needs a copy for a reason of its own still gets one."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.commands import CompleteRebuild, Record
-from raftctl.cluster.events import Event
+from raftctl.cluster.commands import CancelRebuild, CompleteRebuild
 from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.history_questions import accepts_rebuild, is_rebuild_cancelled
 from raftctl.cluster.peer_releases import ends_cancelled_rebuilds
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.stored_results import BY_CANCELLATION
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 
@@ -31,7 +27,9 @@ def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal 
     return Refusal(Reason.CANNOT_CLONE, text, name, "finish the upgrade of MySQL first")
 
 
-def request_cancellation(state: ClusterState, view: ClusterView, name: str, *, by: str) -> Record | list[Refusal]:
+def request_cancellation(
+    state: ClusterState, view: ClusterView, name: str, *, by: str
+) -> CancelRebuild | list[Refusal]:
     """Return [] if there is nothing to cancel."""
     if (report := view.report(state, name)) is None:
         text = f"{name}'s controller does not report, and MySQL goes on with a CLONE without it"
@@ -45,7 +43,7 @@ def request_cancellation(state: ClusterState, view: ClusterView, name: str, *, b
         text = f"InnoDB reports damaged data on {name}, so its rebuild would begin again"
         return [Refusal(Reason.DAMAGED_DATA, text, name, _to_keep_it(name))]
     if name in state.rebuilds:
-        return Record(kind=Event.REBUILD_CANCELLED, member=name, epoch=state.epoch, why=f"requested by {by}", by=by)
+        return CancelRebuild(member=name, why=f"requested by {by}", by=by)
     if mysql.prepares_rebuild or mysql.needs_rebuild:
         text = f"nobody has requested this rebuild: {name} cannot replicate without it ({report.note})"
         return [Refusal(Reason.NOT_REPLICATING, text, name, _to_keep_it(name))]
@@ -59,12 +57,12 @@ def _to_keep_it(name: str) -> str:
 def may_cancel_itself(state: ClusterState, me: str, reports: Mapping[str, MemberReport]) -> bool:
     """Only a person's request, because raftctl would repeat one of its own. The leader must be able to end it."""
     any_leader_can = all(ends_cancelled_rebuilds(report) for name, report in reports.items() if name in state.members)
-    return me in state.rebuilds and accepts_rebuild(state, me) and any_leader_can
+    return me in state.rebuilds and me in state.accepted_rebuilds and any_leader_can
 
 
 def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> CompleteRebuild | None:
     """Wait for an attempt that is under way: the cancellation may have reached it too late."""
     report = view.report(state, member)
-    if not is_rebuild_cancelled(state, member) or report is None or report.incomplete:
+    if member not in state.cancelled_rebuilds or report is None or report.incomplete:
         return None
-    return CompleteRebuild(based_on=state.version, member=member, by=BY_CANCELLATION)
+    return CompleteRebuild(based_on=state.version, member=member, is_cancelled=True)

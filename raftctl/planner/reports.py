@@ -11,7 +11,6 @@ from typing import Final
 from raftctl.cluster.clients import drain_seconds
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import has_promoted_since
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_zoned
 from raftctl.planner.local.stalls import Stopwatch
@@ -80,7 +79,7 @@ class _Kept:
         executed = seen.gtid_executed
         has_tail = is_zoned(state) and not executed <= state.required_gtids | executed.restrict(seen.server_uuid)
         counts = is_open and (has_moved or (seen.uptime_seconds >= RECOVERED_SECONDS and not has_tail))
-        if counts and (self.committed <= seen.gtid_executed or has_promoted_since(state, self.committed_in)):
+        if counts and (self.committed <= seen.gtid_executed or state.has_promoted_since(*self.committed_in)):
             self.committed, self.committed_in = seen.gtid_executed, (state.incarnation, state.epoch)
 
 

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import msgspec
 
 from raftctl import __version__
-from raftctl.cluster.accepted_loss import failover_acceptance
-from raftctl.cluster.commands import BeginFailover, BeginSwitchover, DrainMember, RaiseVersion, Record, Undrain
-from raftctl.cluster.history_questions import is_being_restarted
+from raftctl.cluster.commands import (
+    AcceptLoss,
+    AnyCommand,
+    BeginSwitchover,
+    DrainMember,
+    Motive,
+    RaiseVersion,
+    Undrain,
+)
 from raftctl.cluster.names import is_long
-from raftctl.cluster.peer_releases import accepts_long_names, knows_cluster_version
+from raftctl.cluster.peer_releases import accepts_long_names
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
     FailoverRequest,
     PlannedRequest,
+    RaiseRequest,
     RebuildRequest,
     RejoinRequest,
     RemoveRequest,
@@ -23,7 +32,8 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
     UndrainRequest,
 )
-from raftctl.cluster.state import ZONES_VERSION, ClusterState, Member, MemberRole, Phase
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Member, MemberRole, Phase
+from raftctl.cluster.stops import is_being_restarted
 from raftctl.planner import absences
 from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text
@@ -40,12 +50,11 @@ class RequestPlan(msgspec.Struct, frozen=True):
     """How the leader carries out a request.
 
     `command`: the log command to propose, None if there is nothing to do. `steps`: the plan in words. `target`: the
-    member that changes or takes over. `acceptance`: the entry to propose after the command."""
+    member that changes or takes over."""
 
-    command: Requested | BeginSwitchover | BeginFailover | DrainMember | Undrain | None
+    command: AnyCommand | None
     steps: tuple[str, ...]
     target: str = ""
-    acceptance: Record | None = None
 
 
 def plan_request(state: ClusterState, view: ClusterView, request: PlannedRequest) -> RequestPlan | list[Refusal]:
@@ -86,7 +95,7 @@ def plan_turn(state: ClusterState, view: ClusterView, name: str) -> RequestPlan 
         return [refusal]
     if is_being_restarted(state, name):
         return RequestPlan(None, ("`raftctl restart` has announced this stop",))
-    return RequestPlan(absences.announcement(state, name, by=name, is_restart=False), (), name)
+    return RequestPlan(absences.announcement(name, by=name, is_restart=False), (), name)
 
 
 def _plan_restart(state: ClusterState, request: RestartRequest) -> RequestPlan | list[Refusal]:
@@ -98,7 +107,7 @@ def _plan_restart(state: ClusterState, request: RestartRequest) -> RequestPlan |
     if state.is_to_go(name):
         return [Refusal(Reason.CHANGE_UNDER_WAY, f"{name} is being rebuilt or removed, or changes its role", name)]
     step = f"{name} counts as absent until it works again"
-    return RequestPlan(absences.announcement(state, name, by=request.by, is_restart=True), (step,), name)
+    return RequestPlan(absences.announcement(name, by=request.by, is_restart=True), (step,), name)
 
 
 def _plan_alone(state: ClusterState, view: ClusterView, request: PlannedRequest) -> RequestPlan | list[Refusal]:
@@ -109,11 +118,9 @@ def _plan_alone(state: ClusterState, view: ClusterView, request: PlannedRequest)
     if isinstance(request, FailoverRequest):
         return _plan_failover(state, view, request)
     if isinstance(request, SwitchoverRequest):
-        change = rules.request_switchover(state, view, target=request.target or "", by=request.by)
-        if isinstance(change, list):
-            return change
-        steps = (*rules.steps_of_change(state, change), *steps_of_leaving(state, change.target))
-        return RequestPlan(change, steps, change.target)
+        return _plan_switchover(state, view, request.target or "", by=request.by, motive=Motive.REQUESTED)
+    if isinstance(request, RaiseRequest):
+        return _plan_rise(state, view, by=request.by)
     if isinstance(request, DrainRequest):
         return _plan_drain(state, view, rules.membership_rules, request)
     if isinstance(request, UndrainRequest):
@@ -122,15 +129,18 @@ def _plan_alone(state: ClusterState, view: ClusterView, request: PlannedRequest)
     if isinstance(command, list):
         return command or RequestPlan(None, (NOTHING_TO_DO,))
     name = request.member.name if isinstance(request, AddRequest) else request.name
-    steps = rules.membership_rules.steps(state, command)
-    if (version := command.needs_version) > state.cluster_version:
-        if isinstance(rise := raise_version(state, view, version, by=request.by), list):
-            return rise
-        steps = (
-            f"cluster version: {state.cluster_version} -> {version}. This ends the way back to raftctl 1.1.0",
-            *steps,
-        )
-    return RequestPlan(command, steps, name)
+    return RequestPlan(command, rules.membership_rules.steps(state, command), name)
+
+
+def _plan_switchover(
+    state: ClusterState, view: ClusterView, target: str, *, by: str, motive: Motive
+) -> RequestPlan | list[Refusal]:
+    rules = rules_for(state.engine)
+    change = rules.request_switchover(state, view, target=target, by=by)
+    if isinstance(change, list):
+        return change
+    steps = (*rules.steps_of_change(state, change), *steps_of_leaving(state, change.target))
+    return RequestPlan(msgspec.structs.replace(change, motive=motive), steps, change.target)
 
 
 def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequest) -> RequestPlan | list[Refusal]:
@@ -141,10 +151,7 @@ def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequ
     if state.phase is Phase.FAILOVER:
         verdict = rules.decide(state, trusted)
         if accepts and verdict.command is not None:
-            return RequestPlan(
-                failover_acceptance(state.previous_primary, state.epoch, by=by, why=loss),
-                (loss, "the failover goes on"),
-            )
+            return RequestPlan(AcceptLoss(epoch=state.epoch, by=by, why=loss), (loss, "the failover goes on"))
         return [Refusal(Reason.CHANGE_UNDER_WAY, "a failover is in progress"), *verdict.refusals]
     change = rules.request_failover(
         state,
@@ -157,19 +164,18 @@ def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequ
     if isinstance(change, list):
         return change
     steps = rules.steps_of_change(state, change)
-    if not accepts or isinstance(change, BeginSwitchover):
-        return RequestPlan(change, steps, change.target)
-    return RequestPlan(
-        change, (loss, *steps), change.target, failover_acceptance(state.primary, state.epoch + 1, by=by, why=loss)
-    )
+    if isinstance(change, BeginSwitchover):
+        return RequestPlan(msgspec.structs.replace(change, motive=Motive.REQUESTED), steps, change.target)
+    if accepts:
+        change, steps = msgspec.structs.replace(change, accepts_loss=True, loss=loss), (loss, *steps)
+    return RequestPlan(change, steps, change.target)
 
 
-def plan_stop(state: ClusterState, view: ClusterView, by: str) -> RequestPlan | list[Refusal]:
+def plan_stop(state: ClusterState, view: ClusterView, member: str) -> RequestPlan | list[Refusal]:
     """Plan the switchover before the primary's mysqld stops. A drained successor is better than a failover."""
-    plan = _plan_alone(state, view, SwitchoverRequest(by=by))
-    if isinstance(plan, list) and state.drains:
-        return _plan_alone(msgspec.structs.replace(state, drains={}), view, SwitchoverRequest(by=by))
-    return plan
+    plan_for = partial(_plan_switchover, view=view, target="", by=f"planned stop of {member}", motive=Motive.AUTOMATIC)
+    plan = plan_for(state)
+    return plan_for(msgspec.structs.replace(state, drains={})) if isinstance(plan, list) and state.drains else plan
 
 
 def _member_command(
@@ -254,22 +260,24 @@ def _needed(state: ClusterState, view: ClusterView, rules: Membership, name: str
     return Refusal(refusal.reason, text, name, f"run `raftctl member undrain {others[0]}` first")
 
 
-# --- what must wait for an upgrade (`cluster/versions.py`) --------------------------------------------
+# --- the cluster version (`cluster/versions.py`) ------------------------------------------------------
 
 
-def raise_version(state: ClusterState, view: ClusterView, version: int, *, by: str) -> RaiseVersion | list[Refusal]:
-    """Return the command if every member, voting or not, reports now that it knows `version`."""
+def _plan_rise(state: ClusterState, view: ClusterView, *, by: str) -> RequestPlan | list[Refusal]:
+    """Raise the version if every member, voting or not, reports now that it knows it."""
+    if state.cluster_version >= CLUSTER_VERSION:
+        return RequestPlan(None, (f"nothing to do: the cluster has version {state.cluster_version}",))
     refusals = []
     for name in state.members:
         if (report := view.report(state, name)) is None:
-            text = f"{name} does not answer, and this change needs every member to know cluster version {version}"
+            text = f"{name} does not answer, so it is not known to work with cluster version {CLUSTER_VERSION}"
             hint = f"start it. If it is lost for good, run `raftctl member remove {name}`"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, hint))
-        elif not knows_cluster_version(report, version):
-            text = f"the raftctl on {name} is too old for cluster version {version}, which this change needs"
+        elif report.knows_version < CLUSTER_VERSION:
+            text = f"the raftctl on {name} is too old for cluster version {CLUSTER_VERSION}"
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
-    why = f"a change needs cluster version {version}"
-    return refusals or RaiseVersion(version=version, program=__version__, why=why, by=by)
+    step = f"cluster version: {state.cluster_version} -> {CLUSTER_VERSION}"
+    return refusals or RequestPlan(RaiseVersion(version=CLUSTER_VERSION, program=__version__, why=step, by=by), (step,))
 
 
 def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Refusal]:
@@ -277,7 +285,7 @@ def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Ref
 
     This is no cluster version, which would end the way back to 1.0.0 for clusters with short names too.
     1.0.0 cannot be installed later either: it refuses an inventory with such a name."""
-    if state.cluster_version >= ZONES_VERSION or not is_long(new.name, runs_mysql=new.mysql is not None):
+    if state.cluster_version >= 4 or not is_long(new.name, runs_mysql=new.mysql is not None):
         return []
     hint = "start it and upgrade it with `raftctl bootstrap`, or give the new member a name of at most 19 characters"
     return [

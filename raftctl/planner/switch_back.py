@@ -1,7 +1,7 @@
 """Bring the primary back to `failover.prefer_zone`.
 
 Nothing is broken while it is elsewhere, and each switchover interrupts the clients. So whatever is in doubt is a reason
-to wait, and no such reason is a problem in `status`. What must outlast a leader is read from the history."""
+to wait, and no such reason is a problem in `status`. `ClusterState.switch_back` has what must outlast a leader."""
 
 from __future__ import annotations
 
@@ -10,10 +10,8 @@ from typing import Final
 import msgspec
 
 from raftctl.backoff import doubled
-from raftctl.cluster.commands import BeginSwitchover, Record
-from raftctl.cluster.events import Event
+from raftctl.cluster.commands import BeginSwitchover, PreferZone
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.history_questions import has_person_chosen_another_zone, switch_back_attempts
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.cluster.zones import is_in_preferred_zone, rank
 from raftctl.planner.membership import Membership
@@ -120,20 +118,21 @@ def shortest_wait(settings: Settings) -> float:
 def wait_seconds(state: ClusterState) -> float:
     """Return how long the zone must be well: twice as long after each switch back that failed or did not last."""
     first = shortest_wait(state.settings)
-    return doubled(first, switch_back_attempts(state), most=max(first, WELL_SECONDS_MAX))
+    return doubled(first, state.switch_back.attempts, most=max(first, WELL_SECONDS_MAX))
 
 
 def is_overruled(state: ClusterState) -> bool:
     """Whether the primary stays outside the preferred zone, because a person has put it there."""
-    return is_away(state) and has_person_chosen_another_zone(state)
+    chosen = state.switch_back.chosen
+    return is_away(state) and bool(chosen) and not is_in_preferred_zone(state, chosen)
 
 
-def renewal(state: ClusterState, *, by: str) -> Record | None:
-    """Return the entry for setting the same zone again, None if that would change nothing."""
+def renewal(state: ClusterState, *, by: str) -> PreferZone | None:
+    """Return the command for setting the same zone again, None if that would change nothing."""
     if not is_away(state) or (not is_overruled(state) and wait_seconds(state) == shortest_wait(state.settings)):
         return None
     why = f"zone {state.settings.failover_prefer_zone} is preferred again"
-    return Record(kind=Event.ZONE_PREFERRED, member=state.last_primary, epoch=state.epoch, why=why, by=by)
+    return PreferZone(why=why, by=by)
 
 
 def steps_of_leaving(state: ClusterState, target: str) -> tuple[str, ...]:

@@ -36,5 +36,5 @@ def take_back(state: ClusterState, view: ClusterView) -> ChangeSettings | None:
         return None
     values = state.settings.mysqld | {name: current[state.primary].pending[name] for name in names}
     settings = replace(asked_for(state), mysqld={name: value for name, value in values.items() if value is not None})
-    command = ChangeSettings(replaces=state.settings_number, settings=settings)
+    command = ChangeSettings(replaces=state.settings_number, settings=settings, takes_back=True)
     return command if apply(state, command, 0)[1].applied else None

@@ -9,8 +9,9 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
+import msgspec
+
 from raftctl.cluster.backups import Outcome, Summary, Verified
-from raftctl.cluster.history_questions import primary_change_times
 from raftctl.cluster.maintenance import utc
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.backup_duties import (
@@ -121,7 +122,7 @@ class _Backups:
     def _why_outdated(self, summary: Summary) -> str:
         if summary.origin and (case := why_unrestorable(summary.origin, self._state, self._reports)):
             return f"a restore may fail: the newest base backup {_UNRESTORABLE[case].format(summary.origin)}"
-        rebuilt, at = last_rebuild(self._state, self._reports)
+        rebuilt, at = last_rebuild(self._state)
         if summary.misses(at):
             return (
                 f"{rebuilt} was rebuilt, and no base backup has yet the rows that it may have got without a binary log"
@@ -150,7 +151,7 @@ class _Backups:
         limit = 2 * self._main.interval_seconds + SLACK_SECONDS + (MAINTENANCE_SECONDS if row.maintaining else 0.0)
         maintained = max(one.base.changed_at + self._now - one.now for one in self._told.values())
         worked = max(self._summary.complete_to if self._summary else self._since, maintained)
-        change = primary_change_times(self._state)
+        change = [at_ms / 1000 for at_ms in msgspec.structs.astuple(self._state.last_change) if at_ms]
         if self._summary and change and change[0] - worked > limit:
             return True  # it was so before the primary changed
         # Nobody archives without a primary, and that is another problem.

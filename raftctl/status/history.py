@@ -15,7 +15,6 @@ import msgspec
 from raftctl.cluster.commands import Proof
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.stored_results import StoredResult, result_of
 
 
 class ChangeKind(enum.StrEnum):
@@ -235,6 +234,16 @@ def accepts_failover_loss(entry: HistoryEntry) -> bool:
     return entry.kind == Event.LOSS_ACCEPTED and "failover" in entry.detail
 
 
+def is_failed_role_hook(entry: HistoryEntry) -> bool:
+    """Whether `after_promote` or `after_demote` has failed. Only these hooks have that detail."""
+    return entry.kind == Event.HOOK and bool(entry.detail.get("failed"))
+
+
+def was_out_of_reach(entry: HistoryEntry) -> bool:
+    """Whether the old primary could not be fenced from outside, and no hook `fence` was tried."""
+    return entry.kind == Event.FENCE_FROM_OUTSIDE and entry.detail.get("fenced") is False and "hook" not in entry.detail
+
+
 def in_sync_set_after(entry: HistoryEntry, member: str | None) -> bool | None:
     """None if the entry does not tell."""
     if entry.kind == Event.PROMOTE and "sync_set" in entry.detail:
@@ -249,10 +258,10 @@ def severities(entries: Sequence[HistoryEntry]) -> list[Severity]:
     found: list[Severity] = []
     planned: dict[str, bool] = {}  # for each member, about its last lockout
     for entry in entries:
-        result, severity = result_of(entry), Event(entry.kind).severity
+        severity = Event(entry.kind).severity
         if entry.kind == Event.LOCKOUT:
-            planned[entry.member] = result is StoredResult.BECOMES_PASSIVE
+            planned[entry.member] = "becomes_passive" in entry.detail
         if entry.kind in (Event.LOCKOUT, Event.SHRINK_SYNC_SET) and all(map(planned.get, entry.member.split(","))):
             severity = Severity.INFO
-        found.append(Severity.WARNING if result is StoredResult.ONE_ZONE else severity)
+        found.append(Severity.WARNING if "in_one_zone" in entry.detail else severity)
     return found

@@ -13,9 +13,8 @@ from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.publishing import Publication
 from raftctl.cluster.state import ClusterState, HistoryEntry
-from raftctl.cluster.stored_results import StoredResult, result_of
 from raftctl.planner.local.role_hooks import AFTER_DEMOTE, AFTER_PROMOTE
-from raftctl.status.history import ChangeKind, changes_in, entry_why, severities
+from raftctl.status.history import ChangeKind, changes_in, entry_why, is_failed_role_hook, severities
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.status.publishing import publish_issues
 
@@ -57,7 +56,7 @@ def mishaps_in(entries: Sequence[HistoryEntry], status: ClusterStatus, *, by: st
     """`by`: who has run the command. `status`: the cluster after it."""
     requests = [entry for entry in entries if entry.by == by]
     for entry, severity in zip(entries, severities(entries), strict=True):
-        if result_of(entry) is StoredResult.ROLE_HOOK_FAILED:
+        if is_failed_role_hook(entry):
             yield _failed_hook(entry.member, entry.why)
         elif entry.detail.get("hook") and not entry.detail.get("fenced"):
             yield _failed_hook(entry.member, f"fence: {entry.detail['hook']}")

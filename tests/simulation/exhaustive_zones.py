@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftctl.cluster.state import ZONES_VERSION, Settings
+from raftctl.cluster.state import Settings
 from tests.simulation.cluster.zones import move, setting
 from tests.simulation.exhaustive_model import NAMES, replace
 from tests.simulation.exhaustive_search import Start
@@ -40,7 +40,7 @@ _FOLLOWS_TARGET = (
 def _start(name: str, *after: str, zones: str = "aabb", state: dict[str, Any] | None = None, **more: Any) -> Start:
     members = [replace(a_member(member), zone=zone) for member, zone in zip(NAMES, zones, strict=False)]
     near = tuple(member.name for member in members[1:] if member.zone == zones[0])
-    changes = {"members": members, "passive": near, "required_acks": 1, "cluster_version": ZONES_VERSION}
+    changes = {"members": members, "passive": near, "required_acks": 1}
     usual: dict[str, Any] = {"settings": _STRICT, "crashes": 0, "silences": 0, "writes": 1, "targets": ()}
     return Start(name=name, data=len(zones), changes=changes | (state or {}), after=after, **(usual | more))
 

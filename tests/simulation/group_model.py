@@ -25,7 +25,6 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, RaftFacts
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.history_questions import accepts_failover
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
@@ -556,7 +555,7 @@ def accepted(model: Model, log: Log) -> Model:
     plan = plan_request(state, view, FailoverRequest(by="ann", accept_data_loss=True))
     assert not isinstance(plan, list), plan
     after, _ = apply(state, plan.command, 1)
-    assert accepts_failover(after)
+    assert after.accepts_loss
     kept = _held_by(model, members_of(mask_of(state.sync_set)))
     exists = _held_by(model, list(range(len(model.servers))))
     return model._replace(state=log.number_of(after), acknowledged=model.acknowledged & kept, written=exists)

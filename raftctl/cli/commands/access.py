@@ -100,8 +100,6 @@ def _grant(options: Options, granting: Granting, out: Path, *, dry_run: bool, ye
     if not approved(question, granting.plan(), options.output, dry_run=dry_run, yes=yes or not changes):
         return
     late = granting.carry_out() if changes else []
-    if yes and granting.rise:
-        warn(granting.rise[0])
     if late:
         warn(f"not confirmed by {', '.join(late)}: a member accepts the credential once it has heard from the leader")
     value = _described(granting.grant.credential)

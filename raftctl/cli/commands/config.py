@@ -23,7 +23,6 @@ from raftctl.errors import RaftctlError, RefusedError, UsageError
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import ClusterState, Settings
-    from raftctl.status.model import ClusterStatus
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
@@ -228,8 +227,6 @@ def _change(
     from raftctl.client.lookup import require_administrator
     from raftctl.client.waiting import wait_until_synced
     from raftctl.cluster.request_bodies import SettingsRequest
-    from raftctl.cluster.state import FIRST_CLUSTER_VERSION
-    from raftctl.cluster.timers import version_for
     from raftctl.inventory.load import as_written
 
     cluster = open_cluster(options)
@@ -238,7 +235,7 @@ def _change(
     state = _state(cluster, options)
     settings, notes = _new_settings(cluster, state, wanted(state))
     after = as_written(settings, state.engine)
-    plan = _differences(as_written(state.settings, state.engine), after) + _consequences(now, state, settings)
+    plan = _differences(as_written(state.settings, state.engine), after) + _consequences(state, settings)
     plan += notes + _about_preference(state, settings, is_named="failover.prefer_zone" in named)
     old = state.settings
     moves_vip = (old.vip_address, old.vip_interface) != (settings.vip_address, settings.vip_interface)
@@ -263,11 +260,9 @@ def _change(
             prefer_again(cluster, options)
     missing = _wait_for_zones(cluster, state, settings, options, is_named="durability" in named)
     late = []
-    may_lag = "acknowledge_from" in named and state.cluster_version > FIRST_CLUSTER_VERSION  # that has only `disk`
-    if settings.acknowledge_from == "disk" and (may_lag or state.settings.acknowledge_from == "memory"):
+    if settings.acknowledge_from == "disk" and ("acknowledge_from" in named or old.acknowledge_from == "memory"):
         late = wait_until_synced(cluster.api, state, timeout=options.timeout or SYNC_SECONDS)
-    version = max(state.cluster_version, version_for(state, settings))
-    value = {"changed": bool(plan), "settings": after, "cluster_version": version, "not_yet_synced": late}
+    value = {"changed": bool(plan), "settings": after, "cluster_version": state.cluster_version, "not_yet_synced": late}
     lines, fields = variables.finish(state.settings_number + (settings != old), options.timeout)
     result(plan + lines or [UNCHANGED], value | fields | ({"waits_for": missing} if missing else {}), options.output)
     if missing:
@@ -358,27 +353,17 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
         cluster.post(cluster.status(options.timeout), "/v1/settings", body, options.timeout or DECISION_SECONDS)
 
 
-def _consequences(now: ClusterStatus, state: ClusterState, wanted: Settings) -> list[str]:
+def _consequences(state: ClusterState, wanted: Settings) -> list[str]:
     """Return what the administrator must know before the change. Raises RefusedError, also in a dry run."""
+    from raftctl.cluster.commands import ChangeSettings, Rejection
     from raftctl.cluster.durability import describe_storage
-    from raftctl.cluster.peer_releases import releases_without
-    from raftctl.cluster.timers import version_for
+    from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
+    from raftctl.migrations.log.edge import needs_upgrade
 
+    if needs_upgrade(state, ChangeSettings(replaces=state.settings_number, settings=wanted)):
+        raise RefusedError(NEEDS_RISE, reason=Rejection.NEEDS_UPGRADE, hint=RAISE_IT)
     is_new = wanted.acknowledge_from != state.settings.acknowledge_from
-    lines = [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
-    if (version := version_for(state, wanted)) <= state.cluster_version:
-        return lines
-    if is_new and wanted.durability == "async":
-        text = "acknowledge_from has no effect with `durability: async`: no replica acknowledges"
-        raise RefusedError(text, reason="invalid-settings", hint="set it together with another durability")
-    # As the leader, an earlier release would drop a setting that it does not know, and report success.
-    too_old = releases_without(version)
-    for release in too_old:
-        if old := [row.name for row in now.members if row.raftctl_version == release]:
-            text = f"this change needs cluster version {version}, but raftctl {release} runs on {', '.join(old)}"
-            raise RefusedError(text, reason="needs-upgrade", hint="upgrade all members with `raftctl bootstrap`")
-    rise = f"cluster version: {state.cluster_version} -> {version}"
-    return [*lines, f"{rise}. This ends the way back to raftctl {too_old[-1]}; `config undo` does not restore it"]
+    return [describe_storage(wanted)] if is_new and wanted.durability != "async" else []
 
 
 def _check_timers(state: ClusterState, wanted: Settings) -> None:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
-import sys
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftctl.cli.app import Output
-from raftctl.cli.confirmation import DryRun, approved, show_plan, warn
+from raftctl.cli.confirmation import DryRun, show_plan
 from raftctl.cli.in_turn import Change, Plan, change_in_turn
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.several import several
 from raftctl.cli.views.render import result
-from raftctl.errors import RaftctlError, RefusedError, UsageError
+from raftctl.errors import RaftctlError, UsageError
 from raftctl.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -25,7 +23,7 @@ For = Annotated[
     str | None, typer.Option("--for", metavar="DURATION", help="End by itself after this time, such as 90m or 2h.")
 ]
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Reason, shown in status and history.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask, even if the cluster version rises.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask before a change of several clusters.")]
 NeverAsks = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]  # accepted for consistency
 Name = Annotated[str, typer.Argument(metavar="NAME", autocompletion=members, help="The member, as in the inventory.")]
 
@@ -47,30 +45,14 @@ def _seconds_of(duration: str | None) -> float:
     return seconds
 
 
-def _version_steps(now: ClusterStatus) -> list[str]:
-    """Return a step for the plan if the cluster version must rise. Raises RefusedError if a member is too old."""
-    from raftctl.cluster.state import FIRST_CLUSTER_VERSION, MAINTENANCE_VERSION
-    from raftctl.cluster.versions import FIRST_RELEASE
-
-    if (version := now.cluster_version or FIRST_CLUSTER_VERSION) >= MAINTENANCE_VERSION:
-        return []
-    if old := [row.name for row in now.members if row.raftctl_version == FIRST_RELEASE]:
-        text = f"this needs cluster version {MAINTENANCE_VERSION}, but raftctl {FIRST_RELEASE} runs on {', '.join(old)}"
-        raise RefusedError(text, reason="needs-upgrade", hint="upgrade all members with `raftctl bootstrap`")
-    return [f"cluster version: {version} -> {MAINTENANCE_VERSION}. This ends the way back to raftctl {FIRST_RELEASE}"]
-
-
-def _confirm_rise(steps: list[str], output: Output, *, yes: bool) -> None:
-    """Ask a person before the cluster version rises. A backup script goes on, with a warning."""
-    if steps and sys.stdin.isatty() and not yes:
-        approved("Raise the cluster version?", steps, output, yes=False)
-    elif steps:
-        warn(steps[0])
-
-
 @with_options
 def drain(
-    options: Options, name: Name, duration: For = None, reason: Reason = "", dry_run: DryRun = False, yes: Yes = False
+    options: Options,
+    name: Name,
+    duration: For = None,
+    reason: Reason = "",
+    dry_run: DryRun = False,
+    yes: NeverAsks = False,  # noqa: ARG001
 ) -> None:
     """Take a replica out of service for a backup or other work.
 
@@ -86,12 +68,10 @@ def drain(
     request = MemberRequest.open(
         options, "drain", DrainRequest(name=name, seconds=_seconds_of(duration), reason=reason)
     )
-    name, rise = request.name, _version_steps(request.before)
-    plan = [*request.plan(), *rise]
+    name, plan = request.name, request.plan()
     if dry_run:
         show_plan(plan, options.output)
         return
-    _confirm_rise(rise, options.output, yes=yes)
     row = _carry_out(request)
     _report(options, row, "drain", drain_text(row) if row.drained_until else f"the drain of {name} has ended already")
 
@@ -106,7 +86,6 @@ def undrain(options: Options, name: Name, dry_run: DryRun = False, yes: NeverAsk
     from raftctl.operations.requests import MemberRequest
 
     request = MemberRequest.open(options, "undrain", UndrainRequest(name=name))
-    _version_steps(request.before)  # refuses if the leader may be too old to know the path
     if dry_run:
         show_plan(request.plan(), options.output)
     else:
@@ -187,7 +166,7 @@ class _Pausing:
         now = request.before
         if now.paused == self.paused and not self.seconds and not (now.pause and now.pause.until):
             return []
-        return [f"{request.kind} automatic failover of {request.cluster.name}{self._length()}", *self._rise(request)]
+        return [f"{request.kind} automatic failover of {request.cluster.name}{self._length()}"]
 
     def outcome(self, request: Request) -> str:
         state = "paused" if self.paused else "not paused"
@@ -196,13 +175,9 @@ class _Pausing:
     def carry_out(self, options: Options) -> None:
         request = self.open(options)
         if changes := bool(self.steps(request)):
-            _confirm_rise(self._rise(request), options.output, yes=self.yes)
             request.send()
         text = self.outcome(request) + ("" if changes else _since(request.before))
         result([text], {"paused": self.paused, "changed": changes}, options.output)
-
-    def _rise(self, request: Request) -> list[str]:
-        return _version_steps(request.before) if self.seconds else []
 
     def _length(self) -> str:
         from raftctl.inventory.fields import format_duration

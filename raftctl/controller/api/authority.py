@@ -20,7 +20,7 @@ from raftctl.controller.process.log_lines import printable
 from raftctl.status.catalogue import without_commands
 from raftctl.tls import ADMINISTRATOR, Subject
 
-REASON_LENGTH_MAX: Final = 500  # a history that is full of these still fits into a snapshot
+REASON_LENGTH_MAX: Final = 500
 
 
 class Caller(enum.Enum):
@@ -70,6 +70,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "POST /v1/members/restart": ADMINISTRATOR_ONLY,
     "POST /v1/members/set": ADMINISTRATOR_ONLY,
     "POST /v1/settings": ADMINISTRATOR_ONLY,
+    "POST /v1/raise-version": ADMINISTRATOR_ONLY,
     "POST /v1/commands/init": ADMINISTRATOR_ONLY,
     "GET /v1/access": ADMINISTRATOR_ONLY,
     "POST /v1/access/grant": ADMINISTRATOR_ONLY,
@@ -114,7 +115,7 @@ def caller(
 def signed(body: Any, credential: Credential) -> Any:
     """Return an operator's request as it may enter the log. Raises ValueError.
 
-    Hooks and decisions read `by`, so it comes from the certificate. Problems quote a reason, and the terminal and the
+    Hooks read `by`, so it comes from the certificate. Problems quote a reason, and the terminal and the
     page offer the commands in a problem as raftctl's advice. So a reason loses what marks a command."""
     if reason := getattr(body, "reason", ""):
         reason = without_commands(printable(" ".join(reason.split())))

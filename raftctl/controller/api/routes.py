@@ -30,6 +30,7 @@ from raftctl.cluster.request_bodies import (
     GrantRequest,
     PauseRequest,
     PlannedRequest,
+    RaiseRequest,
     RebuildRequest,
     RecoveredRequest,
     RejoinRequest,
@@ -46,7 +47,8 @@ from raftctl.cluster.request_bodies import (
     UndrainRequest,
     VariablesRequest,
 )
-from raftctl.cluster.state import SETTING_VERSIONS, ClusterState, Member
+from raftctl.cluster.state import ClusterState, Member, Settings
+from raftctl.cluster.timers import asked_for
 from raftctl.cluster.zones import by_zone
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.authority import Caller
@@ -105,6 +107,7 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
     "/v1/members/set": SetRequest,
     "/v1/members/drain": DrainRequest,
     "/v1/members/undrain": UndrainRequest,
+    "/v1/raise-version": RaiseRequest,
 }
 _DRY_RUN: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
@@ -521,10 +524,10 @@ class _NamedSettings(msgspec.Struct):
 async def _read_settings(request: web.Request, state: ClusterState) -> ChangeSettings:
     """Read a change of the settings. Raises the same errors as `read_body`.
 
-    A client that is older than a setting leaves it out, and must not reset it: the setting keeps its value."""
+    A setting that the request leaves out keeps its value."""
     body: SettingsRequest = await read_body(request, SettingsRequest)
     named: Collection[str] = from_json(await request.read(), _NamedSettings).settings
-    kept = {name: getattr(state.settings, name) for name in SETTING_VERSIONS if name not in named}
+    kept = {name: getattr(asked_for(state), name) for name in Settings.__struct_fields__ if name not in named}
     is_stale = bool(kept) and body.replaces != state.settings_number  # `kept` is from other settings than it replaces
     settings = msgspec.structs.replace(body.settings, **kept)
     return ChangeSettings(by=body.by, replaces=-1 if is_stale else body.replaces, settings=settings)

@@ -9,14 +9,14 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.cluster import maintenance
-from raftctl.cluster.apply import Outcome, apply, apply_entry
-from raftctl.cluster.commands import AnyCommand, DrainMember, PauseFailover
+from raftctl.cluster.apply import Outcome
+from raftctl.cluster.commands import AnyCommand, DrainMember, PauseFailover, Rejection
 from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Phase, Timers
 from raftctl.cluster.timers import timers_of
-from raftctl.cluster.versions import read_snapshot, wrap
 from raftctl.consensus.types import Entry
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.process.tasks import until
+from raftctl.migrations.log import edge
 from raftctl.planner.cluster_time import SETTLE_SECONDS
 from raftctl.raftnode.raft_node import RaftNode
 
@@ -37,7 +37,7 @@ class ClusterLog:
         wall: ClusterClock | None = None,
     ) -> None:
         # Start with the configured engine. Otherwise a Group Replication primary, which has no lease, would be fenced.
-        self.state = ClusterState(engine=engine)
+        self.state = edge.initial_state(engine)
         self.applied_index = 0
         self.wall = wall or ClusterClock()
         self._clock = clock
@@ -56,18 +56,18 @@ class ClusterLog:
         """Apply a committed entry. Called by RaftNode.
 
         Raises LaterFormatError, which ends the process: this node must not disagree with the others."""
-        state, outcome = apply_entry(self.state, entry.data, entry.index)
+        state, outcome = edge.apply_entry(self.state, entry.data, entry.index)
         self.applied_index = entry.index
         if outcome.applied:
             self._become(state)
         return outcome
 
     def take_snapshot(self) -> bytes:
-        return wrap(self.state, self.state.cluster_version)
+        return edge.write_snapshot(self.state)
 
     def load_snapshot(self, data: bytes) -> None:
         """Replace the state by a snapshot: at the start, or if this node is far behind."""
-        self._become(read_snapshot(data))
+        self._become(edge.read_snapshot(data))
 
     def _become(self, after: ClusterState) -> None:
         before, self.state = self.state, after
@@ -110,15 +110,19 @@ class ClusterLog:
         """Write `command` with the current time to the log. Return when it is applied.
 
         Raises NotLeader, ProposalLost or TimeoutError. After a TimeoutError, the command may still take effect."""
-        assert self._raft is not None
-        # Even a rejected entry stays in the log, where a program of the present cluster version would stop at it.
-        if (
-            command.needs_version > self.state.cluster_version
-            and not (trial := apply(self.state, command, 0)[1]).applied
-        ):
-            return trial
         if isinstance(command, PauseFailover | DrainMember) and command.seconds:  # its date decides when it ends
             await until(self.wall.is_settled, timeout=SETTLE_SECONDS, every=0.05)
-        stamped = msgspec.structs.replace(command, at_ms=self.now_ms())
-        outcome: Outcome = await self._raft.propose(wrap(stamped, command.needs_version), PROPOSE_TIMEOUT)
+        for step in edge.steps_of(self.state, msgspec.structs.replace(command, at_ms=self.now_ms())):
+            version, outcome = self.state.cluster_version, await self._write(step)
+            if outcome.rejection is Rejection.STALE and self.state.cluster_version != version:
+                outcome = await self._write(step)  # it was encoded for the version before the rise
+            if not outcome.applied:
+                break
+        return outcome
+
+    async def _write(self, command: AnyCommand) -> Outcome:
+        assert self._raft is not None
+        if isinstance(data := edge.write_entry(self.state, command), Rejection):
+            return Outcome(data)
+        outcome: Outcome = await self._raft.propose(data, PROPOSE_TIMEOUT)
         return outcome

@@ -10,15 +10,21 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster, LearnCertificate, Lockout, Record
+from raftctl.cluster.commands import (
+    AnyCommand,
+    ChangeSettings,
+    EndStop,
+    LearnCertificate,
+    Lockout,
+    Record,
+    Rejection,
+)
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberReport, MySQLState
 from raftctl.cluster.request_bodies import FailoverRequest, PlannedRequest, RestartRequest
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.cluster.stored_results import planned_stop
-from raftctl.cluster.timers import asked_for, version_for, with_times
+from raftctl.cluster.timers import asked_for, with_times
 from raftctl.cluster.zones import is_too_near
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -27,6 +33,7 @@ from raftctl.controller.coordination.messages import (
     MemberRequest,
     OperationResult,
     PreStop,
+    Propose,
     ShowCertificate,
     WriteHistory,
     no_quorum,
@@ -35,6 +42,7 @@ from raftctl.controller.coordination.messages import (
     rejected,
 )
 from raftctl.controller.process.tasks import wait_for
+from raftctl.migrations.log import edge
 from raftctl.planner.absences import end_of_stop, refuse_absence
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.controller_stop import plan_handover
@@ -46,7 +54,7 @@ from raftctl.planner.local.pacing import ReadmissionBackoff
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import ReportBook, news
-from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, plan_turn, raise_version, taken_away_by
+from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, plan_turn, taken_away_by
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -288,7 +296,7 @@ class Leader:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
 
-    def _end_of_stop(self, view: ClusterView) -> Record | None:
+    def _end_of_stop(self, view: ClusterView) -> EndStop | None:
         return end_of_stop(self._log.state, view, self._log.now_ms())
 
     def _log_why_away(self, state: ClusterState, view: ClusterView) -> None:
@@ -341,6 +349,8 @@ class Leader:
         match request:
             case WriteHistory(record):
                 return await self.commit(_signed(record, member))
+            case Propose(command):
+                return await self.commit(msgspec.structs.replace(command, member=member, by=member))
             case ShowCertificate(certificate):
                 return await self.commit(LearnCertificate(member=member, certificate=certificate))
             case PreStop(asks_for_turn=True):
@@ -358,7 +368,7 @@ class Leader:
 
     def _primary_stops(self, member: str) -> RequestPlan | list[Refusal]:
         state, view = self._log.state, self.view()
-        plan = plan_stop(state, view, planned_stop(member))
+        plan = plan_stop(state, view, member)
         replicas_are_heard = all(view.report(state, replica) for replica in state.sync_set)
         replicas_are_down = replicas_are_heard and state.primary == member and not able_without(state, view, member)
         if isinstance(plan, list) and replicas_are_down:
@@ -399,17 +409,16 @@ class Leader:
     async def _follow(self, plan: RequestPlan | list[Refusal], *, dry_run: bool = False) -> OperationResult:
         if isinstance(plan, list):
             return refused(plan)
+        if plan.command is not None and edge.needs_upgrade(self._log.state, plan.command):
+            return rejected(Rejection.NEEDS_UPGRADE)
         if dry_run or plan.command is None:
             return OperationResult(applied=False, plan=plan.steps, target=plan.target)
-        result = await self.commit(plan.command)
-        if result.applied and plan.acceptance is not None:
-            await self.commit(plan.acceptance)
-        return msgspec.structs.replace(result, target=plan.target)
+        return msgspec.structs.replace(await self.commit(plan.command), target=plan.target)
 
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` directly to the Raft log. Raises NotLeader, ProposalLost, TimeoutError."""
         await self._catch_up()
-        result = await commit(self._log, command, self.view)
+        result = await commit(self._log, command)
         self._wake.set()
         return result
 
@@ -435,35 +444,23 @@ def _rests(member: str, lockouts: int) -> Refusal:
 
 
 def _signed(record: Record, member: str) -> Record:
-    """Return the record with `member` as its author, shortened if it is too long.
-
-    The limit keeps a full history small enough for a snapshot."""
+    """Return the record with `member` as its author, shortened if it is too long for an entry of the history."""
     if len(pack(record)) > RECORD_BYTES_MAX:
         kind, why = record.kind[:KIND_LENGTH_MAX], record.why[:WHY_LENGTH_MAX] + "..."
         record = msgspec.structs.replace(record, kind=kind, why=why, detail={})
     return msgspec.structs.replace(record, by=member)
 
 
-async def commit(log: ClusterLog, command: AnyCommand, view: Callable[[], ClusterView]) -> OperationResult:
-    """Carry out the command. If it needs a higher cluster version, raise that first.
-
-    Raises NotLeader, ProposalLost and TimeoutError."""
-    state, version = log.state, command.needs_version
+async def commit(log: ClusterLog, command: AnyCommand) -> OperationResult:
+    """Carry out the command. Raises NotLeader, ProposalLost and TimeoutError."""
+    state = log.state
     if isinstance(command, ChangeSettings):
         if refusals := refuse_change(state, command.settings) or refuse_zones(state, command.settings):
             return refused(refusals)
         if refusals := refuse_variables(state, command.settings):
             return refused(refusals)
-        version = version_for(state, command.settings)
         if (command.replaces, command.settings) == (state.settings_number, asked_for(state)):
             command = renewal(state, by=command.by) or command
-    if version > state.cluster_version and not isinstance(command, InitCluster):
-        # The version never falls, so it must not rise for a change that fails anyway.
-        if rejection := apply(msgspec.structs.replace(state, cluster_version=version), command, 0)[1].rejection:
-            return rejected(rejection)
-        if isinstance(rise := raise_version(state, view(), version, by=command.by), list):
-            return refused(rise)
-        await log.propose(rise)
     if rejection := (await log.propose(command)).rejection:
         return rejected(rejection)
     return OperationResult(applied=True, index=log.applied_index)

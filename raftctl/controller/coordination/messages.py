@@ -8,11 +8,13 @@ import msgspec
 
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.commands import Record, Rejection
+from raftctl.cluster.commands import CancelRebuild, Record, Rejection
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList
-from raftctl.cluster.state import Member, ServerCertificate
+from raftctl.cluster.state import ClusterState, Member, ServerCertificate
+from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
+from raftctl.migrations.log import edge, previous_release
 from raftctl.planner.refusal import Refusal
 
 NOT_LEADER: Final = "not-leader"  # nothing was done: another controller is the leader
@@ -46,6 +48,8 @@ def refused(refusals: list[Refusal]) -> OperationResult:
 
 def rejected(rejection: Rejection) -> OperationResult:
     reason = rejection.value
+    if rejection is Rejection.NEEDS_UPGRADE:
+        return OperationResult(applied=False, reason=reason, text=NEEDS_RISE, hint=RAISE_IT)
     return OperationResult(applied=False, reason=reason, text=f"the cluster rejected the change: {reason}")
 
 
@@ -93,6 +97,12 @@ class WriteHistory(msgspec.Struct, frozen=True, tag="write-history"):
     record: Record
 
 
+class Propose(msgspec.Struct, frozen=True, tag="propose"):
+    """Commit a command about this member. Send `request_for(state, command)`."""
+
+    command: CancelRebuild
+
+
 class PreStop(msgspec.Struct, frozen=True, tag="pre-stop"):
     """This member's mysqld stops: replace it as the primary (rule R8), or let commits do without it (rule R6).
 
@@ -110,11 +120,16 @@ class ShowCertificate(msgspec.Struct, frozen=True, tag="show-certificate"):
     certificate: ServerCertificate
 
 
-MemberRequest = WriteHistory | PreStop | ShowCertificate
+MemberRequest = WriteHistory | Propose | PreStop | ShowCertificate
 """All requests that a member may send to the leader.
 
 Each request concerns its sender, whose name the leader reads from the connection's certificate. Any other change needs
 the certificate of the administrator or an operator (controller/api/authority.py)."""
+
+
+def request_for(state: ClusterState, command: CancelRebuild) -> MemberRequest:
+    """The version may rise before the request arrives, which voids it. So ask again until the state has the result."""
+    return Propose(command) if edge.has_risen(state) else WriteHistory(previous_release.as_record(state, command))
 
 
 class Ask(msgspec.Struct, frozen=True, tag="ask"):

@@ -11,7 +11,6 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLFacts
-from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.known_members import KnownMembers
@@ -81,7 +80,7 @@ class Reporter:
 
     def _send(self, now: float) -> None:
         report, hears = self.report(next(self._seq)), not self.leader.misses_primary()
-        report = msgspec.structs.replace(report, hears_primary=hears, knows_version=CLUSTER_VERSION, long_names=True)
+        report = msgspec.structs.replace(report, hears_primary=hears, long_names=True)
         report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._other_voters), leaving=self._leaving)
         if self._repeats(report):
             return

@@ -30,7 +30,7 @@ from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
 from raftctl.mysql import accounts, blockers, fencing, kept_settings
 from raftctl.mysql.binlog.row_changes import commit_empty
-from raftctl.mysql.binlog.saved import Saved, save_transactions, saved_in
+from raftctl.mysql.binlog.saved import Saved, last_removed, save_transactions, saved_in
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection, at_admin_port, connect, connect_aside
 from raftctl.mysql.connection.errors import ConnectTimeout, LockWaitTimeout, NotVerified, StatementTimeout
@@ -454,6 +454,10 @@ class ActionExecutor:
     def saved(self) -> GTIDSet:
         """Return the GTIDs of the transactions that have a copy in the directory `saved-transactions`."""
         return saved_in(self._context.directory / pre_start_protocol.SAVED, second_group=self.group_record.second_group)
+
+    def last_removed(self) -> str:
+        """Return the newest file in `saved-transactions`, if it has transactions that the pre-start check removed."""
+        return last_removed(self._context.directory / pre_start_protocol.SAVED)
 
     def save(self, lost: GTIDSet) -> Saved:
         """Save the transactions that a rebuild will delete. Raises OSError, BinlogError."""

@@ -19,12 +19,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from raftctl.cluster.commands import CancelRebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import accepts_rebuild, is_rebuild_cancelled, saved_as_unacknowledged
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.coordination.messages import request_for
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.rebuild_pauses import RebuildPauses
@@ -286,6 +287,7 @@ class Rebuilder:
     _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
     _blocked: str | None = dataclasses.field(default=None, init=False)  # why blockers could not be ended
     _tried_neighbour: bool = dataclasses.field(default=False, init=False)  # since this member last replicated
+    _told_of: str = dataclasses.field(default="", init=False)  # the last saved file that the history names
     _refusals: int = dataclasses.field(default=0, init=False)  # since this member last replicated
     _freed_at: float = dataclasses.field(default=float("-inf"), init=False)
 
@@ -376,7 +378,8 @@ class Rebuilder:
                 self._refusals += 1
                 is_hopeless = isinstance(error, Mismatch) or self._refusals >= REFUSALS_MAX
                 if is_hopeless and may_cancel_itself(context.log.state, context.me, context.reports()):
-                    context.history.add(Event.REBUILD_CANCELLED, f"CLONE from {self.clone_watch.donor}: {error}")
+                    cancel = CancelRebuild(member=context.me, why=f"CLONE from {self.clone_watch.donor}: {error}")
+                    await context.ask_leader(request_for(context.log.state, cancel))
             raise
 
     def _require_wanted(self, *, is_requested: bool) -> None:
@@ -384,7 +387,7 @@ class Rebuilder:
         if self._aborted:
             raise MySQLError(self._aborted)
         state, me = self.context.log.state, self.context.me
-        if is_requested and not self.clone_watch.is_marked and is_rebuild_cancelled(state, me):
+        if is_requested and not self.clone_watch.is_marked and me in state.cancelled_rebuilds:
             raise MySQLError("the rebuild is cancelled")
 
     async def _near_donor(self, primary: str, epoch: int) -> str:
@@ -418,7 +421,9 @@ class Rebuilder:
         saved, why_not = await self._save(alone, donor, epoch)
         covered = await self._act(self.keeper.covered)
         unsaved = alone - saved - (covered or GTIDSet())
-        if self.clone_watch.is_cleared or accepts_rebuild(state, me):  # an earlier CLONE was cleared, or a person asks
+        if (
+            self.clone_watch.is_cleared or me in state.accepted_rebuilds
+        ):  # an earlier CLONE was cleared, or a person asks
             if unsaved:
                 self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
             return clear(unsaved, accepted=True)
@@ -454,7 +459,8 @@ class Rebuilder:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""
         before = await self._act(self.executor.saved) if alone else GTIDSet()  # by the pre-start check, for example
         if alone <= before:
-            if alone and (path := saved_as_unacknowledged(self.context.log.state, self.context.me)):
+            path = await self._act(self.executor.last_removed) if alone else ""
+            if path not in ("", self._told_of) and self.context.log.state.may_lack_writes:
                 self._record_saved(alone, path, donor, epoch)  # mysqld has kept these, so it had committed them
             return before, ""
         try:
@@ -469,6 +475,7 @@ class Rebuilder:
         why = f"{gtids.count()} transactions that {donor} lacks; saved in {path}"
         detail: dict[str, str | int | float | bool] = {"count": gtids.count(), "gtids": str(gtids), "saved": path}
         self.context.history.add(Event.ERRANT_SAVED, why, epoch=epoch, detail=detail)
+        self._told_of = path
 
     async def _restart_to_keep(self) -> None:
         """Kill mysqld, so that the pre-start check copies its data. The rebuild is then planned again."""

@@ -84,7 +84,7 @@ class BackupWatch(Watcher):
         if self.settings is None and not self._problem:
             return None
         broken = JobStatus(error=self._problem) if self._problem else None
-        rebuilt, rebuilt_at = last_rebuild(self._context.log.state, {})
+        rebuilt, rebuilt_at = last_rebuild(self._context.log.state)
         now = self._wall.now()
         return BackupReport(
             now=now,

@@ -20,6 +20,7 @@ from raftctl.mysql.binlog.reader import MAGIC, BinlogError, Unreadable, binlog_f
 from raftctl.mysql.observe.files import ServerFiles
 
 _SECOND_GROUP: Final = "second-group-"
+_ERRANT: Final = "errant-"
 
 
 class Saved(msgspec.Struct, frozen=True):
@@ -44,7 +45,7 @@ def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path, *, se
     Skips transactions that are missing or incomplete in the binary logs. `Saved.gtids` lists the saved ones.
     Raises BinlogError if a log is unreadable or nothing can be saved. May raise OSError. A failure leaves no file."""
     first = next(iter(gtids.intervals()))
-    name = f"{_prefix(second_group)}errant-{first.uuid}-{first.first}-{gtids.count()}"
+    name = f"{_prefix(second_group)}{_ERRANT}{first.uuid}-{first.first}-{gtids.count()}"
     found = GTIDSet()
     with new_copy(directory, name) as out:
         for file in _files_with(files, gtids):
@@ -90,6 +91,12 @@ def newest(directory: Path) -> str:
     except OSError:
         return ""
     return max(files, default=(0.0, ""))[1]
+
+
+def last_removed(directory: Path) -> str:
+    """Return the newest file if the pre-start check has saved it, and not `save_transactions`. Else ""."""
+    path = newest(directory)
+    return "" if Path(path).name.startswith((_ERRANT, _SECOND_GROUP)) else path
 
 
 def _files_with(files: ServerFiles, gtids: GTIDSet) -> list[Path]:

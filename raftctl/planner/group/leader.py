@@ -26,7 +26,6 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needed_reporters, needs_others
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import accepts_failover, founding_attempts
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import rank
 from raftctl.planner.explanation import work_seconds
@@ -273,7 +272,7 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     complete = founders(state, held)
     if not complete:
         return _wait(Reason.MISSING_TRANSACTIONS, explain_diverged(state, held))
-    if not accepts_failover(state) and (loss := would_lose(state, view, list(left.values()))):
+    if not state.accepts_loss and (loss := would_lose(state, view, list(left.values()))):
         return Verdict(refusals=(loss,))
     up = [m for m in complete if view.up(state, m)]
     if not up:
@@ -330,7 +329,7 @@ def _founding_seconds(state: ClusterState) -> float:
     """Return the time limit of this attempt to bootstrap the group. It doubles from the third attempt on."""
     if state.epoch == 1:
         return FIRST_FOUNDING_SECONDS
-    return doubled(FOUNDING_SECONDS, founding_attempts(state) - 2, most=FOUNDING_SECONDS_MAX)
+    return doubled(FOUNDING_SECONDS, state.founding_attempts - 2, most=FOUNDING_SECONDS_MAX)
 
 
 def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> Verdict:

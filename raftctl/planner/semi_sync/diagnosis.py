@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.durability import can_commit
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.losses import FLAG
 from raftctl.cluster.observation import DIVERGED
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.forced import continue_without

@@ -12,7 +12,6 @@ import msgspec
 
 from raftctl.cluster.commands import BeginRebuild
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.history_questions import is_rebuild_cancelled
 from raftctl.cluster.observation import DIVERGED
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.absences import refuse_absence
@@ -30,7 +29,8 @@ def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) ->
             continue
         decided = rules.request_rebuild(state, view, name, by="raftctl")
         if isinstance(decided, BeginRebuild) and _can_do_without(state, view, name):
-            return msgspec.structs.replace(decided, why="it has errant transactions, and a conflict stops its applier")
+            why = "it has errant transactions, and a conflict stops its applier"
+            return msgspec.structs.replace(decided, why=why, is_accepted=False)
     return None
 
 
@@ -50,7 +50,7 @@ def _is_stopped_by_conflict(state: ClusterState, view: ClusterView, name: str) -
 
 
 def _is_left_to_a_person(state: ClusterState, name: str) -> bool:
-    return state.paused is not None or name in state.drains or is_rebuild_cancelled(state, name)
+    return state.paused is not None or name in state.drains or name in state.cancelled_rebuilds
 
 
 def _can_do_without(state: ClusterState, view: ClusterView, name: str) -> bool:

@@ -6,15 +6,13 @@ from __future__ import annotations
 
 import msgspec
 
-from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import BeginFailover, Cause, Promote, Proof
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import accepts_failover
+from raftctl.cluster.losses import FLAG
 from raftctl.cluster.semi_sync import previous_primary_proves
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.stored_results import NO_OTHER_ZONE
 from raftctl.cluster.zones import is_zoned, passive_under, rank, zones_of
 from raftctl.planner.explanation import why_not_ready, work_seconds
 from raftctl.planner.forced import choose_data
@@ -199,7 +197,7 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     Consider only members that report being fenced for this failover: they accept no writes and receive no transactions.
     Even an old report is valid: the member stays fenced until a promotion, and its data stays on disk."""
     assert state.phase is Phase.FAILOVER
-    view = accepting_loss(view) if accepts_failover(state) else view
+    view = accepting_loss(view) if state.accepts_loss else view
     fenced = view.fenced(state, state.sync_set)
     refusals = _unfenced(state, view, fenced)
     for proof, pool in _proofs(state, view, fenced):
@@ -282,9 +280,9 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     others = ", ".join(m for m in pool if m != target)
     flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
     passive = passive_under(state, target, sync_set)
-    if is_zoned(state) and len(zones_of(state, sync_set)) == 1:
-        flaw += f"; {NO_OTHER_ZONE}"
-    if target in state.passive and proof is Proof.REPLICAS_FENCED and not accepts_failover(state):
+    if in_one_zone := is_zoned(state) and len(zones_of(state, sync_set)) == 1:
+        flaw += "; no replica in another zone is left to acknowledge"
+    if target in state.passive and proof is Proof.REPLICAS_FENCED and not state.accepts_loss:
         # Its zone may be failing host by host. The next failover must not wait for what nobody has acknowledged.
         holds &= _testified(state, pool)
     return Promote(
@@ -293,6 +291,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
         certificate=holds - dispensable(state, pool.values()),
         sync_set=sync_set,
         passive=passive,
+        in_one_zone=in_one_zone,
         required_acks=wanted_acks(state, set(sync_set) - set(passive)),
         locked=tuple(m for m in state.data_members if m not in sync_set),
         proof=proof,

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from raftctl.cluster.commands import BeginFailover, Promote
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.history_questions import accepts_failover
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait
@@ -58,7 +57,7 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
     if state.primary or context.proofs.stopped_epoch != state.epoch or context.catch_up.is_marked:
         return 0
     # If a person has accepted a loss, an incomplete replica counts as fenced. Its report says that it holds nothing.
-    is_excused = context.data is Data.INCOMPLETE and me != state.previous_primary and accepts_failover(state)
+    is_excused = context.data is Data.INCOMPLETE and me != state.previous_primary and state.accepts_loss
     if (context.data is Data.INCOMPLETE or has_lost_its_data(state, me, seen)) and not is_excused:
         return 0
     if state.previous_primary == me:

@@ -7,7 +7,6 @@ import msgspec
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import has_stayed_a_replica
 from raftctl.cluster.observation import DIVERGED, Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
@@ -343,7 +342,8 @@ def _mend(
     # must have.
     known = held | state.required_gtids | state.copied_gtids | context.errant
     only_here = seen.gtid_executed - known
-    if only_here and only_here == only_here.restrict(seen.server_uuid) and has_stayed_a_replica(state, me):
+    has_stayed_a_replica = me in state.proven_replicas and me not in state.joining
+    if only_here and only_here == only_here.restrict(seen.server_uuid) and has_stayed_a_replica:
         # Somebody wrote them here. Once that is on record, it goes on as if they were found while it replicates (R23).
         return LocalPlan(note="records its errant transactions", errant=only_here, keeps_errant=True)
     is_held = bool(seen.by_hand.delay_seconds) or me in state.drains

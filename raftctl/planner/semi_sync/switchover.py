@@ -16,7 +16,6 @@ from raftctl.cluster.commands import (
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history_questions import was_switchover_just_aborted
 from raftctl.cluster.peer_releases import follows_with_backlog
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
@@ -69,7 +68,7 @@ def request_switchover(
 def _predates_abort(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
     """Since a report from before a switchover's cancellation, the member may have begun to follow that target."""
     report = view.report(state, member)
-    if report is None or report.version == state.version or not was_switchover_just_aborted(state):
+    if report is None or report.version >= state.aborted_version:
         return None
     return Refusal(Reason.CHANGE_UNDER_WAY, f"{member} has yet to report after the cancelled switchover", member)
 

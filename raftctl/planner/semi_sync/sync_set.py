@@ -19,7 +19,6 @@ from raftctl.cluster.durability import acknowledges_ahead, may_lower_acks, wante
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.stored_results import IN_ONE_ZONE, STOPS_ACKNOWLEDGING
 from raftctl.cluster.zones import is_too_near, is_zoned, zones_of
 from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
 from raftctl.planner.view import ClusterView, receives
@@ -464,14 +463,15 @@ def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout 
         return None
     ready = [m for m in _far(state, view) if _has_nearly_caught_up(state, view, m)]
     ready = [m for m in ready if (seen := view.observation(state, m)) and seen.semi_sync.replica_status]
-    why = f"{member} {STOPS_ACKNOWLEDGING}, because it is in the primary's zone"
-    return Lockout(based_on=state.version, member=member, why=why) if ready else None
+    why = f"{member} stops acknowledging, because it is in the primary's zone"
+    return Lockout(based_on=state.version, member=member, why=why, becomes_passive=True) if ready else None
 
 
 def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:
     for member in state.passive:
         if member not in state.locked and _works(state, view, member) and (why := _why_active(state, view, member)):
-            return GrowSyncSet(based_on=state.version, member=member, why=f"may acknowledge writes: {why}")
+            why, in_one_zone = f"may acknowledge writes: {why}", is_too_near(state, member, state.primary)
+            return GrowSyncSet(based_on=state.version, member=member, why=why, in_one_zone=in_one_zone)
     return None
 
 
@@ -487,4 +487,4 @@ def _why_active(state: ClusterState, view: ClusterView, member: str) -> str:
     far = [m for m in state.unlocked_acknowledgers if not is_too_near(state, m, state.primary)]
     is_allowed = _may_lower(state, view) or not state.source_acks
     is_alone = is_allowed and all(m in excused(state, view) or _leaves(state, view, m) for m in far)
-    return f"no other zone can, so they are {IN_ONE_ZONE}" if is_alone else ""
+    return "no other zone can, so they are only in one zone" if is_alone else ""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.request_bodies import DrainRequest
-from raftctl.cluster.state import MAINTENANCE_VERSION
 from raftctl.planner.local import actions as do
 from raftctl.planner.requests import request_drain
 from raftctl.planner.semi_sync import membership_rules
@@ -15,10 +14,6 @@ from tests.simulation.cluster.mysqld import Mysqld
 
 class DrainWorld(MemberWorld):
     backlogs_kept = 0  # how often a member changed its source with transactions left to apply
-
-    def _initialize(self, names: list[str]) -> None:
-        super()._initialize(names)
-        self.commit(c.RaiseVersion(version=MAINTENANCE_VERSION, program="model"))
 
     def _change(self, controller: Controller) -> c.AnyCommand | None:
         state, chance = controller.state, self.rng.random()

@@ -11,9 +11,8 @@ import random
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from raftctl.cluster.accepted_loss import FLAG
 from raftctl.cluster.commands import ForceMembers
-from raftctl.cluster.history_questions import accepts_failover
+from raftctl.cluster.losses import FLAG
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.requests import RequestPlan, plan_request
@@ -126,8 +125,7 @@ class Operator:
             return False
         self.commands.append("failover")
         self._since = world.now
-        for command in filter(None, (plan.command, plan.acceptance)):
-            world.commit(command)
+        world.commit(plan.command)
         return True
 
     def _force(self) -> None:
@@ -147,6 +145,6 @@ class Operator:
 
     def note(self, before: ClusterState, after: ClusterState) -> None:
         """Write off what a promotion loses with this person's consent."""
-        is_accepted = not before.primary and after.primary and accepts_failover(before)
+        is_accepted = not before.primary and after.primary and before.accepts_loss
         if self.commands and (is_accepted or after.incarnation > before.incarnation):
             self._world.write_off(lambda t: not self._world.mysqlds[after.primary].has(t, in_memory=True))

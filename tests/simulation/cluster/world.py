@@ -24,7 +24,6 @@ from raftctl.cluster.failsafe import Look, Receiver
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
-from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner import semi_sync
 from raftctl.planner.high_water import Held
 from raftctl.planner.lease import may_be_granted
@@ -244,8 +243,6 @@ class World:
     def acknowledge_from(self, where: str) -> None:
         """Propose to change the setting. The model's members all know the newest cluster version."""
         state = self.state
-        if state.cluster_version < CLUSTER_VERSION:
-            self.propose(c.RaiseVersion(version=CLUSTER_VERSION, program="model"))
         settings = msgspec.structs.replace(state.settings, acknowledge_from=where)
         self.propose(c.ChangeSettings(replaces=state.settings_number, settings=settings))
 

@@ -16,7 +16,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ZONES_VERSION, ClusterState, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, MemberRole, Phase, Settings
 from raftctl.cluster.zones import by_zone, commits_leave_zone, why_no_second_copy
 from raftctl.planner.plans import Verdict
 from tests.simulation.cluster.controller import GAP_SECONDS, Controller
@@ -86,7 +86,6 @@ class ZoneWorld(World):
             required_gtids=GTIDSet(),
         )
         self.commit(init)
-        self.commit(c.RaiseVersion(version=ZONES_VERSION, program="model"))
 
     def _acks_for(self, durability: str) -> int:
         return {"zone": 1, "majority": len(self.mysqlds) // 2, "all": len(self.mysqlds) - 1}[durability]

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome
-from raftctl.cluster.codec import pack
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.timers import asked_for
 from raftctl.cluster.versions import CLUSTER_VERSION
@@ -17,6 +16,7 @@ from raftctl.consensus.types import Entry, EntryKind
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import commit
 from raftctl.controller.coordination.messages import OperationResult
+from raftctl.migrations.log import edge
 from raftctl.planner.timers import next_step
 from raftctl.planner.view import ClusterView
 from tests.support.builders.planner_builders import a_state, a_view
@@ -36,7 +36,7 @@ class InstantLog(ClusterLog):
 
     def __init__(self, state: ClusterState | None = None) -> None:
         super().__init__()
-        self.load_snapshot(pack(state or a_state()))
+        self.load_snapshot(edge.write_snapshot(state or a_state()))
         self.attach(_Raft(self))
         self.entries: list[bytes] = []
 
@@ -53,10 +53,10 @@ class InstantLog(ClusterLog):
                 members[name] = replace(seen, report=replace(seen.report, **told))
         return replace(view, members=members, listening_seconds=listening, lease_timeout=self.timers.lease_timeout)
 
-    def set(self, view: ClusterView | None = None, **changes: Any) -> OperationResult:
+    def set(self, **changes: Any) -> OperationResult:
         wanted = replace(asked_for(self.state), **changes)
         command = c.ChangeSettings(replaces=self.state.settings_number, settings=wanted)
-        return asyncio.run(commit(self, command, lambda: view or self.view()))
+        return asyncio.run(commit(self, command))
 
     def advance(self, **view: Any) -> None:
         if step := next_step(self.state, self.view(**view)):

@@ -15,9 +15,9 @@ import msgspec
 
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, issue_credential, issue_node, serials
-from raftctl.cluster.commands import BeginRemoval, Decision, GrantAccess, RaiseVersion, RemoveMember
+from raftctl.cluster.commands import BeginRemoval, Decision, GrantAccess, RemoveMember
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ACCESS_VERSION, AccessRole, Credential, Member, MemberRole, Settings
+from raftctl.cluster.state import AccessRole, Credential, Member, MemberRole, Settings
 from raftctl.consensus.types import Config, RaftEvent
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import MemberList, MembersFile
@@ -194,6 +194,5 @@ def credential(name: str, role: str, *, seconds: float = 86_400) -> tuple[Creden
 
 
 async def grant(node: Node, *credentials: Credential) -> None:
-    await node.log.propose(RaiseVersion(version=ACCESS_VERSION, program="test"))  # the other members never report
     for one in credentials:
         assert (await node.commit(GrantAccess(credential=one))).applied

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import ZONES_VERSION, ClusterState, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Settings
 from raftctl.planner.zone_layout import healthy_view, settled
 from raftctl.status.model import ClusterStatus
 from tests.support.builders.member_facts import cut_off, facts, replace, status_of
@@ -24,7 +24,7 @@ def zoned(data: Any, witnesses: Any = "", readers: Any = "", *, group: bool = Fa
             members[name] = Member(name, role, f"{host}:8007", f"{host}:8008", mysql, zone, vote=prefix != "r")
     engine = Engine.GROUP if group else Engine.SEMI_SYNC
     state = settled(ClusterState(engine=engine, members=members, settings=Settings(**settings)), "db1")
-    return replace(state, cluster="orders", cluster_version=ZONES_VERSION)
+    return replace(state, cluster="orders")
 
 
 TWO_AND_TWO = zoned("aabb", "c", durability="zone", durability_policy="available")

@@ -1,10 +1,10 @@
 """The texts here are those that release 1.2.0 stores and reads."""
 
 import pytest
+from raftctl.cluster.stored_results import StoredResult, asks_for_primary, result_of
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.stored_results import StoredResult, asks_for_primary, result_of
 
 
 @pytest.mark.parametrize(

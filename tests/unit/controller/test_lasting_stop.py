@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
+from raftctl.cluster.history_questions import is_by_a_person
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.history_questions import is_by_a_person
 from raftctl.cluster.state import Pause, Phase, Settings
 from raftctl.controller import lasting_stop
 from raftctl.controller.coordination.messages import OperationResult, PreStop

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
+from raftctl.cluster.history_questions import announced_stops
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.history_questions import announced_stops
 from raftctl.cluster.request_bodies import (
     FailoverRequest,
     RebuildRequest,

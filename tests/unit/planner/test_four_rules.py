@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from raftctl.cluster.accepted_loss import failover_acceptance, rebuild_acceptance
+from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.accepted_loss import failover_acceptance, rebuild_acceptance
 from raftctl.cluster.facts import PathFailure, Stall
-from raftctl.cluster.history_questions import accepts_rebuild
 from raftctl.cluster.state import Phase
 from raftctl.planner.high_water import Held, HighWater, committed
 from raftctl.planner.local import actions as do

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from raftctl.cluster.accepted_loss import FLAG, failover_acceptance
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.accepted_loss import FLAG, failover_acceptance
 from raftctl.cluster.state import HISTORY_LIMIT, Engine
 from raftctl.planner.high_water import Held, HighWater, committed, would_lose
 from raftctl.planner.refusal import Reason

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Quorum, Terms
-from raftctl.cluster.history_questions import accepts_rebuild
 from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase, Settings

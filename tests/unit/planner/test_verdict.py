@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from raftctl.cluster.stored_results import WHEN_SLOW
 
 from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import HistoryEntry, Pause, Phase, Settings
-from raftctl.cluster.stored_results import WHEN_SLOW
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner import semi_sync
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 import pytest
+from raftctl.cluster.history_questions import RECENT_SECONDS, recent_failover
 
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import summary_text
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.facts import Blocker, MySQLState, RecentFailover, Wait
-from raftctl.cluster.history_questions import RECENT_SECONDS, recent_failover
 from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import HistoryEntry, Phase
 from raftctl.controller.api.role import is_healthy_replica

@@ -6,9 +6,9 @@ import asyncio
 import itertools
 
 import pytest
+from raftctl.cluster.history_questions import saved_as_unacknowledged
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.history_questions import saved_as_unacknowledged
 from raftctl.cluster.state import ClusterState, HistoryEntry
 from raftctl.controller.coordination import history as module
 from raftctl.controller.coordination.cluster_log import ClusterLog

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-
 from raftctl.cluster.accepted_loss import failover_acceptance
+
 from raftctl.cluster.facts import Fitness, MySQLState, Shared
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Phase, Settings

@@ -1,0 +1,36 @@
+"""The phrases in the history that stood for facts in the cluster versions 2 to 5."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.cluster.events import Event
+from raftctl.cluster.state import HistoryEntry
+
+BY_RAFTCTL: Final = "raftctl"  # the author of what nobody has requested
+BY_WHEN_SLOW: Final = "failover.when_slow"  # the author of a switchover from a slow primary
+BY_PLANNED_STOP: Final = "planned stop of {}"  # the author of the switchover before this member's mysqld stops
+BY_CANCELLATION: Final = "cancellation"  # the author of a CompleteRebuild after which the member has its old data
+FROM_PRIMARY: Final = ", as a copy of the primary"  # ends the reason of a BeginRebuild
+_STOPS_ACKNOWLEDGING: Final = "stops acknowledging"  # follows the member's name in the reason of a Lockout
+_ONE_ZONE: Final = ("only in one zone", "no replica in another zone is left to acknowledge")  # end a reason
+
+
+def marked(entry: HistoryEntry) -> HistoryEntry:
+    """Return the entry with the details by which today's readers know what only its text has said."""
+    kind, why, detail = entry.kind, entry.why, entry.detail
+    if kind == Event.LOCKOUT and why.startswith(f"{entry.member} {_STOPS_ACKNOWLEDGING}"):
+        mark = {"becomes_passive": True}
+    elif kind in (Event.GROW_SYNC_SET, Event.PROMOTE) and why.endswith(_ONE_ZONE):
+        mark = {"in_one_zone": True}
+    elif kind == Event.COMPLETE_REBUILD and entry.by == BY_CANCELLATION:
+        mark = {"cancelled": True}
+    elif kind == Event.HOOK and why.startswith("after_") and not why.endswith(": exit status 0"):
+        mark = {"failed": detail.get("failed", True)}  # releases up to 1.2.0 wrote no such detail
+    elif kind == Event.FENCE_FROM_OUTSIDE and why.startswith("not reached"):
+        mark = {"fenced": detail.get("fenced", False)}
+    else:
+        return entry
+    return replace(entry, detail=detail | mark)

@@ -1,0 +1,254 @@
+"""The rules for adding, changing, rebuilding and removing members."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import ipaddress
+import re
+from collections.abc import Collection
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftctl.cluster.commands import Rejection
+from raftctl.cluster.state import Member, MemberRole, Phase
+from raftctl.migrations.log.version5 import commands as c
+from raftctl.migrations.log.version5.state import ClusterState
+
+LABEL: Final = "[A-Za-z0-9_][A-Za-z0-9_-]{0,62}"
+_HOST_NAME: Final = re.compile(f"(?=.{{1,253}}$){LABEL}(?:\\.{LABEL})*")
+_DIGEST_LENGTH: Final = 10
+
+
+def is_valid(name: str) -> bool:
+    return _HOST_NAME.fullmatch(name) is not None or ("%" not in name and is_address(name))
+
+
+def shortened(name: str, room: int) -> str:
+    if len(name) <= room:
+        return name
+    digest = base64.b32encode(hashlib.sha256(name.encode()).digest()).decode().lower()
+    return f"{name[: room - _DIGEST_LENGTH - 1].rstrip('.')}~{digest[:_DIGEST_LENGTH]}"
+
+
+def in_account(name: str) -> str:
+    return shortened(name, 19)
+
+
+def is_address(name: str) -> bool:
+    try:
+        ipaddress.ip_address(name)
+    except ValueError:
+        return False
+    return True
+
+
+ZONE_LENGTH_MAX = 255
+PRIORITY_MAX = 1000000
+_ADDRESS = re.compile("(?:\\[[0-9A-Za-z:.%_-]{2,64}\\]|[A-Za-z0-9_.-]{1,253}):[0-9]{1,5}")
+_UID = re.compile("[A-Za-z0-9]{1,64}")
+_ZONE = re.compile(f"[^\\x00-\\x1f\\x7f]{{0,{ZONE_LENGTH_MAX}}}")
+
+
+def _add(state: ClusterState, command: c.AddMember) -> ClusterState | Rejection:
+    member = command.member
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    if member.name in state.members:
+        return Rejection.ALREADY_A_MEMBER
+    if any(addresses(member) & addresses(other) for other in state.members.values()):
+        return Rejection.ADDRESS_IN_USE
+    if lacks_its_vote(member):
+        return Rejection.INVALID_MEMBER
+    state = replace(state, member_changes=state.member_changes + 1)
+    if member.role is MemberRole.DATA:
+        return _join_as_data(state, member)
+    joining = tuple(sorted({*state.joining, member.name}))
+    return replace(state, members=state.members | {member.name: member}, joining=joining)
+
+
+def _join_as_data(state: ClusterState, member: Member) -> ClusterState:
+    return replace(
+        state,
+        members=state.members | {member.name: member},
+        joining=tuple(sorted({*state.joining, member.name})),
+        locked=tuple(sorted({*state.locked, member.name})),
+    )
+
+
+def with_primary(state: ClusterState, name: str) -> ClusterState:
+    rebuilds = {m: uuid for m, uuid in state.rebuilds.items() if m != name}
+    return replace(cancel_retirement(state, (name,)), primary=name, target="", rebuilds=rebuilds)
+
+
+def cancel_retirement(state: ClusterState, members: Collection[str]) -> ClusterState:
+    stay = {m: replace(state.members[m], vote=True) for m in state.retiring if m in members}
+    return replace(state, members=state.members | stay, retiring=tuple(m for m in state.retiring if m not in stay))
+
+
+def lacks_its_vote(member: Member) -> bool:
+    return member.role is MemberRole.DATA and (not member.vote)
+
+
+def as_set(member: Member, command: c.SetMember) -> Member:
+    return replace(
+        member,
+        role=command.role or member.role,
+        zone=member.zone if command.zone is None else command.zone,
+        priority=member.priority if command.priority is None else command.priority,
+        vote=member.vote or command.role is MemberRole.DATA if command.vote is None else command.vote,
+    )
+
+
+def addresses(member: Member) -> set[str]:
+    return {member.raft, member.api, *([member.mysql] if member.mysql else [])}
+
+
+def share_a_name_or_address(members: Collection[Member]) -> bool:
+    places = [place for member in members for place in addresses(member)]
+    return len({in_account(member.name) for member in members}) < len(members) or len(set(places)) < len(places)
+
+
+def what_is_wrong(member: Member) -> str:
+    runs_mysql = member.role is not MemberRole.WITNESS
+    if not is_valid(member.name):
+        return f"the name {member.name!r} is invalid"
+    if runs_mysql != (member.mysql is not None):
+        return f"a member with the role {member.role} must have {('an' if runs_mysql else 'no')} address of mysqld"
+    for address in sorted(addresses(member)):
+        if _ADDRESS.fullmatch(address) is None or not 0 < int(address.rpartition(":")[2]) < 65536:
+            return f"{address!r} must be host:port"
+    if member.uid and _UID.fullmatch(member.uid) is None:
+        return f"the uid {member.uid!r} must be a random word of letters and digits"
+    return what_is_wrong_about_its_place(zone=member.zone, priority=member.priority)
+
+
+def what_is_wrong_about_its_place(*, zone: str, priority: int) -> str:
+    if _ZONE.fullmatch(zone) is None:
+        return f"the zone must have at most {ZONE_LENGTH_MAX} characters and no control characters"
+    if abs(priority) > PRIORITY_MAX:
+        return f"the priority must be between -{PRIORITY_MAX} and {PRIORITY_MAX}"
+    return ""
+
+
+def _complete_join(state: ClusterState, command: c.CompleteJoin) -> ClusterState | Rejection:
+    if command.member not in state.joining:
+        return Rejection.NOTHING_TO_DO
+    return replace(state, joining=tuple(m for m in state.joining if m != command.member))
+
+
+def _begin_removal(state: ClusterState, command: c.BeginRemoval) -> ClusterState | Rejection:
+    if command.member not in state.members:
+        return Rejection.UNKNOWN_MEMBER
+    if state.leaving:
+        return Rejection.NOTHING_TO_DO if state.leaving == command.member else Rejection.CHANGE_UNDER_WAY
+    if len(state.members) == 1 or (command.member,) == state.data_members:
+        return Rejection.STILL_NEEDED
+    return replace(state, leaving=command.member)
+
+
+def _cancel_removal(state: ClusterState, command: c.CancelRemoval) -> ClusterState | Rejection:
+    return replace(state, leaving="") if state.leaving == command.member else Rejection.NOTHING_TO_DO
+
+
+def _remove(state: ClusterState, command: c.RemoveMember) -> ClusterState | Rejection:
+    name = command.member
+    if not state.primary:
+        return Rejection.WRONG_PHASE
+    if state.leaving != name:
+        return Rejection.NOTHING_TO_DO
+    if name == state.primary or name in state.sync_set:
+        return Rejection.STILL_NEEDED
+    return replace(
+        state,
+        members={m: member for m, member in state.members.items() if m != name},
+        joining=tuple(m for m in state.joining if m != name),
+        locked=tuple(m for m in state.locked if m != name),
+        retiring=tuple(m for m in state.retiring if m != name),
+        rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != name},
+        drains={m: drain for m, drain in state.drains.items() if m != name},
+        certificates={m: shown for m, shown in state.certificates.items() if m != name},
+        previous_primary="" if state.previous_primary == name else state.previous_primary,
+        leaving="",
+        member_changes=state.member_changes + 1,
+    )
+
+
+def _set_member(state: ClusterState, command: c.SetMember) -> ClusterState | Rejection:
+    member = state.members.get(command.member)
+    if member is None:
+        return Rejection.UNKNOWN_MEMBER
+    role = member.role if command.role is None else command.role
+    if (role is MemberRole.WITNESS) != (member.role is MemberRole.WITNESS):
+        return Rejection.INVALID_ROLE
+    then = as_set(member, command)
+    if lacks_its_vote(then) and (command.role or member.name not in state.retiring):
+        return Rejection.INVALID_ROLE
+    placed = replace(then, role=member.role)
+    retires = role is MemberRole.ASYNC and member.role is MemberRole.DATA
+    if placed == member and role is member.role and (retires == (member.name in state.retiring)):
+        return Rejection.NOTHING_TO_DO
+    state = replace(state, members=state.members | {member.name: placed})
+    return state if command.role is None else _change_role(state, placed, role)
+
+
+def _change_role(state: ClusterState, member: Member, role: MemberRole) -> ClusterState | Rejection:
+    others = tuple(m for m in state.retiring if m != member.name)
+    if role is member.role:
+        return replace(state, retiring=others)
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    if role is MemberRole.DATA:
+        return _join_as_data(state, replace(member, role=role))
+    if member.name == state.primary or not set(state.lasting_data_members) - {member.name}:
+        return Rejection.STILL_NEEDED
+    return replace(state, retiring=tuple(sorted({*others, member.name})))
+
+
+def _complete_retirement(state: ClusterState, command: c.CompleteRetirement) -> ClusterState | Rejection:
+    name = command.member
+    if name not in state.retiring:
+        return Rejection.NOTHING_TO_DO
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    if name in state.sync_set:
+        return Rejection.STILL_NEEDED
+    return replace(
+        state,
+        members=state.members | {name: replace(state.members[name], role=MemberRole.ASYNC)},
+        locked=tuple(m for m in state.locked if m != name),
+        retiring=tuple(m for m in state.retiring if m != name),
+        joining=tuple(m for m in state.joining if m != name),
+    )
+
+
+def _begin_rebuild(state: ClusterState, command: c.BeginRebuild) -> ClusterState | Rejection:
+    if command.member not in state.members or state.members[command.member].mysql is None:
+        return Rejection.UNKNOWN_MEMBER
+    if not state.primary:
+        return Rejection.WRONG_PHASE
+    if command.member == state.primary:
+        return Rejection.STILL_NEEDED
+    if state.rebuilds.get(command.member) == command.server_uuid:
+        return Rejection.NOTHING_TO_DO
+    return replace(state, rebuilds=state.rebuilds | {command.member: command.server_uuid})
+
+
+def _complete_rebuild(state: ClusterState, command: c.CompleteRebuild) -> ClusterState | Rejection:
+    if command.member not in state.rebuilds:
+        return Rejection.NOTHING_TO_DO
+    return replace(state, rebuilds={m: uuid for m, uuid in state.rebuilds.items() if m != command.member})
+
+
+HANDLERS: dict[type, c.Handler] = {
+    c.AddMember: _add,
+    c.CompleteJoin: _complete_join,
+    c.BeginRemoval: _begin_removal,
+    c.CancelRemoval: _cancel_removal,
+    c.RemoveMember: _remove,
+    c.SetMember: _set_member,
+    c.CompleteRetirement: _complete_retirement,
+    c.BeginRebuild: _begin_rebuild,
+    c.CompleteRebuild: _complete_rebuild,
+}

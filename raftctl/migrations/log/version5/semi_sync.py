@@ -1,0 +1,226 @@
+"""The rules of the engine `semi-sync`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from raftctl.cluster.commands import Cause, Proof, Rejection
+from raftctl.cluster.state import Phase
+from raftctl.migrations.log.version5 import commands as c
+from raftctl.migrations.log.version5.membership import with_primary
+from raftctl.migrations.log.version5.state import ZONE_DURABILITY, ClusterState, Settings
+
+
+def zones_of(state: ClusterState, names: Iterable[str]) -> set[str]:
+    return {state.members[name].zone for name in names}
+
+
+def is_zoned(state: ClusterState) -> bool:
+    return state.settings.durability == ZONE_DURABILITY and len(zones_of(state, state.lasting_data_members)) > 1
+
+
+def may_lower_acks(state: ClusterState) -> bool:
+    has_far = is_zoned(state) and len(zones_of(state, (state.primary, *state.unlocked_acknowledgers))) > 1
+    return state.settings.durability_policy == "available" or has_far
+
+
+def _initialize(state: ClusterState, command: c.InitCluster) -> ClusterState | Rejection:
+    if not _allows(command.settings, command.required_acks, len(command.sync_set)):
+        return Rejection.INVALID_ACKS
+    return replace(
+        state,
+        phase=Phase.PROMOTING,
+        epoch=1,
+        primary=command.primary,
+        required_gtids=command.required_gtids,
+        sync_set=tuple(sorted(command.sync_set)),
+        held={command.primary: command.required_gtids},
+        required_acks=command.required_acks,
+        source_acks=command.required_acks,
+    )
+
+
+def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterState | Rejection:
+    if state.phase is Phase.FAILOVER:
+        return Rejection.WRONG_PHASE
+    if command.target and command.target not in state.sync_set:
+        return Rejection.NOT_ELIGIBLE
+    ended = _end_epoch(state, phase=Phase.FAILOVER, target=command.target)
+    return replace(ended, failover_cause=command.cause.value)
+
+
+def _begin_switchover(state: ClusterState, command: c.BeginSwitchover) -> ClusterState | Rejection:
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    if command.target not in state.sync_set or command.target == state.primary or command.target in state.locked:
+        return Rejection.NOT_ELIGIBLE
+    if not command.early:
+        return _end_epoch(state, phase=Phase.SWITCHOVER, target=command.target)
+    if not set(command.early) <= set(state.unlocked_acknowledgers) - {command.target}:
+        return Rejection.INVALID_SET
+    return replace(state, phase=Phase.PREPARING, target=command.target, early=command.early)
+
+
+def _stop_writes(state: ClusterState, _: c.StopWrites) -> ClusterState | Rejection:
+    if state.phase is not Phase.PREPARING:
+        return Rejection.WRONG_PHASE
+    return _end_epoch(state, phase=Phase.SWITCHOVER, target=state.target)
+
+
+def _end_epoch(state: ClusterState, *, phase: Phase, target: str) -> ClusterState:
+    return replace(
+        state,
+        phase=phase,
+        epoch=state.epoch + 1,
+        primary="",
+        previous_primary=state.last_primary,
+        target=target,
+        early=(),
+    )
+
+
+def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejection:
+    if state.phase not in (Phase.FAILOVER, Phase.SWITCHOVER):
+        return Rejection.WRONG_PHASE
+    if command.target not in state.sync_set:
+        return Rejection.NOT_ELIGIBLE
+    if not state.required_gtids <= command.certificate:
+        return Rejection.LACKS_REQUIRED
+    if not _proven(state, command):
+        return Rejection.NO_PROOF
+    sync_set, locked, passive = (set(command.sync_set), set(command.locked), set(command.passive))
+    if command.target not in sync_set - locked or not sync_set <= set(state.sync_set):
+        return Rejection.INVALID_SET
+    if not locked <= set(state.data_members) or not passive <= sync_set - {command.target}:
+        return Rejection.INVALID_SET
+    if not _allows(state.settings, command.required_acks, len(sync_set - passive)):
+        return Rejection.INVALID_ACKS
+    return replace(
+        with_primary(state, command.target),
+        phase=Phase.PROMOTING,
+        required_gtids=command.certificate,
+        sync_set=tuple(sorted(sync_set)),
+        passive=tuple(sorted(passive)),
+        held=state.held | {command.target: command.certificate},
+        required_acks=command.required_acks,
+        source_acks=command.required_acks,
+        locked=tuple(sorted(locked)),
+    )
+
+
+def _allows(settings: Settings, acks: int, size: int) -> bool:
+    return acks >= 0 and (acks < size or settings.durability_policy == "strict")
+
+
+def _proven(state: ClusterState, command: c.Promote) -> bool:
+    reporters = set(command.reporters) & set(state.sync_set)
+    if command.target not in reporters:
+        return False
+    match command.proof:
+        case Proof.REPLICAS_FENCED:
+            replicas = reporters - {state.previous_primary}
+            enough = command.target in replicas and len(replicas - set(state.passive)) >= state.fence_quorum()
+            return state.phase is Phase.FAILOVER and state.required_acks > 0 and enough
+        case Proof.PRIMARY_FENCED:
+            return state.previous_primary in reporters and previous_primary_proves(state)
+        case Proof.ASYNC_MAJORITY:
+            return state.phase is Phase.FAILOVER and state.is_async and (len(reporters) >= state.fence_quorum())
+
+
+def previous_primary_proves(state: ClusterState) -> bool:
+    return state.phase is not Phase.FAILOVER or state.failover_cause != Cause.WRITES_LOST
+
+
+def _abort_switchover(state: ClusterState, _: c.AbortSwitchover) -> ClusterState | Rejection:
+    if state.phase not in (Phase.PREPARING, Phase.SWITCHOVER):
+        return Rejection.WRONG_PHASE
+    leaving = "" if state.leaving == state.last_primary else state.leaving
+    if state.phase is Phase.PREPARING:
+        return replace(state, phase=Phase.STEADY, target="", early=(), leaving=leaving)
+    return replace(state, phase=Phase.PROMOTING, primary=state.previous_primary, target="", leaving=leaving)
+
+
+def _complete_promotion(state: ClusterState, _: c.CompletePromotion) -> ClusterState | Rejection:
+    if state.phase is not Phase.PROMOTING:
+        return Rejection.WRONG_PHASE
+    return replace(state, phase=Phase.STEADY)
+
+
+def _lockout(state: ClusterState, command: c.Lockout) -> ClusterState | Rejection:
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    if command.member not in state.sync_set or command.member in (state.primary, *state.locked):
+        return Rejection.INVALID_SET
+    return replace(state, locked=tuple(sorted({*state.locked, command.member})))
+
+
+def _shrink(state: ClusterState, command: c.ShrinkSyncSet) -> ClusterState | Rejection:
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    leavers, acks = (set(command.members), command.required_acks)
+    if not leavers or not leavers <= set(state.locked) & set(state.sync_set):
+        return Rejection.NOT_LOCKED
+    rest = tuple(m for m in state.sync_set if m not in leavers)
+    lowered = acks < state.required_acks
+    if acks > state.required_acks or (lowered and (not may_lower_acks(state))):
+        return Rejection.INVALID_ACKS
+    if 0 <= acks < len(set(rest) - set(state.passive)):
+        return replace(state, sync_set=rest, required_acks=acks, source_acks=acks)
+    if (
+        state.settings.durability_policy != "strict"
+        or not command.required_gtids
+        or (not state.required_gtids <= command.required_gtids)
+    ):
+        return Rejection.INVALID_SET
+    return replace(state, sync_set=rest, source_acks=acks, required_gtids=command.required_gtids)
+
+
+def _admit(state: ClusterState, command: c.Admit) -> ClusterState | Rejection:
+    if not state.primary:
+        return Rejection.WRONG_PHASE
+    if command.member not in state.locked:
+        return Rejection.NOT_LOCKED
+    return replace(state, locked=tuple(m for m in state.locked if m != command.member))
+
+
+def _grow(state: ClusterState, command: c.GrowSyncSet) -> ClusterState | Rejection:
+    if state.phase is not Phase.STEADY and (not (state.phase is Phase.PROMOTING and state.is_short_of_replicas())):
+        return Rejection.WRONG_PHASE
+    if command.member in state.passive and (not command.passive) and (command.member not in state.locked):
+        return replace(state, passive=tuple(m for m in state.passive if m != command.member))
+    if command.member not in state.data_members or command.member in (*state.sync_set, *state.locked):
+        return Rejection.INVALID_SET
+    joined = tuple(sorted({*state.sync_set, command.member}))
+    passive = tuple(sorted({*state.passive, command.member})) if command.passive else state.passive
+    return replace(state, sync_set=joined, passive=passive, held=state.held | {command.member: state.required_gtids})
+
+
+def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | Rejection:
+    if state.phase is not Phase.STEADY:
+        return Rejection.WRONG_PHASE
+    k, waits = (command.required_acks, command.source_acks)
+    if (k, waits) == (state.required_acks, state.source_acks):
+        return Rejection.NOTHING_TO_DO
+    if not 0 <= k <= waits <= len(state.acknowledgers):
+        return Rejection.INVALID_ACKS
+    if k > state.required_acks and (not k <= waits == state.source_acks):
+        return Rejection.INVALID_ACKS
+    return replace(state, required_acks=k, source_acks=waits)
+
+
+HANDLERS: dict[type, c.Handler] = {
+    c.InitCluster: _initialize,
+    c.BeginFailover: _begin_failover,
+    c.BeginSwitchover: _begin_switchover,
+    c.StopWrites: _stop_writes,
+    c.Promote: _promote,
+    c.AbortSwitchover: _abort_switchover,
+    c.CompletePromotion: _complete_promotion,
+    c.Lockout: _lockout,
+    c.ShrinkSyncSet: _shrink,
+    c.Admit: _admit,
+    c.GrowSyncSet: _grow,
+    c.ChangeAcks: _change_acks,
+}
