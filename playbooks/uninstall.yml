@@ -151,7 +151,7 @@
       failed_when: released_vip is failed and released_vip.rc | default(0) != 2
       when: not is_primary and read_only_now.stdout | default('') == '1'
 
-    # A host that raftctl 1.0.0 has set up has no record of the earlier values.
+    # A host may have no record of the earlier values.
     - name: Look for MySQL's earlier settings
       ansible.builtin.stat:
         path: "{{ raftctl_directory }}/earlier-values.json"

@@ -146,26 +146,6 @@
       ansible.builtin.include_tasks: tasks/upgrade_member.yml
       when: upgrade_pending
 
-- name: Prepare the controllers
-  hosts: localhost
-  connection: local
-  gather_facts: false
-  timeout: "{{ step_seconds }}"
-  vars_files: [vars/common.yml]
-  vars:
-    ansible_become: false
-  tasks:
-    - name: Upgrade those that cannot hand a group over to a newer MySQL
-      when:
-        - cluster_status.engine == 'group'
-        - cluster_status.members | map(attribute='raftctl_version') | select | select('version', '1.2.0', '<') | length > 0
-      block:
-        - name: Wait until the cluster is healthy
-          ansible.builtin.include_tasks: tasks/wait_healthy.yml
-
-        - name: Install this machine's version of raftctl on the hosts
-          ansible.builtin.include_tasks: tasks/bootstrap.yml
-
 - name: Upgrade the replicas one by one
   hosts: upgrade_first
   become: true

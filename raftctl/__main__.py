@@ -11,14 +11,13 @@ from pathlib import Path
 
 from raftctl.controller.process.crash_loop import wait_if_looping
 from raftctl.controller.programs import PROGRAMS
-from raftctl.migrations.old_names import CONTROLLER_COMMANDS
 from raftctl.timed_waits import guard_timed_waits
 
 
 def main() -> None:
     guard_timed_waits()
     match sys.argv[1:]:
-        case ["controller", given, "--config", config] if (name := CONTROLLER_COMMANDS.get(given, given)) in PROGRAMS:
+        case ["controller", name, "--config", config] if name in PROGRAMS:
             wait_if_looping(name)
             from raftctl.cli.exit_codes import run_and_exit
 

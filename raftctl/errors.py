@@ -50,7 +50,7 @@ class EarlierFormatError(UsageError):
 
     def __init__(self, name: str) -> None:
         hint = "it migrates the whole cluster (docs/operate/upgrade.md); for a sandbox, run `raftctl sandbox up DIR`"
-        super().__init__(f"{name} was written by raftctl 0.1.0: run `raftctl bootstrap`", hint=hint)
+        super().__init__(f"{name} has a format that needs a migration: run `raftctl bootstrap`", hint=hint)
 
 
 class LaterFormatError(UsageError):

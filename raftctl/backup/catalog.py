@@ -201,7 +201,7 @@ class Catalog:
         return None if missing else Route(history, gtids, base, tuple(pieces), self._settings_named(names, base))
 
     def _settings_named(self, names: Collection[str], base: Base) -> dict[str, ServerSettings]:
-        """Release 1.2.0 stored none. Its backups get the first time zone that their cluster has recorded since."""
+        """A backup may name no settings. It then gets the first time zone that its cluster has recorded since."""
         found = {name: self.settings[name] for name in names if name in self.settings}
         later = (segment.settings for name in self.of_same_cluster(base.history) for segment in self.segments(name))
         if "" in names and (first := next(filter(None, map(self.settings.get, later)), None)):

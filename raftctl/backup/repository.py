@@ -38,7 +38,7 @@ _LOCKING_SECONDS: Final = 240.0  # a later complaint about a lock is about its r
 MAINTENANCE_STALL_SECONDS: Final = 900.0  # it deletes files and walks trees, which moves few bytes
 _REPACK: Final = "4G"  # at most, in one run: the archive waits meanwhile
 _AT_ONCE: Final = 500  # tags in one argument, and snapshots in one call
-# Release 1.2.0 takes a kind that it does not know for damage. So these have another tag, which it does not ask for.
+# In the repository, these kinds have another tag than the rest.
 _NOTES: Final = {ServerSettings: "settings.json", Verification: "verification.json"}
 _FILES: Final = {BackupHistory: "history.json", Copy: "data.tar", Base: "base.json", Segment: "binlog", **_NOTES}
 _SKIPPED: Final = re.compile(r"Ignoring|could not load snapshot")  # restic only warns, and exits with 0

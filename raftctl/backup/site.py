@@ -16,8 +16,9 @@ from raftctl.backup.repository import Repository
 from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import RefusedError
-from raftctl.member_files.backup import BackupSettings, former_copies
+from raftctl.member_files.backup import BackupSettings
 from raftctl.member_files.config import ControllerConfig, load_secrets
+from raftctl.migrations.files import former_copies
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.group.plugin import never_wait

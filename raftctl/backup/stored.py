@@ -58,8 +58,8 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows.
     `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
     `verification`: the serial of the one that is to follow it, 0 for none.
-    `mysql`, `server_uuid`: the member's. `primary_mysql`: the version that wrote the binary log at that time. Earlier
-    releases stored only the first."""
+    `mysql`, `server_uuid`: the member's. `primary_mysql`: the version that wrote the binary log at that time. A base
+    backup may have only the first."""
 
     history: str
     copy: str
@@ -117,8 +117,8 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     settings: str = ""
     rebuilt: float = 0.0
     keep: float = USUAL_KEEP_SECONDS
-    sha256: str = ""  # of its content, for `expiry.py`. Releases up to 1.2.0 stored none
-    clock_errors: tuple[ClockError, ...] = ()  # for `commit_times.py`. Releases up to 1.3.0 stored none
+    sha256: str = ""  # of its content, for `expiry.py`. A segment may have no checksum
+    clock_errors: tuple[ClockError, ...] = ()  # for `commit_times.py`. A segment may not list them
 
 
 class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):

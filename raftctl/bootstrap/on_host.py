@@ -52,7 +52,7 @@ def run_on_host(
 def kill_mysqld(host: InventoryHost, *, timeout: float) -> None:
     """Run `MysqldKiller.kill` on the host. Raises HostError unless its mysqld has ended.
 
-    This sends the code along, because the host may have an earlier raftctl, or none."""
+    This sends the code along, because the host may have another raftctl, or none."""
     own_place(host)
     machine, host = reach(host), located(host)
     try:

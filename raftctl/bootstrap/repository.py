@@ -19,7 +19,7 @@ from raftctl.cluster.backups import Lineage
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
-from raftctl.member_files.backup import MYSQL_FILES, WORK_DIR
+from raftctl.migrations.files import default_work_dir_moves
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.runner.steps import Step
 from raftctl.secret import masked_url
@@ -43,7 +43,7 @@ class BackupSurvey:
         self._cluster, self._servers, self._is_formed = cluster, servers, is_formed
         self._wanted = {host.name: one for host in cluster.hosts if (one := settings_for(cluster, host))}
         hosts = [cluster.host(name) for name in self._wanted if name in servers]
-        self._moving: set[str] = set()  # the hosts that still have the default work_dir of 1.2.0
+        self._moving: set[str] = set()  # the hosts whose work_dir changes only because its default has
         has_them = list(ask_hosts(hosts, self._has_settings, COMMAND_SECONDS).values())
         # One host may have lost its file, or have got new settings early from `member add`.
         self._is_in_use = is_formed and has_them.count(True) >= max(has_them.count(False), 1)
@@ -56,9 +56,9 @@ class BackupSurvey:
         installed, wanted = installed_settings(host), self._wanted[host.name]
         if installed and host.services and self._cluster.backup and not self._cluster.backup.restic:
             installed = replace(installed, restic=wanted.restic)  # it depends on the operator's PATH
-        if installed and (installed.work_dir, wanted.work_dir) == (MYSQL_FILES, WORK_DIR):
+        if installed and default_work_dir_moves(installed.work_dir, wanted.work_dir):
             self._moving.add(host.name)
-            installed = replace(installed, work_dir=WORK_DIR)
+            installed = replace(installed, work_dir=wanted.work_dir)
         return installed == wanted
 
     def _gather(self, host: InventoryHost) -> BackupFacts:

@@ -99,8 +99,6 @@ def plan_host(
     if found.platform is not None and found.platform.installation.suffix:
         services = msgspec.structs.replace(config.services, controller_unit=found.platform.installation.unit)
         config = msgspec.structs.replace(config, services=services)
-    if found.config:  # the controller writes this key
-        config = msgspec.structs.replace(config, no_rollback_to=found.config.no_rollback_to)
     settings_files = [*receiver_files(cluster, host), *publish_files(cluster, host), *backup_files(cluster, host)]
     files = missing_files(reach(host), [*settings_files, *_files(config, host, credentials, now=now)])
     system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
@@ -202,7 +200,7 @@ def _certificate(host: InventoryHost, uid: str, authority: KeyPair, *, now: dt.d
 
 
 def _needs_ipv6(cluster: ClusterInventory, found: HostFacts) -> bool:
-    """Whether a member may call over IPv6. A working host keeps its choice: 1.4.0 takes `::` for IPv6 alone."""
+    """Whether a member may call over IPv6. A working host keeps its choice: its firewall may rely on that."""
     if found.config is not None:
         return bool(found.ipv6_names) or found.config.listens_on_both_families
     return bool(found.ipv6_names) or any(":" in host.address for host in cluster.hosts)

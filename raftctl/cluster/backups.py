@@ -105,7 +105,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     `needs_base`: a base backup is due whatever the schedule says.
     `is_expiry_overdue`: it still has what should have been removed days ago.
     `history`: the one that the cluster continues. `rebuilt`: that of the newest base backup, None if unknown.
-    `origin`: likewise. An archiver of an earlier release does not tell it."""
+    `origin`: likewise."""
 
     archived: GTIDSet
     complete_to: float

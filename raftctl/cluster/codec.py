@@ -55,6 +55,11 @@ def to_json(value: object) -> bytes:
     return _json.encode(value)
 
 
+def to_plain(value: object) -> Any:
+    """Return `value` as dicts, lists and scalars, for JSON or YAML."""
+    return msgspec.to_builtins(value, enc_hook=enc_hook)
+
+
 def from_json(data: bytes | str, kind: type[T] | Any) -> T:
     """Decode JSON. Raises the same errors as `unpack`."""
     value: T = _decode(_decoder(_json_decoders, msgspec.json.Decoder, kind).decode, data)

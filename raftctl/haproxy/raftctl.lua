@@ -9,11 +9,10 @@
 if raftctl_is_loaded then return end -- the configuration of each cluster loads it
 raftctl_is_loaded = true
 
-local RETRY_SECONDS = 0.5      -- between requests to a controller that gives no answer, or cannot hold one
-local UNHEALTHY_SECONDS = 2    -- how long an unhealthy replica keeps its connections; each change of primary is such a moment
-local LOST_SECONDS = 5         -- how long a replica whose host is silent keeps them
-local OLD_RELEASE_SECONDS = 10 -- how long to take for granted that a controller lacks /role
-local ORPHAN_SECONDS = 600     -- how long a stopping HAProxy without a successor keeps its connections
+local RETRY_SECONDS = 0.5   -- between requests to a controller that gives no answer
+local UNHEALTHY_SECONDS = 2 -- how long an unhealthy replica keeps its connections; each change of primary is such a moment
+local LOST_SECONDS = 5      -- how long a replica whose host is silent keeps them
+local ORPHAN_SECONDS = 600  -- how long a stopping HAProxy without a successor keeps its connections
 
 local clusters = {} -- by name
 
@@ -133,7 +132,6 @@ local function heard(cluster, member, role)
 end
 
 local function missed(member, problem, is_silent)
-  member.is_old_until = 0 -- it may return as a later release
   if problem ~= member.problem then
     core.Warning(("raftctl: no answer from the controller of %s: %s"):format(member.name, problem))
   end
@@ -191,25 +189,9 @@ local function parse_role(body)
   return role.epoch and role.incarnation and role or nil
 end
 
--- raftctl 1.0 has only the health checks. They name no epoch.
-local function ask_old_release(cluster, member)
-  local role = { member = member.name, incarnation = 0, epoch = 0, wait = RETRY_SECONDS }
-  for _, question in ipairs({ "primary", "replica" }) do
-    local status, body = get(cluster, member, "/" .. question .. "?seen=")
-    if status ~= 200 and not body:match("^not ") then return nil, status end
-    role[question] = status == 200 and "yes" or "no"
-  end
-  role.elected = role.primary == "yes" and member.name or ""
-  return role
-end
-
 local function ask(cluster, member)
-  if now() >= member.is_old_until then
-    local status, body = get(cluster, member, "/role?seen=" .. (member.tag or ""))
-    if status ~= 401 then return status == 200 and parse_role(body) or nil, status end
-    member.is_old_until = now() + OLD_RELEASE_SECONDS
-  end
-  return ask_old_release(cluster, member)
+  local status, body = get(cluster, member, "/role?seen=" .. (member.tag or ""))
+  return status == 200 and parse_role(body) or nil, status
 end
 
 local function follow_once(cluster, member)
@@ -266,7 +248,6 @@ local function start(name, address)
       reads = { server = core.backends[name .. "-replicas"].servers[member_name], opens = false },
       role = { incarnation = 0, epoch = 0 },
       answers = false,
-      is_old_until = 0,
     }
     table.insert(cluster.members, member)
     core.register_task(function() follow(cluster, member) end)

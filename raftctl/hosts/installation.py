@@ -1,7 +1,7 @@
 """The unit of a member's controller, and the directory of its releases. Pure.
 
-The first cluster on a host has the usual names, which every release knows. On a shared witness each further cluster
-has its own, outside /opt/raftctl: an earlier release prunes and removes that directory."""
+The first cluster on a host has the usual names. On a shared witness each further cluster has its own, outside
+/opt/raftctl: upgrading or uninstalling the first cluster prunes or removes that directory."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ class _Services(msgspec.Struct):
 
 
 class _Configured(msgspec.Struct):
-    """The part of controller.yaml that is the same in every release."""
+    """The part of controller.yaml that says where mysqld is. Other keys may be wrong, or of another format."""
 
     mysql: _MySQL
     services: _Services
@@ -87,7 +87,7 @@ def choose(host: InventoryHost, servers: Sequence[Server]) -> Server:
         fitting = [server for server in services if host.mysql_socket in server.sockets]
     elif "mysql_service" not in host.unnamed:
         fitting = [server for server in services if server.is_named]
-    # An inventory that names nothing has always meant Debian's server, also beside others.
+    # An inventory that names nothing means Debian's server, also beside others.
     usual = [server for server in fitting if (server.unit, server.sockets) == (MYSQL_SERVICE, (MYSQL_SOCKET,))]
     if len(fitting) > 1 and not usual:
         what = f"{host.name}: several mysqlds run: {_listed(fitting)}"

@@ -30,7 +30,6 @@ _LIST: Final = r"""tell() {
 for unit in "$1"/raftctl-controller*.service; do
   [ -f "$unit" ] || continue
   config=$(sed -n 's/^ConditionPathExists=//p' "$unit" | sed 's/%%/%/g')
-  [ -n "$config" ] || config=$(sed -n 's/.* --config \([^ ]*\).*/\1/p' "$unit")
   [ -z "$config" ] || tell "${unit##*/}" "$config"
 done
 tell "" "$2"
@@ -46,7 +45,7 @@ class _Listener(msgspec.Struct):
 
 
 class _Config(msgspec.Struct):
-    """The part of controller.yaml that is the same in every release."""
+    """The part of controller.yaml that says whose it is. Other keys may be wrong, or of another format."""
 
     cluster: str = ""
     cluster_id: str = ""

@@ -227,7 +227,7 @@ class SupervisorServices:
         old = self._ask(deadline, "stop", unit, then_start=True)["before"]["pid"]
         if all(status["stopping"] or (old and status["pid"] == old) for status in self._watch(deadline, unit)):
             raise HostError(f"{unit} did not stop in time")
-        self._ask(deadline, "start", unit)  # it tells why the unit cannot start, and a supervisor before 1.5.0 needs it
+        self._ask(deadline, "start", unit)  # it tells why the unit cannot start
 
     def kill(self, unit: Unit, signal_number: int = signal.SIGKILL, *, timeout: float) -> None:
         deadline = Deadline(timeout)
@@ -255,7 +255,7 @@ class SupervisorServices:
         self._ask(Deadline(timeout), "unmask", unit)
 
     def is_controller_stopped_for_good(self, *, timeout: float) -> bool:
-        return bool(self._status(Deadline(timeout), Unit.CONTROLLER).get("stays_down"))  # unknown before 1.5.0
+        return bool(self._status(Deadline(timeout), Unit.CONTROLLER).get("stays_down"))
 
     def _status(self, deadline: Deadline, unit: Unit) -> dict[str, Any]:
         status: dict[str, Any] = self._ask(deadline, "status", unit)["status"]

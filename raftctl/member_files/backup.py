@@ -1,10 +1,7 @@
-"""Read and write `backup.json`, which has a host's settings for backups, and the repository's secrets.
-
-It is a file of its own, because raftctl 1.0.0 refuses unknown keys in `controller.yaml` and `secrets.json`."""
+"""Read and write `backup.json`, which has a host's settings for backups, and the repository's secrets."""
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 from typing import Final
@@ -45,14 +42,6 @@ def restic_version(output: str) -> tuple[int, ...]:
     """Return the numbers in the output of `restic version`; none if another program has answered."""
     found = re.match(r"restic (\d+)\.(\d+)\.(\d+)", output)
     return tuple(map(int, found.groups())) if found else ()
-
-
-def former_copies(work_dir: str) -> dict[str, Path]:
-    """Return what killed jobs have left in the default `work_dir` of releases up to 1.2.0, by the name of the job."""
-    if work_dir != WORK_DIR or os.path.realpath(work_dir) == os.path.realpath(MYSQL_FILES):
-        return {}
-    places = {job: Path(MYSQL_FILES, f"raftctl-{job}") for job in ("base", "verify", "restore")}
-    return {job: place for job, place in places.items() if os.path.lexists(place)}
 
 
 def dump_settings(settings: BackupSettings) -> bytes:

@@ -2,7 +2,7 @@
 
 `raftctl bootstrap` creates them. Only the file's owner may read `secrets.json`.
 The administrator's machine also has a `secrets.json`, in the same format.
-Neither file names its format (`raftctl.formats`): raftctl 1.0.0 must read them, and it refuses unknown keys."""
+Neither file names its format (`raftctl.formats`): their readers refuse unknown keys, in a rollback too."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from raftctl.cluster.state import DEFAULT_ENGINE, Engine, Member
 from raftctl.errors import EarlierFormatError, UsageError
 from raftctl.formats import require_readable
 from raftctl.inventory.yaml_file import parse_yaml, read_bytes
+from raftctl.migrations.files import is_format_1_config, is_format_1_secrets, todays_config
 from raftctl.secret import Secret, derive_password
 
 
@@ -54,8 +55,7 @@ class MySQLConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 class ServicesConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The service manager: systemd, or a test cluster's supervisor that listens on `socket`.
 
-    `controller_unit`: present only if the unit has not the usual name, as on a shared witness. A release before 1.5.0
-    refuses the key, and so its `bootstrap` stops before it replaces the unit of another cluster."""
+    `controller_unit`: present only if the unit has not the usual name, as on a shared witness."""
 
     kind: Literal["supervisor", "systemd"]
     socket: str = ""
@@ -69,8 +69,7 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     `node` is this member's name. `peers` are all members, including `node`. `hooks` maps events to programs.
     `directory` contains the controller's log and state. `cluster_id` distinguishes clusters with the same name.
     On a member without MySQL (a witness), `mysql` is None and `secrets_file` is empty.
-    `joins`: this member was added to a running cluster. It may vote only after the Raft log makes it a voter.
-    `no_rollback_to`: present once the cluster is too new for 1.0.0 (`raftctl.controller.main`)."""
+    `joins`: this member was added to a running cluster. It may vote only after the Raft log makes it a voter."""
 
     cluster: str
     cluster_id: str
@@ -86,7 +85,6 @@ class ControllerConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     monitoring: bool = True
     hooks: dict[str, str] = {}
     joins: bool = False
-    no_rollback_to: str | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         if self.node not in self.peers:
@@ -129,11 +127,7 @@ def load(path: str | Path) -> ControllerConfig:
 
 
 def dump(config: ControllerConfig) -> bytes:
-    values = msgspec.to_builtins(config)
-    for peer in values["peers"].values():
-        if peer["vote"]:  # as earlier releases wrote it
-            del peer["vote"]
-    text: str = yaml.safe_dump(values, sort_keys=False, allow_unicode=True)
+    text: str = yaml.safe_dump(msgspec.to_builtins(config), sort_keys=False, allow_unicode=True)
     return text.encode()
 
 
@@ -159,7 +153,7 @@ def parse_secrets(data: bytes, *, name: str) -> Secrets:
         with first_look:
             return msgspec.json.decode(data, type=Secrets, dec_hook=_secret_from_text)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        if b'"cluster_key"' in data:
+        if is_format_1_secrets(data):
             raise EarlierFormatError(name) from None
         hint = "replace it with a copy from another host of the cluster, or from the administrator's machine"
         raise UsageError(f"{name} is damaged: {readable(error)}", hint=hint) from None
@@ -174,12 +168,11 @@ def parse_config(data: bytes, *, name: str) -> ControllerConfig:
     """Parse `controller.yaml`. `name` is for error messages. Raises UsageError."""
     document = parse_yaml(data, name=name)
     require_readable(document, name=name)
-    match document:  # a witness of 0.1.0 would pass the validation, and then misread its Raft log
-        case {"mysql": {"gate_seconds": _} | None, "secrets_file": str(path)} if path and "engine" not in document:
-            raise EarlierFormatError(name)
+    if is_format_1_config(document):
+        raise EarlierFormatError(name)
     try:
         with first_look:  # msgspec needs this lock: bootstrap reads the files of all hosts in parallel
-            return msgspec.convert(document, ControllerConfig)
+            return msgspec.convert(todays_config(document), ControllerConfig)
     except msgspec.ValidationError as error:
         raise UsageError(f"{name}: {readable(error)}") from None
 

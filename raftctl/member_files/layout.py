@@ -15,7 +15,7 @@ class HostLayout:
     def __init__(self, directory: str) -> None:
         self.directory = directory
         self.config = f"{directory}/controller.yaml"
-        self.parked_config = f"{self.config}.migrating"  # its name during the migration from 0.1.0
+        self.parked_config = f"{self.config}.migrating"  # its name during a migration
         self.secrets = f"{directory}/secrets.json"
         self.notify = f"{directory}/notify.json"
         self.publish = f"{directory}/publish.json"

@@ -1,6 +1,4 @@
-"""Read and write `notify.json`, which has a host's notification URLs.
-
-It is a file of its own, because raftctl 1.0.0 refuses unknown keys in `controller.yaml` and `secrets.json`."""
+"""Read and write `notify.json`, which has a host's notification URLs."""
 
 from __future__ import annotations
 

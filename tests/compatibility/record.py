@@ -7,7 +7,9 @@ It writes to releases/VERSION/:
     schema.txt.xz   the encoding of all that is stored or sent
     answers.txt.xz  what a real cluster answered (see `tour`)
     files.tar.xz    that cluster's files without MySQL's data, and the state that the release read from each log.
-                    Its keys and passwords belong to a sandbox that no longer exists."""
+                    Its keys and passwords belong to a sandbox that no longer exists.
+
+Only programs for the last release must keep working, so this deletes the surface and the answers of the others."""
 
 from __future__ import annotations
 
@@ -50,6 +52,9 @@ def record(commit: str) -> Path:
         for name in ("surface", "schema"):
             _store_lines((sandbox / f"{name}.txt").read_text().splitlines(), target / f"{name}.txt.xz")
     _store_lines(tour.seen, target / "answers.txt.xz")
+    for path in (*RELEASES.glob("*/surface.txt.xz"), *RELEASES.glob("*/answers.txt.xz")):
+        if path.parent != target:
+            path.unlink()
     return target
 
 
@@ -88,4 +93,4 @@ def _store_files(sandbox: Path, target: Path) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit("name one commit or tag: make add-release COMMIT=v1.2.0")
-    print(f"recorded {record(sys.argv[1])}: commit it, and add the release to docs/operate/upgrade.md")
+    print(f'recorded {record(sys.argv[1])}: go on with "Make a release" in CONTRIBUTING.md')

@@ -136,6 +136,7 @@ def test_the_configuration_opens_whole(stored: Stored, member: str) -> None:
         assert written["mysql"].pop("user") == "raftctl"  # the only name that there is today
     elif stored.is_format_1:
         written["secrets_file"] = ""  # a witness no longer knows MySQL's passwords
+    written.pop("no_rollback_to", None)  # no setting, only a trap for the bootstrap of 1.0.0
     found = config.load(stored.directory / member / "controller.yaml")
     stored.assert_whole(msgspec.to_builtins(found, enc_hook=enc_hook), written)
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from tests.support import archives
 
 RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
+LAST_RELEASE = max((path.name for path in RELEASES.iterdir()), key=lambda name: [*map(int, name.split("."))])
 
 
 class Release:

@@ -1,11 +1,6 @@
-"""The setting `acknowledge_from`: in the inventory, in the log, and beside release 1.0.0."""
+"""The setting `acknowledge_from`: in the inventory and in the log."""
 
 from __future__ import annotations
-
-import asyncio
-import json
-import subprocess
-import sys
 
 import pytest
 from msgspec.structs import replace
@@ -16,18 +11,14 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
-from raftctl.controller import main
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.node import Node
 from raftctl.errors import UsageError
 from raftctl.inventory.load import changed_settings, load_inventory, written_settings
-from raftctl.member_files import config
 from tests.support.builders.api_server import api
-from tests.support.builders.bootstrap_builders import configuration
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.planner_builders import a_change, a_state, an_init
-from tests.support.releases import Release
 
 MEMORY = Settings(acknowledge_from="memory")
 
@@ -149,58 +140,3 @@ async def test_a_client_that_does_not_know_the_setting_does_not_reset_it(tmp_pat
     assert [(one.replaces, one.settings) for one in committed] == [
         (4, Settings(failover_cooldown=5.0, acknowledge_from=expected))
     ]
-
-
-READS = """
-import json, sys
-from raftctl.cluster.codec import unpack
-from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.state import ClusterState
-from raftctl.controller.shared.config import parse_config
-readers = {
-    "entry": lambda data: unpack(data, AnyCommand),
-    "snapshot": lambda data: unpack(data, ClusterState),
-    "config": lambda data: parse_config(data, name="controller.yaml"),
-}
-for kind, data in json.load(sys.stdin):
-    try:
-        readers[kind](bytes.fromhex(data))
-        print("read")
-    except Exception as error:
-        print(error)
-"""
-
-
-def test_release_1_0_0_reads_version_2_and_stops_at_version_3(tmp_path):
-    path = tmp_path / "controller.yaml"
-    path.write_bytes(config.dump(configuration()))
-
-    async def guard(log):
-        main.guard(path, log)
-
-    def stored(settings):
-        log = InstantLog(ClusterState())
-        assert log.append(replace(an_init(), settings=settings)).applied
-        log.change(failover_cooldown=5.0)
-        asyncio.run(guard(log))
-        return [
-            *(("entry", one) for one in log.entries),
-            ("snapshot", log.take_snapshot()),
-            ("config", path.read_bytes()),
-        ]
-
-    found = [(kind, data.hex()) for settings in (Settings(), MEMORY) for kind, data in stored(settings)]
-    old = Release("1.0.0", tmp_path)
-    done = subprocess.run(
-        [sys.executable, "-c", READS],
-        input=json.dumps(found),
-        env=old.environment,
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    results = done.stdout.splitlines()
-    assert results[:4] == ["read"] * 4
-    assert ["needs raftctl 1.1.0" in one for one in results[4:7]] == [True] * 3
-    assert "no_rollback_to" in results[7]
-    assert (config.load(path).no_rollback_to, path.stat().st_mode & 0o777) == ("1.0.0", 0o600)

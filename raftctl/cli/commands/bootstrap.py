@@ -22,7 +22,6 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import console, emit, line, result, say_where
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
-from raftctl.migrations.old_names import with_old_fields
 
 if TYPE_CHECKING:
     from raftctl.bootstrap.checks.finding import Finding
@@ -189,6 +188,7 @@ def _doctor_of_several(each: Sequence[Options], upgrade_to: str | None, *, every
     from raftctl.bootstrap.checks.finding import failure
     from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
     from raftctl.client.lookup import managed_cluster
+    from raftctl.cluster.codec import to_plain
 
     output, timeout = each[0].output, each[0].timeout
     for_hosts = timeout and timeout / 2  # the checks that follow need time too, even if a host is silent
@@ -200,7 +200,7 @@ def _doctor_of_several(each: Sequence[Options], upgrade_to: str | None, *, every
         name, error = str(one.cluster), outcome.error
         findings = [failure(name, "cluster", str(error), error.hint)] if error else outcome.answer or []
         errors.append(error or _failure_in(managed_cluster(one), findings))
-        documents += [{"cluster": name, **with_old_fields(finding)} for finding in findings]
+        documents += [{"cluster": name, **to_plain(finding)} for finding in findings]
         if output is Output.TABLE:
             with advising(one):
                 _show_counted(findings, everything=everything, cluster=name)

@@ -13,7 +13,6 @@ from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.several import asking
 from raftctl.cli.views.render import emit
 from raftctl.errors import RaftctlError, UsageError
-from raftctl.migrations.old_names import check_arguments
 
 if TYPE_CHECKING:
     from raftctl.cli.views.nagios import CheckResult
@@ -40,7 +39,7 @@ class CheckCommand(Command):
 
     def make_context(self, info_name: str | None, args: list[str], *rest: Any, **more: Any) -> Any:
         try:
-            return super().make_context(info_name, check_arguments(args), *rest, **more)
+            return super().make_context(info_name, args, *rest, **more)
         except CommandLineError as error:
             unknown(error.format_message())
 
@@ -56,7 +55,6 @@ def check(
         str,
         typer.Option("--critical", "-c", metavar="RANGE", show_default=False, help=f"{_LAG} [default: 60]."),
     ] = "60",
-    old_critical: Annotated[str | None, typer.Option("-C", hidden=True)] = None,
 ) -> None:
     """Check the cluster's health for Nagios or cron.
 
@@ -72,7 +70,7 @@ def check(
     from raftctl.cli.views.nagios import CheckResult, Level, lines
 
     try:
-        verdicts = _verdicts(options, topic, warning, old_critical or critical)
+        verdicts = _verdicts(options, topic, warning, critical)
     except RaftctlError as error:
         verdicts = [CheckResult(Level.UNKNOWN, str(error))]
     except Exception as error:  # noqa: BLE001  a bug here says nothing about the cluster

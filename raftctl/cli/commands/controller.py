@@ -10,7 +10,6 @@ import typer
 
 from raftctl.cli.app import App
 from raftctl.controller.programs import PROGRAMS
-from raftctl.migrations.old_names import CONTROLLER_COMMANDS, with_old_fields
 
 app = App(help="Programs that systemd runs on the hosts; not for daily use.")
 
@@ -59,7 +58,7 @@ def log_state(config: Config) -> None:
     from raftctl.cluster.codec import to_json
     from raftctl.member_files.forced_log import logged_state
 
-    typer.echo(to_json(with_old_fields(logged_state(config))))
+    typer.echo(to_json(logged_state(config)))
 
 
 @app.command("become-sole-voter", hidden=True)
@@ -178,8 +177,3 @@ def pre_stop(
 
     for line in run_pre_stop(config, stop=stop, timeout=timeout):
         typer.echo(line)
-
-
-_functions = {command.name: command.callback for command in app.registered_commands if command.callback}
-for _old, _new in CONTROLLER_COMMANDS.items():
-    app.command(_old, hidden=True)(_functions[_new])

@@ -20,7 +20,7 @@ from raftctl.cli.views import status as status_view
 from raftctl.cli.views.progress import shown
 from raftctl.client.api import split_address
 from raftctl.client.cluster import Cluster, open_cluster
-from raftctl.errors import RaftctlError, UsageError
+from raftctl.errors import RaftctlError
 from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration
 from raftctl.mysql.connection.client import Endpoint, unverified_tls
 from raftctl.sandbox.cluster import AnySandbox, Target, open_sandbox
@@ -41,13 +41,9 @@ ROWS_BETWEEN = 100  # rows to write between two steps of the demo
 LOG_LINES = 100
 
 
-def run(directory: Path | None) -> None:
-    """Run the demo in a new sandbox below `directory`, or in a temporary directory."""
-    home = directory / "sandbox" if directory else Path(tempfile.mkdtemp(prefix="raftctl-demo-"))
-    try:
-        home.mkdir(mode=0o700, parents=True, exist_ok=not directory)  # it must be new: the demo removes it
-    except OSError as error:
-        raise UsageError(f"cannot create {home}: {error.strerror}", hint="choose another directory") from None
+def run() -> None:
+    """Run the demo in a new sandbox in a temporary directory."""
+    home = Path(tempfile.mkdtemp(prefix="raftctl-demo-"))
     try:
         tell = _story()
         tell("three MySQL servers start on this machine, each with a controller")

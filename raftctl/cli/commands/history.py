@@ -15,7 +15,6 @@ from raftctl.cli.several import ask_each, require_all, several
 from raftctl.cli.times import cluster_time_or_own
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, table
-from raftctl.migrations.old_names import with_old_fields
 from raftctl.waiting import Patience
 
 if TYPE_CHECKING:
@@ -84,6 +83,8 @@ def _entries(options: Options, since: float | None) -> list[TimedEntry]:
 
 def _of_several(each: Sequence[Options], since: float | None, count: int) -> None:
     """Show the last `count` entries of all that answer. Raises RaftctlError afterwards if one does not."""
+    from raftctl.cluster.codec import to_plain
+
     options, questions = each[0], 2 if since else 1
     seconds = options.timeout or Patience(questions * _QUESTION_SECONDS)
     share = 0.85 * seconds / questions  # each question waits for a silent member, and must still end in time
@@ -95,7 +96,7 @@ def _of_several(each: Sequence[Options], since: float | None, count: int) -> Non
         screen = render.console(wide=options.wide)
         screen.print(draw([entry for _, entry in merged], screen.width, [name for name, _ in merged]))
     else:
-        render.emit([{"cluster": name, **with_old_fields(entry)} for name, entry in merged], options.output)
+        render.emit([{"cluster": name, **to_plain(entry)} for name, entry in merged], options.output)
     require_all(each, [outcome.error for outcome in outcomes], hint="their entries are missing in the list")
 
 

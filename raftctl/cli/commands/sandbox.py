@@ -21,7 +21,6 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.errors import UsageError
-from raftctl.migrations.old_names import open_gate
 
 if TYPE_CHECKING:
     from raftctl.sandbox.base import Target
@@ -48,19 +47,18 @@ class EngineChoice(enum.StrEnum):
 
 
 class Part(enum.StrEnum):
-    """The part of a host that a fault affects. `guard` means the same as `watchdog`."""
+    """The part of a host that a fault affects."""
 
     MYSQLD = "mysqld"
     CONTROLLER = "controller"
     WATCHDOG = "watchdog"
-    GUARD = "guard"  # the former name of `watchdog`
     HOST = "host"
 
     @property
     def target(self) -> Target:
         from raftctl.sandbox.base import Target
 
-        return Target.WATCHDOG if self is Part.GUARD else Target(self.value)
+        return Target(self.value)
 
 
 Directory = Annotated[Path, typer.Argument(metavar="DIR", help="The directory of the test cluster.")]
@@ -72,7 +70,6 @@ Zone = Annotated[
 WhichPart = Annotated[
     Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog or host [default: host].")
 ]
-Ungated = Annotated[bool, typer.Option("--ungated", hidden=True)]  # mysqld does not wait for the pre-start check
 
 # The options of `up`
 Nodes = Annotated[int | None, typer.Option(metavar="N", help="Number of voting members with MySQL [default: 3].")]
@@ -133,7 +130,6 @@ def up(
     mysql_options: MySQLOptions = None,
     no_bootstrap: NoBootstrap = False,
     vip: WithVIP = False,
-    base_image: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a test cluster in DIR and wait until it is healthy.
 
@@ -154,7 +150,7 @@ def up(
         witnesses=witnesses,
         namespaces=network is Network.NETNS,
         settings=values | ({} if engine is None else {"engine": engine.value}),
-        image=_image(driver, network, base_image),
+        image=_image(driver, network),
         mysql_options=tuple(read_argument(argument, _warn) for argument in mysql_options or ()),
         bootstrap=not no_bootstrap,
         vip=vip,
@@ -172,17 +168,15 @@ def up(
     _report(sandbox, _after_up(sandbox), options)
 
 
-def _image(driver: Driver, network: Network, base_image: str | None) -> str:
-    """Return the base image of the hosts, "" unless they are containers. Refuses the flags of the other driver."""
+def _image(driver: Driver, network: Network) -> str:
+    """Return the base image of the hosts, "" unless they are containers. Refuses a flag of the other driver."""
     from raftctl.sandbox.layout import BASE_IMAGE
 
     if driver is Driver.DOCKER and network is Network.NETNS:
         raise UsageError(
             "--network netns works only with --driver local", hint="omit it: containers have their own network"
         )
-    if driver is Driver.LOCAL and base_image is not None:
-        raise UsageError("--base-image works only with --driver docker", hint="omit it, or add --driver docker")
-    return (base_image or BASE_IMAGE) if driver is Driver.DOCKER else ""
+    return BASE_IMAGE if driver is Driver.DOCKER else ""
 
 
 def _after_up(sandbox: AnySandbox) -> list[str]:
@@ -371,15 +365,12 @@ def start(
     name: Member = None,
     part: WhichPart = Part.HOST,
     zone: Zone = None,
-    ungated: Ungated = False,
 ) -> None:
     """Start a host or process again after `kill` or `stop`.
 
     Example: raftctl sandbox start /tmp/s db1
     """
     victims = _Victims(directory, name, part, zone)
-    for one in victims.names if ungated else ():
-        open_gate(victims.sandbox.inventory, one)
     victims.each(victims.sandbox.start, also_if_down=victims.is_whole_zone)
 
 
@@ -476,7 +467,7 @@ def heal(_: Options, directory: Directory) -> None:
 
 @app.command("demo")
 @with_options
-def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)] = None) -> None:
+def demo(_: Options) -> None:
     """Show a failover on a new cluster on this machine.
 
     Starts three MySQL servers and a writer, and kills the primary. Shows that no acknowledged write is lost. Takes
@@ -487,4 +478,4 @@ def demo(_: Options, directory: Annotated[Path | None, typer.Option(hidden=True)
     from raftctl.cli.commands.demo import run
 
     os.environ.pop(CREDENTIALS_VARIABLE, None)  # it is not for the demo's cluster
-    run(directory)
+    run()

@@ -19,7 +19,6 @@ from raftctl.cli.shipped import locations, with_paths
 from raftctl.cli.views.advised import before_command, has_command, with_selection, wrapped
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
-from raftctl.migrations.old_names import with_old_fields
 
 if TYPE_CHECKING:
     from rich.console import Console, JustifyMethod, RenderableType
@@ -105,9 +104,9 @@ def emit(value: object, output: Output, *, compact: bool = False) -> None:
     """Write `value` as JSON or YAML."""
     import msgspec
 
-    from raftctl.cluster.codec import to_json
+    from raftctl.cluster.codec import to_json, to_plain
 
-    plain = with_old_fields(value)
+    plain = to_plain(value)
     if _held:
         _held[-1].append((plain, output, compact))
         return

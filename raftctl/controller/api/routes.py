@@ -75,7 +75,6 @@ from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import MySQLError
 from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
-from raftctl.migrations.old_names import todays_body, with_old_fields
 from raftctl.planner.engines import rules_for
 from raftctl.planner.fault_tolerance import explain_zone, tolerance_of_answers
 from raftctl.planner.forecast import with_forecast
@@ -109,7 +108,6 @@ PLANNED: Final[Mapping[str, type[PlannedRequest]]] = {
     "/v1/members/undrain": UndrainRequest,
     "/v1/raise-version": RaiseRequest,
 }
-_DRY_RUN: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
 
 class Api:
@@ -485,7 +483,7 @@ def _health_check(path: str, handler: Handler) -> list[web.RouteDef]:
 
 
 def _json(value: object, status: int = 200) -> web.Response:
-    return web.Response(body=to_json(with_old_fields(value)), status=status, content_type="application/json")
+    return web.Response(body=to_json(value), status=status, content_type="application/json")
 
 
 def _answer(status: int, **body: str) -> web.Response:
@@ -512,7 +510,7 @@ async def read_body(request: web.Request, kind: type[Any]) -> Any:
     except TimeoutError:
         raise web.HTTPRequestTimeout(text=f"the request body did not arrive within {BODY_SECONDS:g} s") from None
     try:
-        return from_json(todays_body(request.path, body or b"{}", kind.__struct_fields__), kind)
+        return from_json(body or b"{}", kind)
     except (msgspec.DecodeError, ValueError) as error:
         raise web.HTTPBadRequest(text=str(error)) from None
 
@@ -534,12 +532,12 @@ async def _read_settings(request: web.Request, state: ClusterState) -> ChangeSet
 
 
 def _is_dry_run(request: web.Request) -> bool:
-    """Whether the request has `?dry_run=1`. Raises HTTPBadRequest for an unknown value."""
+    """Whether the request has `?dry_run=1`. Raises HTTPBadRequest for any other value."""
     _refuse_parameters(request, "dry_run")
-    given = ",".join(request.query.getall("dry_run", ["0"])).lower()
-    if given not in _DRY_RUN:
-        raise web.HTTPBadRequest(text=f"dry_run must be one of {', '.join(_DRY_RUN)}")
-    return _DRY_RUN[given]
+    given = request.query.getall("dry_run", [])
+    if given not in ([], ["1"]):
+        raise web.HTTPBadRequest(text="dry_run must be 1, or left out")
+    return bool(given)
 
 
 def _refuse_parameters(request: web.Request, *known: str) -> None:

@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -24,6 +23,7 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.server_certificates import AuthorityFiles
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
+from raftctl.migrations.files import may_have_unrecorded_groups
 from raftctl.mysql import fencing
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.binlog.reader import BinlogError
@@ -190,16 +190,6 @@ class GroupActions:
         return plugin.GroupAccount(user, self._context.password(user, me.uid))
 
 
-def _was_rolled_back(directory: Path) -> bool:
-    """Whether the last controller here was of release 1.0.0, which bootstraps and joins groups without a record.
-
-    Each controller writes FILES anew when it first reaches mysqld. Only later releases name the writer there."""
-    try:
-        return b'"written_by":' not in (directory / FILES).read_bytes()
-    except OSError:
-        return False
-
-
 class GroupRecordFile:
     """Blocking and thread-safe: probes and actions both change the record."""
 
@@ -208,7 +198,7 @@ class GroupRecordFile:
         self._lock = threading.Lock()
         stored = FILE.load(context.directory) or GroupRecord()
         self._record = stored if stored.cluster_id == context.cluster_id else GroupRecord(context.cluster_id)
-        if _was_rolled_back(context.directory):
+        if may_have_unrecorded_groups(context.directory / FILES):
             self.change(without_origins)
 
     @property

@@ -42,7 +42,6 @@ from raftctl.controller.mysqld_unit.start_limit import StartLimit
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError
 from raftctl.member_files import clone_mark, config
-from raftctl.migrations.old_names import GATE_OPEN
 from raftctl.mysql import data_directory
 from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable, open_binlog
@@ -71,7 +70,7 @@ class PreStartCheck:
         self._directory = directory
         self._seconds = seconds
         self._why_to_wait = why_to_wait
-        self._overrides = (directory / protocol.OPEN, directory / GATE_OPEN)
+        self._override = directory / protocol.OPEN
         self._open = False
         self._has_answered = False
         self._printed = ""
@@ -173,9 +172,8 @@ class PreStartCheck:
 
     def _is_open(self, limit: StartLimit) -> bool:
         """Whether mysqld may start: the check passed, `skip-pre-start` exists, or time is up."""
-        for override in self._overrides:
-            if not self._open and override.exists():
-                self._start(f"{override} exists")
+        if not self._open and self._override.exists():
+            self._start(f"{self._override} exists")
         if not self._open and limit.has_ended():
             self._start(f"the check reached its time limit of {self._seconds:g} s")
         return self._open
@@ -183,9 +181,8 @@ class PreStartCheck:
     def _start(self, why: str) -> None:
         self._open = True
         self._print(f"starts: {why}")
-        for override in self._overrides:  # one that was not needed must not skip the check after the next crash
-            with contextlib.suppress(OSError):
-                override.unlink()
+        with contextlib.suppress(OSError):
+            self._override.unlink()  # even if it was not needed: it must not skip the check after the next crash
 
     def _wait(self, why: str, limit: StartLimit) -> None:
         cause = f"; {limit.why}" if limit.why else ""

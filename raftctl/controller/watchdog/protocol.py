@@ -50,9 +50,7 @@ class WatchdogAnswer:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class FailsafeProof:
-    """The watchdog's own permit has changed (rule R14). `until` is on the clock that both share.
-
-    It is a message of its own, because a controller before 1.4.0 drops a message with a field that it does not know."""
+    """The watchdog's own permit has changed (rule R14). `until` is on the clock that both share."""
 
     until: float
 

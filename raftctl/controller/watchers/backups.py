@@ -30,8 +30,9 @@ from raftctl.errors import HostError, UsageError
 from raftctl.hosts.boot import kernel_boot_id
 from raftctl.hosts.job_launcher import launch
 from raftctl.hosts.services import SystemdServices
-from raftctl.member_files.backup import BackupSettings, former_copies, load_settings
+from raftctl.member_files.backup import BackupSettings, load_settings
 from raftctl.member_files.layout import HostLayout
+from raftctl.migrations.files import former_copies
 from raftctl.planner.backup_duties import last_rebuild, lineage_of, order_for
 from raftctl.planner.cluster_time import SAME_ERROR_SECONDS, PrimaryClockLog
 

@@ -1,4 +1,4 @@
-"""For programs that need raftctl's modules on a host that has an earlier raftctl, or none."""
+"""For programs that need raftctl's modules on a host that has another raftctl, or none."""
 
 import json
 import sys

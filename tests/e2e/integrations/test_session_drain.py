@@ -25,7 +25,7 @@ from tests.support.drivers.programs import DRIVERS
 from tests.support.drivers.run import CLIENTS, READ_ONLY, run_driver
 from tests.support.namespaces import inside
 from tests.support.programs.haproxy import start_haproxy
-from tests.support.releases import Release
+from tests.support.releases import LAST_RELEASE, Release
 from tests.support.stage import CALM, clients_of, connect_soon, start_stage
 from tests.support.waiting import wait_until
 
@@ -213,7 +213,7 @@ def test_haproxy_holds_connections_with_the_configuration_of_the_last_release(si
     site.proxy.processes[-1].kill()
     site.closing.callback(site.proxy.load)
     site.proxy.processes.pop().wait()
-    with start_haproxy(site.stage.sandbox.inventory, release=Release("1.1.0", tmp_path)) as proxy:
+    with start_haproxy(site.stage.sandbox.inventory, release=Release(LAST_RELEASE, tmp_path)) as proxy:
         site.ways = [dataclasses.replace(site.ways[0], port=proxy.primary_port)]
         transaction, (waiting,) = site.hold()
         transaction.execute("COMMIT")

@@ -1,9 +1,8 @@
-"""A cluster that keeps `disk` gets `memory` on request, and release 1.0.0 then leaves it alone."""
+"""A cluster that keeps `disk` gets `memory` on request."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 import yaml
@@ -11,15 +10,12 @@ import yaml
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import CLUSTER
-from tests.support.releases import Release
 from tests.support.stage import CALM, start_stage
 
 pytestmark = [pytest.mark.mysql]
 
 
-def test_the_version_rises_on_request_and_keeps_the_old_release_out(
-    distribution: MySQLDistribution, tmp_path: Path
-) -> None:
+def test_the_version_rises_on_request(distribution: MySQLDistribution) -> None:
     with start_stage(namespaces=False, settings=(*CALM, "acknowledge_from=disk", "failover.when_slow=warn")) as stage:
 
         def answer(*arguments: str) -> dict:
@@ -32,17 +28,11 @@ def test_the_version_rises_on_request_and_keeps_the_old_release_out(
             return status.durability.acknowledge_from, status.cluster_version
 
         document = yaml.safe_load(stage.sandbox.inventory.read_text())
-        for key in ("acknowledge_from", "failover"):  # as in an inventory for 1.0.0
+        for key in ("acknowledge_from", "failover"):
             del document["all"]["children"][CLUSTER]["vars"]["raftctl"][key]
         stage.sandbox.inventory.write_text(yaml.safe_dump(document, sort_keys=False))
         assert (now(), answer("config", "show")["differs"]) == (("disk", 2), [])
         answer("config", "set", "acknowledge_from=memory", "--yes")
-        assert now() == ("memory", 3)
-
-        old, inventory = Release("1.0.0", tmp_path), ("-i", str(stage.sandbox.inventory))
-        old.run(*inventory, "config", "set", "failover.cooldown=7s", "--yes")
-        refused = old.attempt(*inventory, "bootstrap", "--yes")
-        assert (refused.returncode != 0, "no_rollback_to" in refused.stdout + refused.stderr) == (True, True)
         assert answer("bootstrap", "--dry-run")["plan"] == [f"nothing to do: {CLUSTER} is set up"]
         assert now() == ("memory", 3)
 

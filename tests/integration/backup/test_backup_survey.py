@@ -19,6 +19,7 @@ from raftctl.bootstrap.checks.backup_facts import BackupFacts, Directory
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.hosts.reach import reach
 from raftctl.inventory.load import parse_inventory
+from raftctl.migrations import files as old_files
 from raftctl.mysql.observe.server_facts import UserTables
 from raftctl.sandbox.restic import find_or_fetch_restic
 from tests.support.builders.bootstrap_builders import a_mysql_facts
@@ -138,8 +139,8 @@ def test_a_work_dir_that_accounts_can_read_is_a_warning(two):
 
 def test_an_upgrade_requires_only_that_the_new_default_work_dir_works(two, monkeypatch):
     new = two.directory / "new"
-    monkeypatch.setattr(repository, "MYSQL_FILES", str(two.keys["work_dir"]))
-    monkeypatch.setattr(repository, "WORK_DIR", str(new))
+    monkeypatch.setattr(old_files, "WORK_DIR_OF_1_2", str(two.keys["work_dir"]))
+    monkeypatch.setattr(old_files, "WORK_DIR_SINCE_1_3", str(new))
     two.install()
     assert problems(two.survey(work_dir=new).for_bootstrap("id")) == {"warn repository"}
     two.server = replace(two.server, data_bytes=1 << 60)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from raftctl.backup import base
 from raftctl.backup.exposure import IsExposed
 from raftctl.member_files import backup
+from raftctl.migrations import files as old_files
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.secret import Secret
 from tests.support.backups import BackedUp, silent
@@ -22,8 +23,8 @@ def test_the_default_is_out_of_reach_and_the_former_one_is_cleared(mysqld_factor
     default = backup.BackupSettings(cluster="", repository=Secret(""), password=Secret("")).work_dir
     files, default = tmp_path / "var/lib/mysql-files", Path(f"{tmp_path}{default}")
     files.mkdir(parents=True)
-    for name in ("MYSQL_FILES", "WORK_DIR"):
-        monkeypatch.setattr(backup, name, f"{tmp_path}{getattr(backup, name)}")
+    for name in ("WORK_DIR_OF_1_2", "WORK_DIR_SINCE_1_3"):
+        monkeypatch.setattr(old_files, name, f"{tmp_path}{getattr(old_files, name)}")
     (member,) = start_members(lambda name: mysqld_factory(name, secure_file_priv=str(files)), "db1")
     with BackedUp(member, tmp_path) as one, member.root() as root:
         one.sql("CREATE USER loader", "GRANT FILE ON *.* TO loader")

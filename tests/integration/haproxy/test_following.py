@@ -229,18 +229,6 @@ def test_after_a_reload_the_old_process_follows_too(scene: Scene) -> None:
     assert scene.proxy.processes[0].wait(SECONDS) == 0
 
 
-def test_controllers_of_release_1_0_are_followed(scene: Scene) -> None:
-    old, new, _ = scene.members
-    old.say(epoch=7)
-    client = scene.client_of(old)
-    scene.let_ask(old)
-    new.is_old = True
-    scene.kill_controller(old)
-    scene.promote(new, 8)
-    assert heard(client) == ""
-    scene.client_of(new)
-
-
 def test_no_connection_hangs_while_primaries_die(scene: Scene) -> None:
     for epoch in range(2, 12):
         old, new = scene.members[epoch % 2], scene.members[1 - epoch % 2]

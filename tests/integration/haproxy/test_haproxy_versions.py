@@ -24,7 +24,6 @@ def test_two_clusters_load_without_a_warning_and_clients_follow(tmp_path: Path, 
     (directory := tmp_path / "cluster").mkdir()
     with scripted_cluster(directory, dict.fromkeys(("db1", "db2"), "127.0.0.1")) as members:
         old, new = members
-        old.is_old = new.is_old = polls  # then they answer health checks
         with started(tmp_path, members, version, *(["--health-checks"] if polls else [])) as scene:
             text, both = scene.proxy.configuration.read_text(), tmp_path / "both.cfg"
             both.write_text(OWN + text + text.replace("orders-", "billing-").replace("-orders", "-billing"))
@@ -59,8 +58,6 @@ def test_reads_stay_in_the_zone_while_a_replica_there_works(tmp_path: Path, vers
 @pytest.mark.parametrize("version", SUITES)
 def test_no_writer_reaches_a_replica_before_its_first_health_check(tmp_path, version):
     with scripted_cluster(tmp_path, dict.fromkeys(("db1", "db2", "db3"), "127.0.0.1")) as members:
-        for member in members:
-            member.is_old = True
         members[0].say(primary="yes")
         flags = ("--health-checks", "--interval", "3s")
         with start_haproxy(tmp_path / "inventory.json", *flags, version=version) as proxy, ExitStack() as stack:
@@ -73,7 +70,6 @@ def test_no_writer_reaches_a_replica_before_its_first_health_check(tmp_path, ver
 def test_a_slow_handshake_of_health_checks_disconnects_nobody(tmp_path, version):
     with scripted_cluster(tmp_path, dict.fromkeys(("db1", "db2"), "127.0.0.1")) as members, ExitStack() as stack:
         primary, replica = members
-        primary.is_old = replica.is_old = True
         proxy = stack.enter_context(start_haproxy(tmp_path / "inventory.json", "--health-checks", version=version))
         scene = Scene(proxy, members, stack)
         scene.let_ask(replica, 4)

@@ -43,7 +43,7 @@ def play(directory: Path, values: dict, *, proxies: int = 1, version: str = "") 
     return subprocess.run([*command, "-e", json.dumps(variables)], cwd=directory, env=environment, check=False, **quiet)
 
 
-def test_own_configuration_stays_and_the_variables_of_release_1_0_work(tmp_path: Path) -> None:
+def test_own_configuration_stays_and_the_variables_work(tmp_path: Path) -> None:
     own = "defaults\n  mode http\n  timeout client 5s\nfrontend shop\n  bind 127.0.0.1:8080\n"
     (tmp_path / "haproxy.cfg").write_text(own)
     values = {"bind": "::1", "interval": 700, "primary_port": 7000, "replica_lag_max": "1m", "zone": "a 1"}

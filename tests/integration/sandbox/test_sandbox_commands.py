@@ -56,7 +56,7 @@ def test_a_missing_docker_engine_is_one_line(tmp_path: Path, monkeypatch: pytest
         (["--set", "failover.cooldwon=5s"], "cooldwon"),
         (["--set", "failover.cooldown=soon"], "cooldown"),
         (["--network", "token-ring"], "token-ring"),
-        (["--base-image", "debian:12"], "--driver docker"),
+        (["--driver", "docker", "--network", "netns"], "--driver local"),
     ],
 )
 def test_up_refuses_invalid_flags_and_leaves_nothing(flags: list[str], complaint: str, tmp_path: Path) -> None:

@@ -90,14 +90,13 @@ class _Controller(http.server.BaseHTTPRequestHandler):
 
 
 class ScriptedMember:
-    """`runs`: cleared while the host is frozen. `is_old`: it answers as raftctl 1.0.0 does."""
+    """`runs`: cleared while the host is frozen."""
 
     def __init__(self, name: str, address: str, directory: Path) -> None:
         self.name, self.address, self._directory = name, address, directory
         self.runs, self._changed = threading.Event(), threading.Condition()
         self.runs.set()
         self.accepted = self.requests = 0
-        self.is_old = False
         self.handshake_seconds = 0.0
         self._role: dict[str, Any] = {"member": name, "incarnation": 1, "epoch": 1, "elected": ""}
         self.say(primary="no", replica="yes")
@@ -121,9 +120,8 @@ class ScriptedMember:
 
     def answer(self, path: str, query: Mapping[str, str]) -> tuple[int, bytes]:
         self.requests += 1
-        if self.is_old:
-            is_so = self._role.get(path[1:])
-            return (401, b"{}") if is_so is None else (200, b"yes\n") if is_so == "yes" else (503, b"not so\n")
+        if path in ("/primary", "/replica"):
+            return (200, b"yes\n") if self._role[path[1:]] == "yes" else (503, b"not so\n")
         wait = parse_duration(query["wait"])
         with self._changed:
             self._changed.wait_for(lambda: self._role["primary"] != query.get("seen"), wait)

@@ -198,21 +198,21 @@ def test_exit_codes_and_one_line(orders, raftctl):
 @pytest.mark.parametrize(
     ("flags", "code"),
     [
-        ("-C 20s", 2),
-        ("-C 2m", 1),
-        ("-c orders", 1),
-        ("-corders --critical 20", 2),
-        ("-vc orders -C20", 2),
-        ("-c other", 3),
-        ("-c 20 -C 2m", 3),  # there is no cluster of this name
+        ("-c 2m", 1),
+        ("--cluster orders --critical 20", 2),
+        ("-c orders", 3),
         ("-c20s", 2),
         ("-c @20:40", 2),
     ],
 )
-def test_the_flags_of_both_releases_work(orders, raftctl, flags: str, code: int):
-    """In 0.1.0, -C was --critical and -c was --cluster."""
+def test_c_means_critical(orders, raftctl, flags: str, code: int):
     orders.serve(lagging(30.0))
     assert raftctl("check", "lag", *flags.split()).returncode == code
+
+
+def test_c_before_the_command_names_the_cluster_as_the_playbooks_need(orders, raftctl):
+    orders.serve(lagging(30.0))
+    assert [raftctl("-c", name, "check", "lag", "-c", "20").returncode for name in ("orders", "other")] == [2, 3]
 
 
 def test_nothing_reachable_is_critical(orders, raftctl):

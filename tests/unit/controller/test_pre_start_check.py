@@ -360,10 +360,9 @@ async def test_a_replicas_wait_for_the_primary_is_limited(host: Host) -> None:
     assert host.asked[0] == "db2"
 
 
-@pytest.mark.parametrize("name", ["skip-pre-start", "gate-open"])
-async def test_the_override_works_for_one_start(host: Host, name: str) -> None:
+async def test_the_override_works_for_one_start(host: Host) -> None:
     host.quorum = False
-    override = host.directory / name
+    override = host.directory / "skip-pre-start"
     asyncio.get_running_loop().call_later(0.2, override.touch)
     await host.run_pre_start_check()
     assert not override.exists()

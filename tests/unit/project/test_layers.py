@@ -45,9 +45,9 @@ MAY_IMPORT = {
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
 EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting"}
-# The migrations stand above bootstrap. This one module of theirs stands below the controller, which uses it.
-OLD_NAMES = PACKAGE / "migrations" / "old_names.py"
-MAY_IMPORT["old_names"] = {"cluster", "hosts", "inventory", "member_files"}
+# The migrations stand above bootstrap. This one module of theirs stands below all readers of a member's files.
+OLD_FILES = PACKAGE / "migrations" / "files.py"
+MAY_IMPORT["old_files"] = set()
 
 # Libraries that only these may import: one door to each outside world.
 DOORS = {
@@ -76,7 +76,7 @@ def modules() -> list[Path]:
 
 def room(path: Path) -> str:
     """`raftctl/mysql/connection/client.py` is in the room `mysql`, `raftctl/tls.py` in `tls`."""
-    return "old_names" if path == OLD_NAMES else path.relative_to(PACKAGE).parts[0].removesuffix(".py")
+    return "old_files" if path == OLD_FILES else path.relative_to(PACKAGE).parts[0].removesuffix(".py")
 
 
 @functools.cache
@@ -99,7 +99,8 @@ def test_imports_point_one_way(path: Path) -> None:
     here = room(path)
     if here not in MAY_IMPORT:
         return  # cli, __main__: the top may import everything; the leaves import nothing of ours
-    rooms = {name.split(".")[1] for name in imports(path) if name.startswith("raftctl.") and ".old_names" not in name}
+    ours = {name for name in imports(path) if name.startswith("raftctl.")}
+    rooms = {name.split(".")[1] for name in ours if not f"{name}.".startswith("raftctl.migrations.files.")}
     known = {p.name.removesuffix(".py") for p in PACKAGE.iterdir()}
     if path == PACKAGE / "hosts/programs/kill_mysqld.py":
         here = "bootstrap"  # which sends it to a host, with the modules that it imports

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -99,3 +100,11 @@ def test_a_directory_without_a_layout_is_not_a_sandbox(tmp_path: Path) -> None:
     (tmp_path / "sandbox.json").write_text("{}")
     with pytest.raises(UsageError, match="cannot read"):
         load(tmp_path)
+
+
+def test_the_default_engine_may_be_named_for_an_existing_sandbox() -> None:
+    with tempfile.TemporaryDirectory(prefix="rc-") as home:  # short enough for unix sockets
+        planned = open_or_plan(Path(home), Shape()).layout
+        assert open_or_plan(Path(home), Shape(settings={"engine": "semi-sync"})).layout == planned
+        with pytest.raises(UsageError, match="other hosts or settings"):
+            open_or_plan(Path(home), Shape(settings={"engine": "group"}))

@@ -10,8 +10,10 @@ import pytest
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import InitCluster
+from raftctl.cluster.request_bodies import RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import Settings
 from raftctl.controller.api.routes import what_is_foreign
+from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.node import Node
 from tests.support.builders.api_server import api
 from tests.support.builders.bootstrap_builders import configuration
@@ -60,6 +62,8 @@ async def test_an_internal_error_reveals_no_details(tmp_path: Path, monkeypatch:
     ("path", "parameter"),
     [
         ("switchover", "dry_run=please"),
+        ("switchover", "dry_run=true"),
+        ("switchover", "dry_run=0"),
         ("switchover", "dry_run=1&dry_run=0"),
         ("switchover", "dryrun=1"),
         ("failover", "dry-run=true"),
@@ -75,6 +79,34 @@ async def test_an_unknown_parameter_is_refused(tmp_path: Path, path: str, parame
     async with api(tmp_path) as ask, ask("POST", f"/v1/{path}?{parameter}", data=to_json(bodies.get(path, {}))) as done:
         assert done.status == 400
         assert parameter.partition("=")[0] in (await done.json())["text"]
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "expected"),
+    [
+        ("switchover?dry_run=1", {}, (SwitchoverRequest(), True)),
+        ("switchover", {}, (SwitchoverRequest(), False)),
+        ("members/remove", {"name": "db2"}, (RemoveRequest(name="db2"), False)),
+        ("members/remove", {"name": "db2", "zone": "a"}, None),
+        ("members/remove", {"name": "db2", "zone": None}, None),
+    ],
+)
+async def test_the_leader_gets_just_what_was_requested(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str, body: dict[str, Any], expected: object
+) -> None:
+    carried_out = []
+
+    async def find_leader(node: Node) -> str:
+        return node.name
+
+    async def carry_out(_: Node, request: object, *, dry_run: bool, is_wanted: object) -> OperationResult:
+        carried_out.append((request, dry_run))
+        return OperationResult(applied=True)
+
+    monkeypatch.setattr(Node, "find_leader", find_leader)
+    monkeypatch.setattr(Node, "carry_out", carry_out)
+    async with api(tmp_path) as ask, ask("POST", f"/v1/{path}", data=to_json(body)) as answer:
+        assert (answer.status, carried_out) == ((200, [expected]) if expected else (400, []))
 
 
 async def test_a_follower_names_the_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
