@@ -5,7 +5,6 @@ The readers of these files ask here, so this module stands below them and import
 from __future__ import annotations
 
 import os
-import re
 from pathlib import Path
 from typing import Final
 
@@ -34,32 +33,19 @@ def todays_config(document: object) -> object:
     return {key: value for key, value in document.items() if key != "no_rollback_to"}
 
 
-# --- what a rollback has left ----------------------------------------------------------------------------
-#
-# A release ignores the files of later ones, so they are out of date once it has run. `mysqld.json` shows which release
-# ran last: each controller writes it again when it first reaches mysqld, and all since 1.1.0 name themselves there.
-
-
-def _last_release(mysqld_json: Path) -> tuple[int, int] | None:
-    """Return the release of the last controller that has reached mysqld, None if that is unknown."""
-    try:
-        found = re.search(rb'"written_by": ?"(\d+)\.(\d+)', mysqld_json.read_bytes())
-    except OSError:
-        return None
-    return (int(found[1]), int(found[2])) if found else (1, 0)
+# --- group.json ------------------------------------------------------------------------------------------
 
 
 def may_have_unrecorded_groups(mysqld_json: Path) -> bool:
-    """Whether `group.json` is out of date, because 1.0.0 bootstraps and joins groups without a record.
+    """Whether the last controller here was of 1.0.0, which bootstraps and joins groups without a record.
 
-    Such a group would count as a second one, and its members would be rebuilt."""
-    return _last_release(mysqld_json) == (1, 0)
-
-
-def may_have_stale_notice(mysqld_json: Path) -> bool:
-    """Whether the notice of a read-only start proves nothing: up to 1.4.0, a controller does not withdraw it."""
-    last = _last_release(mysqld_json)
-    return last is None or last < (1, 5)
+    A `group.json` from before a rollback is then out of date: the cluster's group would count as a second one, and
+    its members be rebuilt. Each controller writes `mysqld.json` when it first reaches mysqld, and all since 1.1.0 name
+    themselves there."""
+    try:
+        return b'"written_by":' not in mysqld_json.read_bytes()
+    except OSError:
+        return False
 
 
 # --- the default of `backup.work_dir` --------------------------------------------------------------------

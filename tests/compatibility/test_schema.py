@@ -54,7 +54,8 @@ def changed(version: str, word: str) -> set[str]:
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_stored_fields_keep_their_encoding(version: str) -> None:
-    assert changed(version, "stored") == MIGRATED.get(version, set())
+    dropped = {"controller.yaml.no_rollback_to"}  # by migrations/files.py
+    assert changed(version, "stored") - dropped == MIGRATED.get(version, set())
 
 
 @pytest.mark.parametrize("version", PEERS)

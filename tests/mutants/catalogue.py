@@ -567,7 +567,7 @@ MUTANTS += [
     Mutant("R7: trust a read-only start after its end", STEP, " or (is_down and self._has_run)", "", NO_HARM),
     Mutant("R23: let a late probe end a read-only start", STEP, "if is_late:", "if False:", NO_HARM),
     Mutant("R7: trust a read-only start of another boot", NOTICE, " == boot_id().encode()", ' != b""', RETRIES),
-    Mutant("R7: trust a stale notice", NOTICE, " and not may_have_stale_notice(directory / FILES)", "", RETRIES),
+    Mutant("R7: trust a notice after a rollback", NOTICE, " and is_remembered(directory, files)", "", RETRIES),
     Mutant("R7: spare a silent primary for ever", STEP, " and now - self._seen_at < HANGING_SECONDS", "", NO_HARM),
     Mutant("R7: forget an opening that timed out", STEP, " or self._may_yet_open or ", " or ", NO_HARM),
     Mutant(

@@ -15,7 +15,6 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.formats import to_stored
 from raftctl.hosts.boot import boot_id
 from raftctl.member_files.state_file import StateFile
-from raftctl.migrations.files import may_have_stale_notice
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.plans import Start, Wait
@@ -118,10 +117,12 @@ def withdraw_notice(directory: Path) -> bool:
 
 
 def has_notice(directory: Path) -> bool:
-    """Whether mysqld has started read-only since the host's boot, and no controller has reached it yet."""
+    """Whether mysqld has started read-only since the host's boot, and no controller has reached it yet.
+
+    Only this program is known to withdraw the notice, so another writer's name in `mysqld.json` voids it."""
     try:
         is_there = (directory / NOTICE).read_bytes() == boot_id().encode()
-        return is_there and not may_have_stale_notice(directory / FILES)
+        return is_there and (files := remembered(directory)) is not None and is_remembered(directory, files)
     except OSError:
         return False
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from raftctl import __version__
 from raftctl.errors import UsageError
 from raftctl.member_files import config
 from raftctl.member_files.backup import WORK_DIR
 from raftctl.migrations import files
+from tests.compatibility.recorded import unpack_files
 from tests.support.builders.bootstrap_builders import configuration
 from tests.support.releases import LAST_RELEASE, Release
 
@@ -41,23 +40,12 @@ def test_any_other_unknown_key_is_still_refused() -> None:
         config.parse_config(config.dump(configuration()) + b"no_rollback: 1.0.0\n", name="controller.yaml")
 
 
-@pytest.mark.parametrize(
-    ("writer", "has_unrecorded_groups", "has_stale_notice"),
-    [(None, True, True), ("1.1.0", False, True), ("1.4.0", False, True)]
-    + [(writer, False, False) for writer in ("1.5.0", __version__, "1.10.0")],
-)
-def test_the_last_writer_of_mysqld_json_tells_which_files_are_out_of_date(
-    tmp_path: Path, writer: str | None, has_unrecorded_groups: bool, has_stale_notice: bool
-) -> None:
-    path = tmp_path / "mysqld.json"
-    path.write_text(json.dumps({"datadir": "/data"} | ({"written_by": writer} if writer else {})))
-    assert files.may_have_unrecorded_groups(path) == has_unrecorded_groups
-    assert files.may_have_stale_notice(path) == has_stale_notice
-
-
-def test_without_mysqld_json_the_group_record_counts_and_a_notice_does_not(tmp_path: Path) -> None:
-    path = tmp_path / "mysqld.json"
-    assert (files.may_have_unrecorded_groups(path), files.may_have_stale_notice(path)) == (False, True)
+@pytest.mark.parametrize("version", ["1.0.0", "1.1.0", LAST_RELEASE])
+def test_only_a_controller_of_1_0_0_leaves_groups_unrecorded(tmp_path: Path, version: str) -> None:
+    path = tmp_path / "db1/state/mysqld.json"
+    assert not files.may_have_unrecorded_groups(path)
+    unpack_files(version, tmp_path)
+    assert files.may_have_unrecorded_groups(path) == (version == "1.0.0")
 
 
 def test_only_the_former_default_work_dir_moves_and_only_to_todays() -> None:
