@@ -53,9 +53,6 @@ def change_in_turn(
         for i in before.issues
         if i.code not in _SILENT and (i.member in pending or i.code not in suspect)
     }
-    # An earlier release does not see the lag of writes that have not arrived, so that only seems to be new.
-    behind = (row.name for row in before.members if row.mysql and row.mysql.receive_gap)
-    tolerated |= {(IssueCode.REPLICA_LAGGING, name) for name in behind}
     while pending:
         if silent:
             name = silent.pop(0)

@@ -35,10 +35,7 @@ class CatchUp:
             self._executed[name] = mysql.gtid_executed, Deadline(_LONG_SECONDS)
         is_behind = (mysql.lag_seconds or 0.0) >= (mysql.delay_seconds or 0) + _LONG_SECONDS
         is_on_its_way = is_behind or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA)
-        if mysql.still_seconds is None:  # an earlier release, whose controller ends a copy that stands still
-            moves = mysql.state == MySQLState.REBUILDING
-        else:
-            moves = mysql.still_seconds < _LONG_SECONDS
+        moves = mysql.still_seconds is not None and mysql.still_seconds < _LONG_SECONDS
         if is_on_its_way and moves and self._executed[name][1].has_passed:
             self._jobs[name] += 1
             self._deadline.renew()

@@ -178,7 +178,7 @@ class Cluster:
         return list(map(marked, max(found, key=lambda entries: entries[-1].index if entries else 0)))
 
     def now(self, timeout: float | None = None) -> float | None:
-        """Return the cluster's time, or None if no controller tells it; those before 1.4.0 do not.
+        """Return the cluster's time, or None if no controller tells it.
 
         Without a `timeout`, asks once more with a longer limit if all are silent."""
         answers = self.fetch_all("/v1/member", timeout, MemberFacts).values()

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import CALL_SECONDS
-from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RefusedError, UsageError
 from raftctl.planner.rehearsal import describe_path
@@ -20,7 +20,6 @@ from raftctl.waiting import Deadline
 NOT_PROVEN: Final = "not-proven"
 PROOF_SECONDS: Final = 60.0
 FAILING_SECONDS: Final = 15.0  # a path that has failed for so long is not being repaired
-UNTOLD_SECONDS: Final = 8.0  # a controller before 1.5.0 tells only of failures, and does so within this time
 _POLL_SECONDS: Final = 0.25
 
 
@@ -47,12 +46,7 @@ def _doubt(follower: str, facts: MemberFacts | str, source: str, seconds: float)
         return Doubt(describe_path(follower, source, failure), has_failed=True)
     if source in (facts.report.unheard or ()):
         return None  # it rehearses only with members whose reports it gets, so a proof would never come
-    if facts.rehearsed is None:
-        mysql = facts.report.mysql
-        works = mysql is not None and mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA)
-        is_proven = works and seconds >= UNTOLD_SECONDS
-    else:
-        is_proven = facts.rehearsed.get(source, float("inf")) < seconds
+    is_proven = facts.rehearsed.get(source, float("inf")) < seconds
     return None if is_proven else Doubt(f"{follower} has not rehearsed with {source} since the change")
 
 

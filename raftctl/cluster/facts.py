@@ -46,7 +46,7 @@ class Shared(msgspec.Struct, frozen=True):
     filters: tuple[str, ...] | None = None
     variables: dict[str, str] = {}
     uncopied_tables: tuple[str, ...] = ()
-    read_only_schemas: int | None = None  # None if its release does not tell
+    read_only_schemas: int = 0
 
 
 class Fitness(msgspec.Struct, frozen=True):
@@ -186,7 +186,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     state: MySQLState
     observation: MySQLObservation | None = None
     error: str = ""
-    errant: GTIDSet = GTIDSet()  # executed here but not on the primary. For release 1.0.0, also `harmless` ones
+    errant: GTIDSet = GTIDSet()  # executed here but not on the primary. Read `errant_writes`
     disk_waits_seconds: float = 0.0
     disk_full: str = ""
     damage: str = ""
@@ -198,7 +198,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     keeps_failing: bool = False  # `error` is about an action that the controller has repeated in vain
     unreplicated: GTIDSet = GTIDSet()
     stall: Stall | None = None
-    backlog_seconds: float | None = None  # to apply what it has received; None if unknown, and before release 1.3.0
+    backlog_seconds: float | None = None  # to apply what it has received; None if unknown
     starting: bool = False  # it is DOWN, but its service is at work: in the pre-start check, or in crash recovery
     prepares_rebuild: bool = False  # a rebuild is planned or under way, and has erased nothing yet
     restarts_for_rebuild: bool = False  # it is DOWN since a rebuild, which restarts mysqld before and after the copy
@@ -218,6 +218,7 @@ class MySQLFacts(msgspec.Struct, frozen=True):
 
     @property
     def errant_writes(self) -> GTIDSet:
+        """While a voter is silent, the previous release reports `harmless` ones as errant too."""
         return self.errant - self.harmless
 
     @property
@@ -246,7 +247,7 @@ class CertificateFacts(msgspec.Struct, frozen=True):
     days_left: float
     authorities: tuple[str, ...]
     authority_days_left: float | None = None
-    days_old: float | None = None  # since it became valid; None if its release does not tell
+    days_old: float = 0.0  # since it became valid
 
 
 class VipReport(msgspec.Struct, frozen=True):
@@ -273,11 +274,11 @@ class MemberReport(msgspec.Struct, frozen=True):
     `unanswered_seconds`: how long the controller has been waiting for an answer from mysqld.
     `pulse`: what mysqld has done meanwhile. None if that is unknown. `gauges`: its disk, and its bad links.
     `hears_primary`: this controller receives reports from the primary's controller.
-    `unheard`: the members that are silent for this controller. None if its release does not tell.
+    `unheard`: the members that are silent for this controller. None until the report is sent.
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
     `unsynced`: it may have acknowledged writes that are only in its host's memory (rule R13).
     `forgot`: it has lost that memory or anything else that it held, and has not caught up with a primary since.
-    `relaxed`: it applies without fsyncs now. None if its release cannot.
+    `relaxed`: it applies without fsyncs now. None on a witness, and before the first probe.
     `lost`: the transactions that it had executed, and has lost (rule R16).
     `failed_paths`: the members whose binary logs it could not get; under its own name, its own mysqld (rule R17)."""
 
@@ -298,8 +299,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     mysql: MySQLFacts | None = None  # None on a witness
     note: str = ""  # one line for the operator: what the controller does now, or what blocks it
     knows_version: int = CLUSTER_VERSION  # the highest cluster version that its program knows
-    long_names: bool = False  # its program can work with the names of `raftctl.cluster.names.is_long`
-    timers: int | None = None  # the serial of the Raft timers that it uses; None if its program cannot change them
+    long_names: bool = True  # never changes; the previous release reads this
+    timers: int = 0  # the serial of the Raft timers that it uses
     fitness: Fitness = Fitness()  # by the table of requirements
     unsynced: bool = False
     forgot: bool = False
@@ -307,7 +308,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     lost: GTIDSet = GTIDSet()
     failed_paths: dict[str, PathFailure] = {}
     backup: BackupReport | None = None  # None if backups are off
-    drained_version: int | None = None  # a state for which it has no sessions to drain; None if its program never does
+    drained_version: int | None = None  # a state for which it has no sessions to drain; None on a witness
     relaxed: bool | None = None
     variables: VariablesReport | None = None
     clientele: ClientUsage | None = None
@@ -315,7 +316,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one
-    leaving: bool | None = None  # its controller stops on purpose now. None if its release does not tell
+    leaving: bool | None = None  # its controller stops on purpose now. None except between controllers
     clock: ClockStamp | None = None  # only between controllers
     stopped_epoch: int = 0  # a hint that `fenced_epoch` will follow with the next probe. It proves nothing
 
@@ -411,8 +412,8 @@ class FaultTolerance(msgspec.Struct, frozen=True):
     failures_tolerated: int = 0
     single_points: dict[str, str] = {}
     transactions_at_risk: int | None = None
-    zones: tuple[ZoneTolerance, ...] = ()  # releases before 1.2.0 tell none
-    forecast: Forecast | None = None  # None if the primary takes no writes, and before release 1.3.0
+    zones: tuple[ZoneTolerance, ...] = ()
+    forecast: Forecast | None = None  # None if the primary takes no writes
 
 
 class MemberFacts(msgspec.Struct, frozen=True):
@@ -424,9 +425,9 @@ class MemberFacts(msgspec.Struct, frozen=True):
     `primary_held`: the GTIDs that the primary has executed or received, according to its last report to this member.
     `executed_earlier`: what this member's mysqld had executed one to two seconds ago.
     `primary_long_ago`: what the primary had executed about 30 seconds ago, according to its reports to this member.
-    `still_seconds`: how long nothing has moved on this member's mysqld. None if its release does not tell.
-    `wait`: None while it fills its role, on a witness, and if its release does not tell.
-    `rehearsed`: by source, how long ago the last rehearsal began, if it passed. None if its release does not tell.
+    `still_seconds`: how long nothing has moved on this member's mysqld. None on a witness.
+    `wait`: None while it fills its role, and on a witness.
+    `rehearsed`: by source, how long ago the last rehearsal began, if it passed.
     `refused` (leader only): the commands that `status` may advise and the leader would refuse now, with the reasons."""
 
     node: str
@@ -438,7 +439,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     quorum_contact_seconds: float | None = None
     primary_held: GTIDSet = GTIDSet()
     password_in_use: bool = True  # replication uses the member's current password
-    secrets: str = ""  # fingerprint of the controller's secrets; "" if its raftctl version does not report it
+    secrets: str = ""  # fingerprint of the controller's secrets; "" on a witness
     watchdog_secrets: str = ""  # fingerprint of the watchdog's secrets; "" if unknown or if there is no watchdog
     certificate: CertificateFacts | None = None  # None if the controller's trusted authorities do not accept it
     held_back: tuple[str, ...] = ()  # leader only: the reasons why its next steps must wait
@@ -450,7 +451,7 @@ class MemberFacts(msgspec.Struct, frozen=True):
     wait: Wait | None = None
     refused: dict[str, str] = {}
     recent_failover: RecentFailover | None = None
-    clocks: ClockFacts | None = None  # None just after its start, and if its release compares none
+    clocks: ClockFacts | None = None  # None just after its start
     far_clocks: dict[str, float] = {}  # by unconnected member: the seconds that its clock is ahead, if it is far off
     source_errors: dict[str, str] = {}  # by channel: why this member could not follow that source, "" if it could
     copies: dict[str, tuple[str, ...]] = {}  # by member: the addresses of other machines that call in its name
@@ -458,6 +459,6 @@ class MemberFacts(msgspec.Struct, frozen=True):
     own_disk: str = ""  # the controller's directory, and why it cannot write there
     name_troubles: dict[str, str] = {}  # by host name: what is wrong with its lookup
     mysqld_days_left: float | None = None  # until mysqld's certificate or an issuer expires
-    hooks: HookFacts | None = None  # None if its release does not tell
+    hooks: HookFacts = HookFacts()
     published: tuple[Publication, ...] | None = None  # None without `publish`; empty on a replica
-    rehearsed: dict[str, float] | None = None
+    rehearsed: dict[str, float] = {}

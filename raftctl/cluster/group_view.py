@@ -49,9 +49,6 @@ class GroupView(msgspec.Struct, frozen=True):
     # The next two fields are read only on a server that is not ONLINE.
     error: str = ""  # MySQL's message about what has stopped the applier or the recovery
     failed_at: str = ""  # when the applier stopped with an error, by the server's clock
-    # Only releases before 1.2.0 fill in the next two fields, and nothing reads them.
-    waiting_commits: int = 0
-    waiting_probes: int = 0
     # The server's controller completes the next field, and adds the other three (`planner.group.record`).
     was_held: bool = False  # if this primary is read-only, raftctl has made it so: its group had too few members
     is_foreign: bool = False  # the server is or was in a second group, which somebody bootstrapped by hand

@@ -16,7 +16,6 @@ LABEL: Final = r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}"
 _HOST_NAME: Final = re.compile(rf"(?=.{{1,253}}$){LABEL}(?:\.{LABEL})*")
 REPLICATION_USER_PREFIX: Final = "raftctl_repl_"
 _ACCOUNT_ROOM: Final = 32 - len(REPLICATION_USER_PREFIX)  # MySQL allows 32 characters
-_WITNESS_ROOM: Final = 64  # in 1.0.0
 _DIGEST_LENGTH: Final = 10
 
 
@@ -51,11 +50,6 @@ def in_account(name: str) -> str:
 def replication_user(member: str) -> str:
     """Return the account with which `member` replicates."""
     return REPLICATION_USER_PREFIX + in_account(member)
-
-
-def is_long(name: str, *, runs_mysql: bool) -> bool:
-    """Whether only releases since 1.1.0 can work with a member of this name."""
-    return ":" in name or len(name) > (_ACCOUNT_ROOM if runs_mysql else _WITNESS_ROOM)
 
 
 def full_name(typed: str, names: Collection[str]) -> str:

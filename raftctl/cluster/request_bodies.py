@@ -43,9 +43,7 @@ class FailoverRequest(_Body, frozen=True):
 
 
 class AddRequest(_Body, frozen=True):
-    """POST /v1/members/add. The member votes unless `vote` or `member.vote` is false.
-
-    Send `vote`: a leader of 1.1.0 or earlier refuses it, but would overlook `member.vote`."""
+    """POST /v1/members/add. The member votes unless `vote` or `member.vote` is false."""
 
     member: Member
     vote: bool = True
@@ -60,7 +58,7 @@ class RemoveRequest(_Body, frozen=True):
 class RebuildRequest(_Body, frozen=True):
     """POST /v1/members/rebuild. `from_primary`: do not copy a replica of the member's zone.
 
-    `cancel`: withdraw the rebuild instead. A leader before 1.4.0 refuses this field."""
+    `cancel`: withdraw the rebuild instead."""
 
     name: str
     from_primary: bool = False

@@ -147,7 +147,7 @@ def _of_scrapes() -> list[Rule]:
             severity="critical",
             summary="no controller reports a status",
             description=f"No other alert can fire for this cluster. Run `raftctl -c {_CLUSTER} status`. If it is "
-            "healthy, Prometheus' page Targets has the error, or the controllers need an upgrade.",
+            "healthy, Prometheus' page Targets has the error.",
         ),
         _alert(
             "ScrapeFailing",

@@ -44,7 +44,6 @@ _CERTIFICATE: Final = "client.crt"
 _DRAFT: Final = ".credential.tmp"
 _UNFINISHED: Final = frozenset({FILE, "ca.crt", "client.key"})
 _ADVICE: Final[Mapping[str, tuple[str, str]]] = {
-    "not-found": ("the leader's raftctl is too old for credentials", "upgrade all members with `raftctl bootstrap`"),
     Rejection.TOO_MANY_CREDENTIALS: (
         f"a cluster can have at most {CREDENTIALS_MAX} credentials",
         "see `raftctl access list`, and revoke those that are void or unused",
@@ -92,8 +91,7 @@ def _commit(cluster: Cluster, now: ClusterStatus, kind: str, body: object, timeo
         if error.reason not in _ADVICE:
             raise
         text, hint = _ADVICE[error.reason]
-        reason = Rejection.NEEDS_UPGRADE if error.reason == "not-found" else error.reason
-        raise RefusedError(text, reason=reason, hint=hint) from None
+        raise RefusedError(text, reason=error.reason, hint=hint) from None
     late, wanted = cluster.in_order(now), (now.incarnation or 1, index)
     for _ in Deadline(APPLY_SECONDS).tries():
         for name, answer in cluster.api.fetch_all(late, "/v1/access", CALL_SECONDS, AccessList).items():

@@ -217,7 +217,7 @@ class AccessRecovery:
 
     def _record(self, api: ApiClient) -> None:
         members = self._found.only(self._found.reached).members()
-        with contextlib.suppress(RaftctlError):  # a leader before 1.2.0 has no such entry
+        with contextlib.suppress(RaftctlError):  # the entry is only for the history
             if self.replaces_authority or self._replaces_passwords or self._settled:
                 api.post(members, "/v1/access/recovered", RecoveredRequest(by=requester()), DECISION_SECONDS)
         with contextlib.suppress(RaftctlError):  # the cluster may have problems of its own

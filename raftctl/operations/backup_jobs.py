@@ -39,7 +39,7 @@ def run_on_member(
         job=msgspec.Raw(to_json(job)),
         settings=msgspec.Raw(dump_settings(settings)),
     )
-    cause: str | Exception = "it was killed, or the host has an earlier raftctl"
+    cause: str | Exception = "it was killed, or raftctl does not start there"
     with reach(host).dial_script(_EXEC, *argv, what="cannot start raftctl", timeout=SILENCE_SECONDS) as connection:
         try:
             connection.settimeout(SILENCE_SECONDS)

@@ -133,7 +133,7 @@ class _PasswordRotation:
             raise RefusedError(
                 f"{names}: cannot check which passwords the controller and the watchdog use",
                 reason="earlier-version",
-                hint="raftctl may be too old there: run `raftctl bootstrap` to update it",
+                hint="see whether both run there; `raftctl bootstrap` starts them",
             )
 
     def _add(self, host: InventoryHost, old: Secrets, new: Secrets) -> None:

@@ -15,10 +15,8 @@ from raftctl.client.catching_up import CatchUp, backlog
 from raftctl.client.cluster import Cluster, open_cluster, requester
 from raftctl.client.selection import Selection
 from raftctl.client.waiting import wait_for_durability
-from raftctl.cluster.commands import Rejection
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.peer_releases import knows_members_without_vote
 from raftctl.cluster.request_bodies import AddRequest, RebuildRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, Phase
 from raftctl.cluster.zones import is_zoned
@@ -169,13 +167,8 @@ class MemberRequest(Request):
         return str(self.body.member.name if isinstance(self.body, AddRequest) else self.body.name)
 
     def plan(self) -> list[str]:
-        body = self.body
-        names_vote = not body.vote if isinstance(body, AddRequest) else getattr(body, "vote", None) is not None
-        if names_vote and (old := [m for m, one in self.facts().items() if not knows_members_without_vote(one.report)]):
-            text = f"the raftctl on {', '.join(sorted(old))} is too old for members that do not vote"
-            raise RefusedError(text, reason=Rejection.NEEDS_UPGRADE, hint="upgrade it with `raftctl bootstrap`")
         plan = super().plan()
-        if isinstance(body, RebuildRequest) and not body.cancel:
+        if isinstance(self.body, RebuildRequest) and not self.body.cancel:
             self._delay += ANSWER_SECONDS  # the leader waits this long for the member's check of the CLONE
         return plan
 

@@ -55,7 +55,6 @@ _TURN_SECONDS: Final = 2 * ANNOUNCED_SECONDS  # in a healthy cluster, for a stop
 _TAKE_BACK_SECONDS: Final = 30.0
 _LOG_LINES: Final = 100
 _ERRORS_SHOWN: Final = 3
-_NO_SUCH_ROUTE: Final = "not-found"
 
 
 class RollingRestart:
@@ -140,7 +139,7 @@ class RollingRestart:
         Wait for that on `names`, or on all members, if they answer. Return those that are not known to have done so."""
         api, silent = self._cluster.api, restart_plan.pending_unknown(status, names)
         state = api.fetch(self._cluster.in_order(status), "/v1/member", PATIENT_SECONDS, MemberFacts).state
-        if not state.settings.mysqld:  # then the controllers may be of a release that makes no such report
+        if not state.settings.mysqld:  # then there is nothing to compare
             return []
         asked_for = {name: member for name, member in state.members.items() if not names or name in names}
         awaited = {name: member for name, member in asked_for.items() if name not in silent}
@@ -176,14 +175,12 @@ class RollingRestart:
         self._settle()
 
     def _await_turn(self, name: str) -> None:
-        """Have the leader reserve this member's absence. One before 1.5.0 keeps no such budget."""
+        """Have the leader reserve this member's absence."""
         request, status = RestartRequest(name=name, by=requester()), self._status()
         for deadline in Deadline(seconds := min(self._timeout, _TURN_SECONDS)).tries(_POLL_SECONDS):
             try:
                 self._cluster.post(status, "/v1/members/restart", request, self._answer_seconds)
             except RefusedError as error:
-                if error.reason == _NO_SUCH_ROUTE:
-                    return
                 if error.reason not in (Reason.ANOTHER_ABSENCE, Reason.CHANGE_UNDER_WAY):
                     raise
                 refusal = error

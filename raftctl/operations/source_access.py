@@ -20,7 +20,6 @@ from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 
 _CALL_SECONDS: Final = 30.0
-_UPGRADE: Final = "see `raftctl status`. If their raftctl is 1.3.0 or older, upgrade with `raftctl bootstrap`"
 
 
 class SourceAccess:
@@ -45,12 +44,14 @@ class SourceAccess:
     def keep(self, source: OutsideSource, compared: Compared) -> None:
         answers, errors = self._ask_all("compared", ComparedRequest(channel=source.channel, compared=compared))
         if not answers:
-            raise RaftctlError("no member has kept the result of the comparison", causes=errors, hint=_UPGRADE)
+            raise RaftctlError(
+                "no member has kept the result of the comparison", causes=errors, hint="see `raftctl status`"
+            )
 
     def source(self, through: str) -> Connection:
         """Log in from that member's host: this machine need not reach the source."""
         if (record := next((one for one in self._records if one.password), None)) is None:
-            raise RaftctlError("no member tells the source's login", causes=self._errors, hint=_UPGRADE)
+            raise RaftctlError("no member tells the source's login", causes=self._errors, hint="see `raftctl status`")
         host = reach(self._cluster.inventory.host(through))
         return connect_to_source(record.login, Secret(record.password), timeout=_CALL_SECONDS, host=host)
 

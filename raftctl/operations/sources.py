@@ -204,8 +204,7 @@ class Addition(SourceChange):
         answers = self._try(new, {*names, primary}, password.reveal())
         if isinstance(facts := answers[primary], str) or not facts.own_variables:
             cause = facts if isinstance(facts, str) else "its mysqld does not answer"
-            hint = f"{SEE_STATUS}. If its raftctl is older than 1.3.0, upgrade with `raftctl bootstrap`"
-            raise RaftctlError(f"{primary} cannot try the source", causes=[cause], hint=hint)
+            raise RaftctlError(f"{primary} cannot try the source", causes=[cause], hint=SEE_STATUS)
         found = {name: one for name, one in answers.items() if isinstance(one, SourceFacts)}
         ids = {name: int(one.own_variables["server_id"]) for name, one in found.items() if one.own_variables}
         if facts.error:

@@ -57,11 +57,8 @@ class PeerClocks:
         heard = {peer: at - its.uptime for peer, (at, its) in self._arrivals.items() if uptime - at < ECHO_SECONDS}
         return ClockStamp(uptime, booted, heard)
 
-    def heard(self, peer: str, stamp: ClockStamp | None, uptime: float) -> None:
-        """Releases up to 1.3.0 send no stamp, so their clocks neither count nor are judged."""
+    def heard(self, peer: str, stamp: ClockStamp, uptime: float) -> None:
         self.begin_to_settle(uptime)
-        if stamp is None:
-            return
         self._arrivals[peer] = uptime, stamp
         ahead = ClockOffset(stamp.uptime - uptime, stamp.heard.get(self._me, math.inf))
         if not math.isfinite(ahead.middle + stamp.booted) or ahead.least > ahead.most + DRIFT * ECHO_SECONDS:

@@ -22,7 +22,7 @@ def refuse_handover(
 ) -> Refusal | None:
     """Return why the controller of `member` must stop without a switchover. `running`: the controllers that run.
 
-    That controller asks this before the leader does, because a leader before 1.5.0 does not."""
+    That controller asks this itself first, so that it does not wait for a leader in vain."""
     if member != state.primary:
         return Refusal(Reason.NOT_PRIMARY, f"{member} is not the primary", member)
     if refusal := not_automatic(state, _why(member), "`raftctl switchover`", member):

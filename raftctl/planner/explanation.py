@@ -45,9 +45,7 @@ class Explanation(msgspec.Struct, frozen=True):
 
 
 class ZoneExplanation(Explanation, frozen=True):
-    """What would happen if all `members` of a zone were lost at once. `cause`: why it cannot be lost.
-
-    A leader before release 1.2.0 answers about the primary instead, so `zone` is ""."""
+    """What would happen if all `members` of a zone were lost at once. `cause`: why it cannot be lost."""
 
     zone: str = ""
     members: tuple[str, ...] = ()

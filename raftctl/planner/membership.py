@@ -33,7 +33,6 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.group import shows_invalid_certificate
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
-from raftctl.cluster.peer_releases import may_report_filters
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner import donors, layout, rebuilds
 from raftctl.planner.plans import Reshape
@@ -461,8 +460,6 @@ def _unfit_as_data(state: ClusterState, view: ClusterView, name: str) -> Refusal
         return Refusal(Reason.INVALID_ROLE, f"{name} would be unfit as a data member: {why}", name)
     own = _filters(view, name)
     if own is None:
-        if not may_report_filters(report):
-            return None
         text = f"{name}'s controller has not checked the settings of mysqld yet"
         return Refusal(Reason.NOT_REPORTING, text, name, "try again in some seconds")
     known = {

@@ -5,11 +5,7 @@ cancellation clears no mark: a member that needs a copy for a reason of its own 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from raftctl.cluster.commands import CancelRebuild, CompleteRebuild
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.peer_releases import ends_cancelled_rebuilds
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
@@ -54,10 +50,9 @@ def _to_keep_it(name: str) -> str:
     return f"to keep its data as they are, run `raftctl member remove {name}`"
 
 
-def may_cancel_itself(state: ClusterState, me: str, reports: Mapping[str, MemberReport]) -> bool:
-    """Only a person's request, because raftctl would repeat one of its own. The leader must be able to end it."""
-    any_leader_can = all(ends_cancelled_rebuilds(report) for name, report in reports.items() if name in state.members)
-    return me in state.rebuilds and me in state.accepted_rebuilds and any_leader_can
+def may_cancel_itself(state: ClusterState, me: str) -> bool:
+    """Only a person's request, because raftctl would repeat one of its own."""
+    return me in state.rebuilds and me in state.accepted_rebuilds
 
 
 def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> CompleteRebuild | None:

@@ -16,8 +16,6 @@ from raftctl.cluster.commands import (
     RaiseVersion,
     Undrain,
 )
-from raftctl.cluster.names import is_long
-from raftctl.cluster.peer_releases import accepts_long_names
 from raftctl.cluster.request_bodies import (
     AddRequest,
     DrainRequest,
@@ -32,7 +30,7 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
     UndrainRequest,
 )
-from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Member, MemberRole, Phase
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, MemberRole, Phase
 from raftctl.cluster.stops import is_being_restarted
 from raftctl.planner import absences
 from raftctl.planner.engines import rules_for
@@ -187,7 +185,7 @@ def _member_command(
     match request:
         case AddRequest(by=by, member=member, vote=vote):
             member = msgspec.structs.replace(member, vote=member.vote and vote)
-            return too_old_for(state, view, member) or membership.request_add(state, member, by=by)
+            return membership.request_add(state, member, by=by)
         case RemoveRequest(by=by, name=name):
             return membership.request_removal(state, view, name, by=by)
         case RebuildRequest(by=by, name=name, cancel=True):
@@ -278,18 +276,3 @@ def _plan_rise(state: ClusterState, view: ClusterView, *, by: str) -> RequestPla
             refusals.append(Refusal(Reason.NEEDS_UPGRADE, text, name, "upgrade it with `raftctl bootstrap`"))
     step = f"cluster version: {state.cluster_version} -> {CLUSTER_VERSION}"
     return refusals or RequestPlan(RaiseVersion(version=CLUSTER_VERSION, program=__version__, why=step, by=by), (step,))
-
-
-def too_old_for(state: ClusterState, view: ClusterView, new: Member) -> list[Refusal]:
-    """Return a refusal for each member that may be unable to work with the name of `new`.
-
-    This is no cluster version, which would end the way back to 1.0.0 for clusters with short names too.
-    1.0.0 cannot be installed later either: it refuses an inventory with such a name."""
-    if state.cluster_version >= 4 or not is_long(new.name, runs_mysql=new.mysql is not None):
-        return []
-    hint = "start it and upgrade it with `raftctl bootstrap`, or give the new member a name of at most 19 characters"
-    return [
-        Refusal(Reason.NEEDS_UPGRADE, f"{name} does not answer, or its raftctl is too old for this name", name, hint)
-        for name in state.members
-        if not ((report := view.report(state, name)) and accepts_long_names(report))
-    ]

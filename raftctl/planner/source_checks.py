@@ -78,7 +78,7 @@ def why_rows_stay_away(new: OutsideSource, facts: SourceFacts) -> Iterator[str]:
         {name.lower() if ignores_case else name for name in names} for names in (facts.logs_only, facts.logs_not)
     )
     for name in new.databases:
-        is_seen = facts.databases.get(name, True) or facts.own_databases.get(name)  # release 1.3.0 does not look
+        is_seen = facts.databases[name] or facts.own_databases.get(name)
         spelt = name.lower() if ignores_case else name
         if not is_seen and "," in name:
             yield f"its account sees no database {name!r}. Repeat the option for each database"

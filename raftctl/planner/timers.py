@@ -28,7 +28,7 @@ def next_step(state: ClusterState, view: ClusterView) -> AdvanceTimers | None:
     heard = {name: report.timers for name in state.members if (report := view.report(state, name))}
     # Members that are silent are not awaited. When they return, the pre-vote keeps them from causing an election.
     listened = view.listening_seconds >= state.settings.silence_deadline or heard.keys() == state.members.keys()
-    if not listened or any(serial not in (None, timers.serial) for serial in heard.values()):
+    if not listened or any(serial != timers.serial for serial in heard.values()):
         return None
     if not is_settled(state):
         return AdvanceTimers(serial=timers.serial, why="the timers are in force")

@@ -10,7 +10,6 @@ import msgspec
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.peer_releases import announces_its_stop
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
 
@@ -61,8 +60,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_left_on_purpose(self) -> bool:
-        """A release before 1.4.0 cannot announce that. But beside a later one, it ends to be upgraded."""
-        return bool(self.report.leaving) if announces_its_stop(self.report) else self.hung_up_seconds is not None
+        return bool(self.report.leaving)
 
 
 def proof(report: MemberReport) -> tuple[object, ...]:

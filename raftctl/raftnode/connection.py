@@ -97,11 +97,6 @@ class PeerConnection(asyncio.BufferedProtocol):
         assert self._transport is not None
         return unmapped(self._transport.get_extra_info("sockname")[0])
 
-    @property
-    def protocol(self) -> int | None:
-        """The protocol that the handshake has agreed on."""
-        return self._handshake.protocol
-
     def send(self, message: bytes) -> bool:
         """Queue a message, and write it at the end of this iteration of the event loop.
 

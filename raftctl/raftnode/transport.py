@@ -40,7 +40,6 @@ from raftctl.raftnode.wire import (
     PeerRefusal,
     Refused,
     encode_message,
-    knows_nonces,
 )
 from raftctl.tls import FilePath, Subject, client_context, server_context, why_not_accepted
 
@@ -387,8 +386,7 @@ class PeerTransport:
         while True:
             await peer.connected.wait()
             connection, old, new = peer.connection, peer.ip.proven, peer.ip.elsewhere
-            can_confirm = connection is not None and knows_nonces(connection.protocol)
-            if not (new and can_confirm and peer.instances.at_address):
+            if not (new and connection is not None and peer.instances.at_address):
                 backoff.reset()
             elif all([await self._is_one_process(peer, old, host) for host in new]):
                 is_unchanged = (peer.connection, peer.ip.proven, peer.ip.elsewhere) == (connection, old, new)
@@ -406,7 +404,7 @@ class PeerTransport:
             return False
 
     async def _swap_nonce(self, peer: _Peer, host: str, nonce: bytes) -> bytes:
-        """Return the nonce that the process at `host` had before, empty if it does not tell. Raises OSError."""
+        """Return the nonce that the process at `host` had before, empty if it had none. Raises OSError."""
         ended, handshake = asyncio.Event(), NonceHandshake(me=self._me, peer=peer.subject, nonce=nonce)
         connection = self._connection(handshake, lambda opened: opened.close("nonce"), lambda *_: ended.set())
         await self._connect(connection, peer, host)

@@ -11,8 +11,8 @@ Mutual TLS keeps all traffic secret and unchanged. The *dialler*, which opens th
 side's certificate belongs to the expected host. It does so before it sends or reads anything, so it can trust a
 refusal. The *acceptor* checks that the dialler's certificate matches the identity in its hello.
 
-From protocol 4 on, a dialler may send a Nonce instead of its hello. The acceptor answers with the previous nonce that
-it got from that member, and hangs up. So a dialler can tell whether two addresses lead to one process (rule R24).
+A dialler may send a Nonce instead of its hello. The acceptor answers with the previous nonce that it got from
+that member, and hangs up. So a dialler can tell whether two addresses lead to one process (rule R24).
 
 A frame is `length u32 | body`. The length is checked before memory is allocated for the body.
 """
@@ -28,8 +28,7 @@ import msgspec
 from raftctl.consensus.types import AnyMessage
 from raftctl.tls import Subject
 
-PROTOCOLS: Final = range(3, 5)  # those that this program speaks; two peers use the highest that both do
-_FIRST_WITH_NONCES: Final = 4
+PROTOCOL: Final = 4  # the one that this program speaks; a hello names a range, so that a peer may speak several
 MAX_FRAME_BYTES: Final = 16 << 20
 MAX_HANDSHAKE_BYTES: Final = 4096
 _LENGTH_BYTES: Final = 4
@@ -112,11 +111,6 @@ class _Hello(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
     identity: Identity
     newest: int = 0  # 0: only `oldest`. A reader ignores further fields, so they can be added here
 
-    @property
-    def protocol(self) -> int | None:
-        """The highest protocol that both the sender and this program speak."""
-        return max((p for p in PROTOCOLS if self.oldest <= p <= (self.newest or self.oldest)), default=None)
-
 
 class _Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     reason: str
@@ -131,10 +125,6 @@ class _Nonce(msgspec.Struct, frozen=True, array_like=True, tag="nonce"):
     nonce: bytes  # empty if the dialler only asks for the previous one, or the acceptor has none
 
 
-def knows_nonces(protocol: int | None) -> bool:
-    return protocol is not None and protocol >= _FIRST_WITH_NONCES
-
-
 _encode = msgspec.msgpack.Encoder().encode
 # Errors from decoding untrusted bytes: malformed, wrong type, not UTF-8, or nested thousands of levels deep.
 _UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
@@ -146,7 +136,6 @@ class DiallerHandshake:
     The dialler sends the first hello, once the certificate has proved that the other side is `peer`."""
 
     dialled: Final = True
-    protocol: int | None = None  # agreed on in `answer`
     answered = b""  # the instance that has accepted or refused the hello, if it tells
 
     def __init__(self, *, me: Identity, peer: Subject) -> None:
@@ -177,7 +166,7 @@ class DiallerHandshake:
             )
         if (reason := _objection(self._me, reply, self._peer)) is not None:
             raise Refused(reason, _whose(self._peer, reply.identity.subject))
-        self.protocol, self.answered = reply.protocol, reply.identity.instance
+        self.answered = reply.identity.instance
         return b"", reply.identity
 
 
@@ -212,7 +201,6 @@ class AcceptorHandshake:
     `nonces`: by member, the last nonce that it has sent to this process. The handshake updates it."""
 
     dialled: Final = False
-    protocol: int | None = None  # agreed on in `answer`
     nonce: bytes | None = None  # what the caller has sent instead of a hello. Such a connection carries no messages
 
     def __init__(
@@ -252,7 +240,6 @@ class AcceptorHandshake:
             if reason is PeerRefusal.NEWER_INCARNATION and self._is_peer(hello.identity.subject):
                 refused.incarnation, refused.branch = hello.identity.incarnation, hello.identity.branch
             raise refused
-        self.protocol = hello.protocol
         if self.nonce is None:
             return _hello(self._me), hello.identity
         previous = self._nonces.get(hello.identity.node_id, b"")
@@ -264,7 +251,7 @@ Handshake = DiallerHandshake | AcceptorHandshake
 
 
 def _own_hello(me: Identity) -> _Hello:
-    return _Hello(PROTOCOLS[0], me, PROTOCOLS[-1])
+    return _Hello(PROTOCOL, me, PROTOCOL)
 
 
 def _hello(me: Identity) -> bytes:
@@ -273,7 +260,7 @@ def _hello(me: Identity) -> bytes:
 
 def _objection(me: Identity, hello: _Hello, certified: Subject | None) -> PeerRefusal | None:
     """Check the peer's first message, `hello`. Return the reason to refuse the peer, or None."""
-    if hello.protocol is None:
+    if not hello.oldest <= PROTOCOL <= (hello.newest or hello.oldest):
         return PeerRefusal.VERSION
     if hello.identity.subject != certified:
         return PeerRefusal.CERTIFICATE

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLFacts, MySQLState, Wait, ZoneTolerance
+from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLFacts, MySQLState, ZoneTolerance
 from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.maintenance import NO_END, utc
 from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
@@ -164,7 +164,7 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdi
         kept=answer.kept,
         still_seconds=answer.still_seconds,
         relaxed=answer.report.relaxed,
-        wait=_wait(answer),
+        wait=answer.wait,
     )
     return msgspec.structs.replace(
         row,
@@ -176,14 +176,6 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdi
         certificate_days_left=answer.certificate.days_left if answer.certificate else None,
         authority_days_left=answer.certificate.authority_days_left if answer.certificate else None,
     )
-
-
-def _wait(answer: MemberFacts) -> Wait | None:
-    """A release before 1.5.0 tells only for how long nothing has moved."""
-    mysql, still = answer.report.mysql, answer.still_seconds
-    if answer.wait or mysql is None or still is None or mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA):
-        return answer.wait
-    return Wait(still, still, error=mysql.error)
 
 
 def _vote(evidence: Evidence, name: str) -> str | None:

@@ -811,6 +811,15 @@ class IssueCode(enum.StrEnum):
         "has run. This warning ends an hour after the failure, or with the member's next change of role",
         told_by=Event.HOOK,
     )
+    CONTROLLER_TOO_OLD = Entry(
+        "controller-too-old",
+        meaning="a controller is more than one release behind this command line. The status may be incomplete, and "
+        "other commands may fail",
+        topics=(Topic.CONTROLLERS,),
+        is_advisory=True,  # the upgrade must not wait for its end
+        advice="upgrade the cluster: run `raftctl bootstrap`",
+        alert_after=None,  # such a controller has no connection to one that could report it
+    )
     CERTIFICATE_EXPIRES = Entry(
         "certificate-expires",
         meaning="a certificate has less than 90 days left, or has expired",

@@ -93,11 +93,9 @@ def _has_valid_certificate(facts: MemberFacts) -> bool:
 
 
 def _is_valid(certificate: CertificateFacts | None, *, ahead_seconds: float) -> bool:
-    """Releases up to 1.4.0 do not tell the age. Then assume the least: that of a new certificate."""
     if certificate is None:
         return False
-    age_seconds = FAR_OFF_SECONDS if certificate.days_old is None else certificate.days_old * _DAY_SECONDS
-    return -age_seconds <= ahead_seconds < certificate.days_left * _DAY_SECONDS
+    return -certificate.days_old * _DAY_SECONDS <= ahead_seconds < certificate.days_left * _DAY_SECONDS
 
 
 def _amount(seconds: float) -> str:

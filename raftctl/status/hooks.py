@@ -11,6 +11,6 @@ from raftctl.status.model import Issue, IssueCode
 
 def hook_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
     for name, told in sorted(facts.items()):
-        if told.hooks and (failed := told.hooks.failed):
+        if failed := told.hooks.failed:
             text = f"the hook {failed.hook} failed at {utc(failed.at_ms)}: {failed.text}"
             yield Issue(IssueCode.HOOK_FAILED, name, text)

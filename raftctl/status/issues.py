@@ -28,6 +28,7 @@ from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.hooks import hook_issues
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
 from raftctl.status.publishing import publish_issues
+from raftctl.status.releases import release_issues
 from raftctl.status.replication import awaited_members, has_stopped, lag_issues, not_replicating, tries_copy_in_vain
 from raftctl.status.router import router_issues
 from raftctl.status.verdicts import Verdicts, verdict_issues
@@ -53,6 +54,7 @@ def find_issues(
     # After a start, a controller's state may be UNINITIALIZED until a leader tells it which entries are committed.
     is_known = state and (evidence.quorum.ok or state.phase is not Phase.UNINITIALIZED)
     found = [
+        *release_issues(facts),
         *_two_branches(evidence),
         *_quorum_issues(evidence, rows),
         *_writable_issues(rows),

@@ -93,7 +93,7 @@ def _failed_hook(member: str, why: str) -> Mishap:
 def failed_hooks(facts: Mapping[str, MemberFacts], since_ms: float) -> Iterator[Mishap]:
     """A controller knows a hook's result a moment before the history does. Both give the same value."""
     for name, told in sorted(facts.items()):
-        if told.hooks and (failed := told.hooks.failed) and failed.at_ms >= since_ms:
+        if (failed := told.hooks.failed) and failed.at_ms >= since_ms:
             yield _failed_hook(name, f"{failed.hook}: {failed.text}")
 
 
@@ -124,7 +124,7 @@ def unfinished_hooks(
 ) -> list[tuple[str, str]]:
     """Return each member and hook that has yet to end after a change of primary in `entries`.
 
-    `configured`: the hooks of the inventory. They stand in for what a controller before 1.5.0 does not tell."""
+    `configured`: the hooks of the inventory. They count for a member that has not learned of the change yet."""
     if not (changes := changes_in(entries)):
         return []
     change, found = changes[-1], []
@@ -133,7 +133,7 @@ def unfinished_hooks(
     roles[change.new] = AFTER_PROMOTE
     for name, told in sorted(facts.items()):
         is_behind = told.state.epoch < change.entries[-1].epoch
-        if told.hooks and not is_behind:
+        if not is_behind:
             found += [(name, hook) for hook in told.hooks.pending]
         elif name not in ran and roles.get(name) in configured:
             found.append((name, roles[name]))

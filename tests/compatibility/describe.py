@@ -178,7 +178,8 @@ def command_examples() -> list[Any]:
 
 def schema() -> set[str]:
     """Everything that is stored, or sent to another controller."""
-    lines = {f"protocol {number}" for number in _optional("wire:PROTOCOLS", None) or [find("PROTOCOL_VERSION")]}
+    protocols = _optional("wire:PROTOCOLS", None) or [find("wire:PROTOCOL PROTOCOL_VERSION")]
+    lines = {f"protocol {number}" for number in protocols}
     lines.add(f"cluster-version {_optional('CLUSTER_VERSION', 2)}")
     later = {name: kind for name, kind in STORED_BY_LATER_RELEASES.items() if _optional(kind, None)}
     for word, roots in {"stored": STORED | later, "sent": SENT}.items():

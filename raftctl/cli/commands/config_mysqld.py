@@ -58,7 +58,6 @@ class VariableChange:
         self._new = {name: value for name, value in after.items() if before.get(name) != value and not is_undo}
         self._hosts = [host for host in cluster.inventory.hosts if host.name in self._working]
         self._online: dict[str, str] = {}  # the new values that need no restart
-        self._can_hold = True
         same = {canonical(key.removeprefix(PREFIX)) for key in named if key.startswith(PREFIX)} - self._new.keys()
         reports = variables.wait_for_reports(self._api, self._working, 0) if same & after.keys() else {}
         differing = {name for told in reports.values() for name in told.differing}
@@ -78,22 +77,19 @@ class VariableChange:
         answers = variables.ask(self._api, self._working, VariablesRequest(values=values))
         later = sorted({name for answer in answers for name in answer["needs_restart"]})
         self._online = {name: value for name, value in self._new.items() if name not in later}
-        self._can_hold = all("harms" in answer for answer in answers)  # since 1.4.0
         if self._new:
             self._refuse_harm(answers)
         return lines + [f"{name} needs a restart of mysqld" for name in later]
 
     def _refuse_harm(self, answers: list[dict[str, Any]]) -> None:
-        harms = sorted({harm for answer in answers for harm in answer.get("harms", ())}) or self._refused_at_start()
+        harms = sorted({harm for answer in answers for harm in answer["harms"]}) or self._refused_at_start()
         if harms:
             raise RefusedError(
                 "no setting was changed", causes=harms, reason="invalid-settings", hint="choose another value"
             )
-        for doubt in sorted({doubt for answer in answers for doubt in answer.get("doubts", ())}):
+        for doubt in sorted({doubt for answer in answers for doubt in answer["doubts"]}):
             warn(f"after this change, {doubt}")
-        if self._online and not self._can_hold:
-            warn("all members get the new values at once, because some run a raftctl before 1.4.0")
-        elif self._online and list(self._working) == [self._state.primary]:
+        if self._online and list(self._working) == [self._state.primary]:
             warn("no replica works, so the primary is the first to try the new values")
 
     def _refused_at_start(self) -> list[str]:
@@ -112,7 +108,7 @@ class VariableChange:
         return []
 
     def on_trial(self, progress: Callable[[str], None]) -> contextlib.AbstractContextManager[None]:
-        if not (self._online and self._can_hold):
+        if not self._online:
             return contextlib.nullcontext()
         return variables.on_trial(self._api, self._working, self._online, progress, self._rehearsing)
 

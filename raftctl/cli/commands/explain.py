@@ -11,7 +11,7 @@ from raftctl.cli.app import Output
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, console, table
-from raftctl.errors import RefusedError, UsageError
+from raftctl.errors import UsageError
 
 if TYPE_CHECKING:
     from raftctl.planner.explanation import Explanation
@@ -62,7 +62,6 @@ def explain(options: Options, name: Lost = "", zone: Zone = None) -> None:
 def _explain_zone(options: Options, zone: str) -> None:
     from raftctl.client.cluster import open_cluster
     from raftctl.planner.explanation import ZoneExplanation
-    from raftctl.planner.refusal import Reason
 
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
@@ -72,12 +71,6 @@ def _explain_zone(options: Options, zone: str) -> None:
         raise UsageError(f"{cluster.name} has no zone {zone!r}", hint=hint)
     path = f"/v1/explain?zone={quote(zone, safe='')}"
     found = cluster.api.fetch(cluster.in_order(now), path, options.timeout or ASK_SECONDS, ZoneExplanation)
-    if found.zone != zone:
-        raise RefusedError(
-            f"the leader {now.leader} runs a release that cannot explain the loss of a zone",
-            reason=Reason.NEEDS_UPGRADE,
-            hint="`raftctl status` says which zones can be lost. To upgrade, run `raftctl bootstrap`",
-        )
     if options.output is not Output.TABLE:
         render.emit(found, options.output)
         return

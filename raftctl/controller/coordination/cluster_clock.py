@@ -22,7 +22,7 @@ class ClusterClock:
     def stamp(self) -> ClockStamp:
         return self._peers.stamp(*_read())
 
-    def heard(self, peer: str, stamp: ClockStamp | None) -> None:
+    def heard(self, peer: str, stamp: ClockStamp) -> None:
         self._peers.heard(peer, stamp, clock.now())
 
     def uptime_of(self, peer: str) -> ClockOffset | None:

@@ -14,7 +14,6 @@ import msgspec
 
 from raftctl.cluster import clients
 from raftctl.cluster.clients import YOUNG_SECONDS, ClientSession
-from raftctl.cluster.peer_releases import drains_sessions
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.leader import Leader
@@ -41,7 +40,7 @@ class Grace:
         plan, state = await self.leader.carry_out(request, dry_run=True), self.state()
         primary, grace = state.primary, state.settings.switchover_grace
         report = self.leader.view().report(state, primary)
-        if not (plan.plan and report and drains_sessions(report) and may_drain(state, report)):
+        if not (plan.plan and report and may_drain(state, report)):
             return await self.leader.carry_out(request, dry_run=dry_run)
         waiting = latest = await self.transactions_of(primary) or []
         if dry_run:

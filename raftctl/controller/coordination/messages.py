@@ -107,8 +107,7 @@ class PreStop(msgspec.Struct, frozen=True, tag="pre-stop"):
     """This member's mysqld stops: replace it as the primary (rule R8), or let commits do without it (rule R6).
 
     `asks_for_turn`: only announce the stop (rule R23).
-    `is_controller`: mysqld keeps running, and the primary's controller stops for good.
-    A leader before 1.5.0 overlooks both fields."""
+    `is_controller`: mysqld keeps running, and the primary's controller stops for good."""
 
     asks_for_turn: bool = False
     is_controller: bool = False
@@ -172,9 +171,9 @@ class PlannedSwitchover(msgspec.Struct, frozen=True):
 class Facts(msgspec.Struct, frozen=True, tag="facts"):
     """Ask a member for its state. The answer is the same as for `GET /v1/member`.
 
-    With `events`, a replica asks the primary for its scheduled events instead. Release 1.0.0 ignores that field.
+    With `events`, a replica asks the primary for its scheduled events instead.
     With `switchover`, the leader asks the member to run its hook `before_switchover`. A member without that hook
-    answers with its state, as 1.0.0 does.
+    answers with its state.
     With `transactions`, the leader asks the primary for those that a switchover would break.
     With `clone`, it asks whether MySQL could rebuild the member. If not, the answer's `text` says why."""
 

@@ -80,7 +80,7 @@ class Reporter:
 
     def _send(self, now: float) -> None:
         report, hears = self.report(next(self._seq)), not self.leader.misses_primary()
-        report = msgspec.structs.replace(report, hears_primary=hears, long_names=True)
+        report = msgspec.structs.replace(report, hears_primary=hears)
         report = msgspec.structs.replace(report, unheard=self.leader.unheard(self._other_voters), leaving=self._leaving)
         if self._repeats(report):
             return
@@ -125,7 +125,7 @@ class Reporter:
         if report.member != peer:
             logger.warning("ignored a report from %s: it claims to come from %s", peer, report.member)
             return
-        if peer != self.me:
+        if report.clock:  # its own report has none
             self.wall.heard(peer, report.clock)
         grant = self.leader.heard(report)
         if grant is not None and peer == self.me:

@@ -415,7 +415,7 @@ class ActionExecutor:
             conn.timeout = STATEMENT_SECONDS
 
     def _lift_limits(self, conn: Connection) -> None:
-        """Adapt the accounts if the DBA has set or cleared `init_connect`, or if they still have limits."""
+        """Adapt the accounts if the DBA has set or cleared `init_connect`, or they lack a privilege."""
         restricted = accounts.restricts_sessions(conn)
         done = (variables.read(conn, "server_uuid"), str(restricted))
         if not self._limits.is_known(*done):

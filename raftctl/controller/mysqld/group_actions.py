@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from raftctl.cluster.group import name_of_group
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FENCER_USER, join_address
-from raftctl.cluster.peer_releases import can_lead_read_only_group
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -215,14 +214,7 @@ class GroupRecordFile:
                 FILE.try_save(self._context.directory, self._record)
             return self._record
 
-    def may_hold_writes(self) -> bool:
-        """Whether the leader can work with a read-only primary. Call this on the event loop.
-
-        A leader of release 1.0.0 would wait for it for ever, and admit no member meanwhile."""
-        report = self._context.reports().get(self._context.leader())
-        return report is None or can_lead_read_only_group(report) or report.member == self._context.me
-
-    def judged(self, probe: ProbeResult, *, confirmed: bool, may_hold_writes: bool) -> ProbeResult:
+    def judged(self, probe: ProbeResult, *, confirmed: bool) -> ProbeResult:
         """Record which group mysqld is in. Return the probe with what the record says about that group."""
         seen, state = probe.observation, self._context.log.state
         if seen is None or seen.group is None:
@@ -231,8 +223,6 @@ class GroupRecordFile:
         record = self.change(
             partial(observed, state=state, me=me, group=seen.group, confirmed=confirmed, origin_now=now)
         )
-        if not may_hold_writes:
-            record = replace(record, whole_in=None)
         group = annotated(record, state, seen.group)
         record = self.change(partial(with_hold, state=state, group=group, read_only=seen.read_only))
         seen = replace(seen, group=replace(group, was_held=record.held))

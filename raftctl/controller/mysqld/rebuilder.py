@@ -377,7 +377,7 @@ class Rebuilder:
             if not self.clone_watch.is_marked and not is_donor_busy(error):
                 self._refusals += 1
                 is_hopeless = isinstance(error, Mismatch) or self._refusals >= REFUSALS_MAX
-                if is_hopeless and may_cancel_itself(context.log.state, context.me, context.reports()):
+                if is_hopeless and may_cancel_itself(context.log.state, context.me):
                     cancel = CancelRebuild(member=context.me, why=f"CLONE from {self.clone_watch.donor}: {error}")
                     await context.ask_leader(request_for(context.log.state, cancel))
             raise

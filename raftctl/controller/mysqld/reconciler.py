@@ -397,12 +397,11 @@ class MysqldReconciler:
 
     async def _probe(self) -> tuple[ProbeResult, CloneProgress | None]:
         record = self._executor.group_record
-        may_hold = self._log.state.engine is Engine.GROUP and record.may_hold_writes()
 
         def probe() -> tuple[ProbeResult, CloneProgress | None]:
             found = self.observer.probe(with_clone=self._clone_watch.is_marked)
             found = with_source_name(self._context, found)
-            return record.judged(found, confirmed=self.confirmed, may_hold_writes=may_hold), self.observer.clone
+            return record.judged(found, confirmed=self.confirmed), self.observer.clone
 
         loop = asyncio.get_running_loop()
         late = loop.call_later(pulse.LOOK_SECONDS, self.watcher(pulse.PulseWatch).poke)

@@ -2,7 +2,9 @@
 
 Both send JSON datagrams on unix sockets. The controller says how long mysqld may stay writable.
 The watchdog answers about once a second, with a hash of its secrets file. When the watchdog fences
-mysqld, it records that in a file. The controller copies these records to the history."""
+mysqld, it records that in a file. The controller copies these records to the history.
+
+A reader drops a message with a field that it does not know. So a new field needs a new message."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ SEARCH_SECONDS: Final = 120.0
 RETRY_SECONDS: Final = 1.0
 RETRY_SECONDS_MAX: Final = 600.0
 ATTEMPTS: Final = 5
-OVERDUE_SECONDS: Final = 60.0  # a primary of release 1.0.0 never repairs
+OVERDUE_SECONDS: Final = 60.0  # some primaries cannot repair (`planner.local.errant_repair.amend`)
 MARK_TRANSACTIONS: Final = 2000  # note the end of the binary log this often, so that a search need not read all of it
 _CALL_SECONDS: Final = 5.0
 # A job may run FLUSH all day. After this many history entries in a row, each further one covers ten minutes.

@@ -16,7 +16,6 @@ import msgspec
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation
-from raftctl.cluster.peer_releases import knows_harmless_transactions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Closure, Commits, LocalContext, LocalPlan
@@ -109,16 +108,6 @@ def dispensable(state: ClusterState, reports: Iterable[MemberReport]) -> GTIDSet
     """Return the transactions that a new primary may lack: each member that has one has proven it harmless."""
     reports = list(reports)
     return GTIDSet.union_of(report.harmless for report in reports) - _unproven(reports) - state.required_gtids
-
-
-def errant_for_old_leader(state: ClusterState, me: str, harmless: GTIDSet, reports: Reports) -> GTIDSet:
-    """Return the unrepaired ones of `harmless` while a voter may run release 1.0.0, else nothing.
-
-    That release does not know `harmless`. Unless they are reported as errant, it wants a new primary to have them."""
-    others = [reports.get(name) for name in state.voting_members if name != me]
-    if not harmless or me == state.primary or all(report and knows_harmless_transactions(report) for report in others):
-        return GTIDSet()
-    return harmless - state.required_gtids - GTIDSet.union_of(report.transactions for report in others if report)
 
 
 def amend(

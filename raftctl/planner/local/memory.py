@@ -32,7 +32,7 @@ from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.apply_rate import ApplyRate
-from raftctl.planner.local.errant_repair import Findings, amend, errant_for_old_leader
+from raftctl.planner.local.errant_repair import Findings, amend
 from raftctl.planner.local.lag import WriteAges
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
@@ -494,11 +494,10 @@ class Memory:
                 facts, harmless=self.report.harmless, unreplicated=self._unreplicated(state, last, known)
             )
         errant = known.errant if state.primary != self._me else GTIDSet()
-        unrepaired = errant_for_old_leader(state, self._me, known.findings.harmless, known.reports)
         return MySQLFacts(
             self._rules(state.engine).describe(state, self._me, seen),
             seen,
-            errant=((plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless) | unrepaired,
+            errant=(plan.errant | (errant & seen.gtid_executed)) - known.findings.harmless,
             harmless=known.findings.harmless,
             error=self._error(plan) or self._group.error,
             disk_waits_seconds=known.disk_waits_seconds,

@@ -16,7 +16,6 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.peer_releases import knows_fast_catch_up
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import Stopwatch
@@ -126,8 +125,6 @@ def _may_be_rebuilt(
     is_applying = seen.is_read_only and seen.channel is not None and seen.channel.applier_running
     if not (state.settings.fast_catch_up and is_ordinary and is_applying and _is_sound(own)):
         return False
-    if not all(knows_fast_catch_up(report) for report in others.values()):
-        return False  # as the leader, an earlier release would not replace a new primary that has lost power
     series = {version_of(others[m].observation)[:2] for m in state.sync_set if m in others}
     return series - {()} == {version_of(seen)[:2]} and not (shared and shared.uncopied_tables)
 

@@ -14,7 +14,6 @@ from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.peer_releases import follows_with_backlog
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.zones import is_zoned, zones_of
 from raftctl.planner.estimates import about
@@ -94,21 +93,20 @@ def awaited_appliers(state: ClusterState, view: ClusterView, loss: Explanation) 
         for replica in loss.candidates
         if replica.eligible and replica.name != loss.promoted
     ]
-    late = {report.member: work_seconds(report) for report in others if not _follows_at_once(state, report)}
+    late = {report.member: work_seconds(report) for report in others if not _follows_at_once(report)}
     needed = max(state.required_acks - (len(others) - len(late)), 0)
     return [loss.promoted, *sorted(late, key=lambda m: (late[m] is None, late[m] or 0.0))[:needed]]
 
 
-def _follows_at_once(state: ClusterState, report: MemberReport) -> bool:
+def _follows_at_once(report: MemberReport) -> bool:
     """Whether this replica would acknowledge to a new primary before it has applied its backlog (rule R5)."""
     channel = report.observation.channel if report.observation else None
-    keeps_relay_log = follows_with_backlog(report) or report.member in state.drains
-    return keeps_relay_log and channel is not None and not channel.applier_error_code
+    return channel is not None and not channel.applier_error_code
 
 
 def _only_lags(report: MemberReport) -> bool:
     slow = why_not_ready(report)
-    return slow is not None and slow.reason is Reason.LAGGING and follows_with_backlog(report)
+    return slow is not None and slow.reason is Reason.LAGGING
 
 
 def _unlucky(state: ClusterState, view: ClusterView, promoted: str) -> list[str]:
@@ -339,7 +337,7 @@ def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, repl
     if failed := failures_in(state, view, chosen.target).get(replica.name):
         return failed
     report = view.members[replica.name].report
-    if (slow := why_not_ready(report)) and not (_follows_at_once(state, report) and slow.reason in _BACKLOG):
+    if (slow := why_not_ready(report)) and not (_follows_at_once(report) and slow.reason in _BACKLOG):
         return slow.text
     # While the primary is down, no replica receives. That says nothing against them.
     return _cannot_acknowledge(state, view, replica.name) if view.up(state, state.primary) else None

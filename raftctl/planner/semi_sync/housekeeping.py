@@ -21,7 +21,7 @@ def keep_next_start(seen: MySQLObservation) -> tuple[do.Action, ...]:
     """Plan to remove SET PERSIST values that would be wrong after mysqld restarts.
 
     Put this action last in a plan, so that its failure does not block other actions.
-    It can fail because older raftctl versions did not grant raftctl's admin account the needed privilege."""
+    It fails if raftctl's admin account lacks the needed privilege."""
     if not seen.persisted_settings:
         return ()
     found = tuple(f"{name} was persisted" for name in seen.persisted_settings)

@@ -16,7 +16,6 @@ from raftctl.cluster.commands import (
 from raftctl.cluster.durability import can_commit, wanted_acks
 from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.peer_releases import follows_with_backlog
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
@@ -107,8 +106,8 @@ def _early(state: ClusterState, view: ClusterView, target: str) -> tuple[str, ..
 
 
 def _follows_at_once(state: ClusterState, view: ClusterView, member: str) -> bool:
-    refusal, report = unfit(state, view, member), view.members[member].report
-    return refusal is None or (refusal.reason is Reason.LAGGING and follows_with_backlog(report))
+    refusal = unfit(state, view, member)
+    return refusal is None or refusal.reason is Reason.LAGGING
 
 
 def request_failover(

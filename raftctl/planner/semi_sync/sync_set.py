@@ -336,7 +336,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
 
 
 def _are_connecting(state: ClusterState, view: ClusterView, wanted: int) -> bool:
-    """Whether to wait for replicas to connect with semi-sync. Before release 1.3.0, they do so only after k rises."""
+    """Whether to wait for replicas to connect with semi-sync."""
     connected = len(acknowledging(state, view))
     return acknowledges_ahead(state) and connected < wanted and view.waited_seconds < GRACE_SECONDS
 

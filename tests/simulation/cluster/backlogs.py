@@ -8,7 +8,6 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.semi_sync.catch_up import Limits
@@ -43,9 +42,6 @@ class BacklogController(Controller):
         if self.running and not self.mysqld.alive:
             self._after_statement(do.ResumeFsyncs())
         super().stop()
-
-    def hear(self, report):
-        super().hear(replace(report, knows_version=CLUSTER_VERSION))
 
     def circumstances(self):
         view = self.view()

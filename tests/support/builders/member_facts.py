@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from raftctl import __version__
 from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, MySQLState, RaftFacts
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
@@ -166,7 +167,7 @@ def facts(
     leads = name == leader
     return MemberFacts(
         node=name,
-        version="0.1.0",
+        version=__version__,
         raft=RaftFacts(
             state="leader" if leads else "follower",
             term=term,

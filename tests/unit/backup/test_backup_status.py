@@ -177,8 +177,8 @@ def test_the_end_of_a_stall_is_told_only_when_the_archive_works():
     assert story.show(seen(), 60) == [["-archive-stalled"]]
 
 
-@pytest.mark.parametrize("version", ["1.0.0", "1.1.0"])
-def test_an_earlier_release_reads_a_members_answer(version, tmp_path):
+@pytest.mark.parametrize("version", ["1.5.0"])
+def test_the_previous_release_reads_a_members_answer(version, tmp_path):
     release, answer = Release(version, tmp_path), with_backups(f.healthy(), summary=STALLED, failed=(FAILED,))["db1"]
     code = (
         "import raftctl; from raftctl.cluster import codec, facts;"

@@ -13,26 +13,19 @@ SETTINGS = DISK["db1"].state.settings
 MEMORY = with_state(DISK, settings=replace(SETTINGS, acknowledge_from="memory"), cluster_version=3)
 
 
-def running(answers, **versions):
-    return {name: replace(facts, version=versions.get(name, "1.1.0")) for name, facts in answers.items()}
-
-
 def test_the_plan_says_that_the_way_back_ends_and_status_shows_the_setting(orders, raftctl):
-    orders.serve(running(DISK))
+    orders.serve(DISK)
     plan = json.loads(raftctl("config", "set", "acknowledge_from=memory", "--dry-run", "-o", "json").stdout)["plan"]
     assert plan[0] == "acknowledge_from: disk -> memory"
-    assert plan[-1].startswith("cluster version: 2 -> 3. This ends the way back to raftctl 1.0.0")
+    assert plan[-1].startswith("cluster version: 2 -> 3. This ends the way back")
     assert orders.posts() == []
     assert json.loads(raftctl("status", "-o", "json").stdout)["durability"]["acknowledge_from"] == "disk"
 
 
-@pytest.mark.parametrize(
-    ("versions", "others", "named"), [({"db3": "1.0.0"}, (), "db3"), ({}, ("durability=async",), "async")]
-)
-def test_the_version_is_not_raised_in_vain(orders, raftctl, versions, others, named):
-    orders.serve(running(DISK, **versions))
-    done = raftctl("config", "set", "acknowledge_from=memory", *others, "--yes")
-    assert (done.returncode, named in done.stderr, orders.posts()) == (1, True, [])
+def test_the_version_is_not_raised_in_vain(orders, raftctl):
+    orders.serve(DISK)
+    done = raftctl("config", "set", "acknowledge_from=memory", "durability=async", "--yes")
+    assert (done.returncode, "async" in done.stderr, orders.posts()) == (1, True, [])
 
 
 @pytest.mark.parametrize("late", [[], ["db3"]])
@@ -66,12 +59,12 @@ def test_a_repeated_change_to_disk_looks_at_the_replicas_again(orders, raftctl, 
     assert (said["changed"], said["not_yet_synced"]) == (False, late)
 
 
-def serve_zones(orders, zones="aabbc", *, release="1.2.0", **settings):
+def serve_zones(orders, zones="aabbc", **settings):
     """Only the log has these zones: the inventory has none."""
     state = cluster_state(data=("db1", "db2", "db3", "db4"), witnesses=("w1",), required_acks=2)
     members = {name: replace(one, zone=zone) for (name, one), zone in zip(state.members.items(), zones, strict=True)}
     state = replace(state, members=members, settings=replace(state.settings, **settings))
-    orders.serve(running(healthy(state=state), **dict.fromkeys(members, release)))
+    orders.serve(healthy(state=state))
     orders.everyone("GET /v1/history", (200, []))
     orders.everyone("POST /v1/settings", (200, {"applied": True}))
 
@@ -100,7 +93,6 @@ def test_the_policy_follows_zone_unless_it_was_chosen(orders, raftctl, before, w
     [
         ({"zones": "aabbb"}, "durability=zone", "2+2+witness"),
         ({}, "failover.prefer_zone=c", "a, b"),
-        ({"release": "1.1.0"}, "failover.prefer_zone=a", "1.1.0"),
     ],
 )
 def test_what_the_members_cannot_give_is_refused(orders, raftctl, before, change, named):

@@ -162,9 +162,9 @@ def test_silent_clusters_get_one_line_each_at_the_deadline(empty):
 
 
 def test_the_overview_has_each_release(empty):
-    empty.add("new", {name: replace(one, version="1.4.0") for name, one in healthy().items()})
-    empty.add("mixed", (answers := healthy()) | {"db3": replace(answers["db3"], version="1.4.0")})
-    assert [row[5:] for row in rows(empty.raftctl("status", columns=80))] == [["1.4.0"], ["0.1.0,", "1.4.0"]]
+    empty.add("new", {name: replace(one, version="1.5.0") for name, one in healthy().items()})
+    empty.add("mixed", (answers := healthy()) | {"db3": replace(answers["db3"], version="1.5.0")})
+    assert [row[5:] for row in rows(empty.raftctl("status", columns=80))] == [["1.5.0"], ["1.5.0,", "1.6.0"]]
 
 
 def test_history_merges_the_clusters_that_answer(fleet):

@@ -64,8 +64,8 @@ def test_the_steps_of_a_request_are_not_told_but_the_same_on_another_member_is()
     assert told(asked, not_off) == [("hook-failed", "db1")]
 
 
-def test_the_history_tells_which_hooks_of_an_earlier_release_have_ended() -> None:
-    old = healthy(state=cluster_state(primary="db2"))
+def test_the_history_tells_which_hooks_have_ended_on_a_member_that_is_behind() -> None:
+    old = healthy(state=replace(cluster_state(), epoch=switchover()[-1].epoch - 1))
     assert unfinished_hooks(switchover(), old, BOTH) == [("db1", "after_demote"), ("db2", "after_promote")]
     assert unfinished_hooks([*switchover(), entry(Event.HOOK, member="db1")], old, BOTH) == [("db2", "after_promote")]
     assert unfinished_hooks(switchover(), old, ["fence"]) == unfinished_hooks([], old, BOTH) == []

@@ -58,13 +58,13 @@ def test_table_of_a_healthy_cluster(orders, raftctl):
 
 
 def test_mixed_versions_are_shown_and_are_no_problem(orders, raftctl):
-    answers = {name: msgspec.structs.replace(facts, version="1.0.0") for name, facts in healthy().items()}
-    answers["db2"] = msgspec.structs.replace(answers["db2"], version="1.1.0")
+    answers = {name: msgspec.structs.replace(facts, version="1.5.0") for name, facts in healthy().items()}
+    answers["db2"] = msgspec.structs.replace(answers["db2"], version="1.6.0")
     orders.serve(answers)
     done = raftctl("status")
-    assert ("1.0.0 on db1, db3; 1.1.0 on db2" in done.stdout, done.returncode) == (True, 0)
+    assert ("1.5.0 on db1, db3; 1.6.0 on db2" in done.stdout, done.returncode) == (True, 0)
     shown = json.loads(raftctl("status", "-o", "json").stdout)
-    assert [member["raftctl_version"] for member in shown["members"]] == ["1.0.0", "1.1.0", "1.0.0"]
+    assert [member["raftctl_version"] for member in shown["members"]] == ["1.5.0", "1.6.0", "1.5.0"]
     assert (shown["cluster_version"], shown["health"]) == (2, "ok")
 
 

@@ -53,20 +53,10 @@ def test_a_certificate_proves_the_whole_name(name: str, tmp_path: Path) -> None:
     assert [tls.peer_subject(end) for end in ends] == [tls.Subject(name, "f00d")] * 2
 
 
-@pytest.mark.parametrize(
-    ("name", "upgraded", "accepted"),
-    [("x" * 19, 0, True), ("x" * 20, 2, False), ("2001:db8::4", 2, False), ("x" * 20, 3, True)],
-)
-def test_a_long_name_joins_only_if_every_controller_can_handle_it(name: str, upgraded: int, accepted: bool) -> None:
-    """An earlier controller could not lock the new member's account."""
-    state = a_state()
-    reports = [a_report(f"db{n}", state=state, long_names=n <= upgraded) for n in (1, 2, 3)]
-    member = msgspec.structs.replace(a_member("db4"), name=name, uid="f00d")
-    answer = plan_request(state, a_view(state, reports=reports), AddRequest(member=member))
-    if accepted:
-        assert isinstance(answer, RequestPlan)
-    else:
-        assert [(refusal.reason, refusal.member) for refusal in answer] == [(Reason.NEEDS_UPGRADE, "db3")]
+@pytest.mark.parametrize("name", ["x" * 19, "x" * 20, "2001:db8::4"])
+def test_a_long_name_joins_while_a_member_is_silent(name: str) -> None:
+    state, member = a_state(), msgspec.structs.replace(a_member("db4"), name=name, uid="f00d")
+    assert isinstance(plan_request(state, a_view(state, missing=["db3"]), AddRequest(member=member)), RequestPlan)
 
 
 def test_two_members_never_share_an_account(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,7 +65,7 @@ def test_two_members_never_share_an_account(monkeypatch: pytest.MonkeyPatch) -> 
     with pytest.raises(UsageError, match="same MySQL account"):
         parse_inventory(f"o: {{vars: {{raftctl: }}, hosts: {{{first}: , {second}: }}}}".encode())
     state = a_state(members=[a_member("db1"), msgspec.structs.replace(a_member("db2"), name=first)])
-    view = a_view(state, reports=[a_report(name, state=state, long_names=True) for name in state.members])
+    view = a_view(state, reports=[a_report(name, state=state) for name in state.members])
     member = msgspec.structs.replace(a_member("db4"), name=second, uid="f00d")
     assert [refusal.reason for refusal in plan_request(state, view, AddRequest(member=member))] == [
         Reason.INVALID_MEMBER

@@ -274,10 +274,10 @@ async def test_nor_after_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert a_new_controller(tmp_path, SILENT).may_be_writable
 
 
-async def test_nor_if_a_controller_of_an_earlier_release_has_reached_it(tmp_path: Path) -> None:
+async def test_nor_if_a_controller_of_another_release_has_reached_it(tmp_path: Path) -> None:
     start_read_only(tmp_path)
     files = tmp_path / FILES
-    files.write_text(json.dumps(json.loads(files.read_text()) | {"written_by": "1.3.0"}, separators=(",", ":")))
+    files.write_text(json.dumps(json.loads(files.read_text()) | {"written_by": "1.5.0"}, separators=(",", ":")))
     assert a_new_controller(tmp_path, SILENT).may_be_writable
 
 

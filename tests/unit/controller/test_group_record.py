@@ -20,7 +20,6 @@ from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapp
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.stalls import CLOSED_SECONDS
-from tests.support.builders.planner_builders import a_report, a_source, a_state
 from tests.unit.planner.group.test_group_habits import ALONE, CLOSED, PAUSED, STATE, Controller, a_group, seen_in
 
 RECORD = GroupRecord("one", 100, 200, Entry.JOIN, Foreign("uuid", 200, ""), whole_in="")
@@ -37,21 +36,6 @@ def test_the_next_controller_of_the_same_cluster_knows_a_second_group(tmp_path: 
     assert read(tmp_path, "another") == GroupRecord("another")
 
 
-def test_no_writes_are_held_while_a_leader_of_the_last_release_would_admit_nobody(tmp_path: Path) -> None:
-    state = a_state()
-    reports = {"db2": a_report("db2", state=state), "db3": a_report("db3", state=state, long_names=True)}
-    context = SimpleNamespace(directory=tmp_path, cluster_id="", me="db1", log=SimpleNamespace(state=state))
-    context.reports = lambda: reports
-    file, probe = GroupRecordFile(cast(Any, context)), ProbeResult(1, a_source(group=GroupView("db1")))
-    file.change(lambda _: GroupRecord(whole_in=state.branch))
-    for leader, holds in (("db2", False), ("db3", True), ("", True)):
-        context.leader = lambda name=leader: name
-        seen = file.judged(probe, confirmed=True, may_hold_writes=file.may_hold_writes()).observation
-        assert seen
-        assert seen.group
-        assert seen.group.was_whole == holds
-
-
 def test_a_file_that_is_damaged_or_cannot_be_written_stops_nothing(tmp_path: Path) -> None:
     (tmp_path / FILE.name).write_text("{")
     assert read(tmp_path, "one") == GroupRecord("one")
@@ -66,7 +50,7 @@ class Process:
         self.file, self._controller = GroupRecordFile(cast(Any, context)), Controller("db1", state)
 
     def sees(self, group: GroupView, now: float, **changes: Any) -> tuple[do.Action, ...]:
-        probe = self.file.judged(ProbeResult(1, seen_in(group, **changes)), confirmed=True, may_hold_writes=True)
+        probe = self.file.judged(ProbeResult(1, seen_in(group, **changes)), confirmed=True)
         assert probe.observation
         return self._controller.sees(probe.observation, now)
 

@@ -93,7 +93,7 @@ ANOTHER = RefusedError("db2 is being rebuilt", reason=Reason.ANOTHER_ABSENCE)
 NO_LEADER = NoQuorumError("no leader")
 
 
-@pytest.mark.parametrize("answer", [None, NO_LEADER, RefusedError("an earlier release", reason="not-found"), ANOTHER])
+@pytest.mark.parametrize("answer", [None, NO_LEADER, RefusedError("another refusal", reason="not-found"), ANOTHER])
 def test_only_another_absence_delays_a_stop(answer):
     assert bool(WaitingStop(answer).ask_for_turn()) is (answer is ANOTHER)
 

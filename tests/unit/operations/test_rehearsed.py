@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.client import rehearsed, variables
-from raftctl.client.rehearsed import UNTOLD_SECONDS, doubts, rehearse_now, require_proof
+from raftctl.client.rehearsed import doubts, rehearse_now, require_proof
 from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import RefusedError, UsageError
@@ -42,12 +42,6 @@ def test_no_rehearsal_is_awaited_between_controllers_that_do_not_hear_each_other
     told = answers(db3={"db2": 99.0})
     deaf = replace(told["db3"], report=replace(told["db3"].report, unheard=("db2",)))
     assert doubts(STATE, told | {"db3": deaf}, "db2", 2.0) == []
-
-
-def test_an_earlier_release_gets_the_time_to_report_a_failure():
-    earlier = {name: replace(one, rehearsed=None) for name, one in answers().items()}
-    assert doubts(STATE, earlier, "db2", UNTOLD_SECONDS - 1)
-    assert doubts(STATE, earlier, "db2", UNTOLD_SECONDS) == []
 
 
 def test_a_failure_that_lasts_stops_the_operation_with_its_error(monkeypatch):

@@ -64,9 +64,9 @@ def test_a_reboot_is_no_step():
     hosts.assert_all_find()
 
 
-def test_beside_an_earlier_release_the_own_clock_counts_after_a_moment():
+def test_without_reports_the_own_clock_counts_after_a_moment():
     peers, members = PeerClocks("db1"), ("db1", "db2")
     assert not peers.is_settled(members, 100.0)
-    peers.heard("db2", None, 100.0)
+    peers.begin_to_settle(100.0)
     assert [peers.is_settled(members, 100.0 + later) for later in (0, SETTLE_SECONDS)] == [False, True]
     assert peers.compare(members, 200.0, 7.0) == (7.0, {}, 1)

@@ -15,7 +15,6 @@ from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase, Settings
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.requests import too_old_for
 from raftctl.planner.semi_sync import membership_rules as rules
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_switchover
@@ -103,10 +102,6 @@ INVALID: list[tuple[str, Any]] = [
 ]
 
 REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
-    "add a long name among earlier releases": (
-        Reason.NEEDS_UPGRADE,
-        lambda: too_old_for(STEADY, seen(STEADY), msgspec.structs.replace(NEW, name="db4.prod.example.com")),
-    ),
     "add before bootstrap": (Reason.NOT_INITIALIZED, lambda: rules.request_add(ClusterState(), NEW, by="dba")),
     "add during a failover": (
         Reason.CHANGE_UNDER_WAY,

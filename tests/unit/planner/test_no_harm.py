@@ -380,9 +380,9 @@ def test_a_controller_that_has_taken_leave_is_awaited_while_writes_go_on(state, 
 
 @pytest.mark.parametrize(
     ("leaving", "hung_up", "on_purpose"),
-    [(True, None, True), (False, 1.0, False), (None, 1.0, True), (None, None, False)],
+    [(True, None, True), (False, 1.0, False), (None, 1.0, False)],
 )
-def test_an_earlier_release_takes_leave_by_closing_its_connection(leaving, hung_up, on_purpose):
+def test_only_an_announced_stop_is_on_purpose(leaving, hung_up, on_purpose):
     seen = Seen(report=a_report("db1", state=STEADY, leaving=leaving), age=1.0, hung_up_seconds=hung_up)
     assert seen.has_left_on_purpose == on_purpose
 

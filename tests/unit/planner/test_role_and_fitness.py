@@ -15,11 +15,11 @@ FILTER = "replicate_ignore_db = scratch"
 PLAIN, FILTERED = Fitness(shared=Shared("8.4.2", ())), Fitness(shared=Shared("8.4.2", (FILTER,)))
 
 
-def set_data(own, *data, timers=0, **view):
+def set_data(own, *data, **view):
     members = [*(a_member(f"db{n + 1}") for n in range(len(data))), a_member("ro1", role=MemberRole.ASYNC)]
     state = a_state(members=members)
     verdicts = zip(members, (*data, own), strict=True)
-    reports = [a_report(member.name, state=state, fitness=fitness, timers=timers) for member, fitness in verdicts]
+    reports = [a_report(member.name, state=state, fitness=fitness) for member, fitness in verdicts]
     return membership_rules.request_set(
         state, a_view(state, reports=reports, **view), "ro1", role=MemberRole.DATA, by=""
     )
@@ -36,9 +36,8 @@ def test_a_member_that_would_be_unfit_is_refused():
     assert (refusal.reason, "no redo log" in refusal.text) == (Reason.INVALID_ROLE, True)
 
 
-def test_a_member_must_have_been_checked_unless_its_release_checks_nothing():
+def test_a_member_must_have_been_checked():
     assert [refusal.reason for refusal in set_data(Fitness(), PLAIN, PLAIN)] == [Reason.NOT_REPORTING]
-    assert isinstance(set_data(Fitness(), PLAIN, PLAIN, timers=None), SetMember)
 
 
 @pytest.mark.parametrize(

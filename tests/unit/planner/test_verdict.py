@@ -50,7 +50,7 @@ def measured(state=STATE, view=None, **gauges):
     [
         pytest.param(Pulse(0.1, 1.5), None, "busy", id="its threads run"),
         pytest.param(Pulse(0.8, 1.5), None, "lost", id="it froze while it was busy"),
-        pytest.param(None, None, "lost", id="an earlier release"),
+        pytest.param(None, None, "lost", id="no pulse is known"),
         pytest.param(Pulse(0.1, 21), MySQLState.UNRESPONSIVE, "lost", id="its controller has given up"),
     ],
 )

@@ -11,13 +11,12 @@ from raftctl.cluster.membership import with_primary
 from raftctl.cluster.request_bodies import AddRequest, RemoveRequest, SetRequest
 from raftctl.cluster.state import Engine, MemberRole, Settings
 from raftctl.planner.engines import rules_for
-from raftctl.planner.local.errant_repair import errant_for_old_leader
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
 from tests.support.builders.apply_builders import rejection
 from tests.support.builders.leader_views import reasons
-from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view, applied, gtids
+from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view, applied
 
 DATA, ASYNC, WITNESS = MemberRole.DATA, MemberRole.ASYNC, MemberRole.WITNESS
 THREE = ("db1", "db2", "db3")
@@ -103,12 +102,6 @@ def test_only_a_real_change_of_a_vote_needs_the_new_version():
     assert rejection(state, c.SetMember(based_on=10, member="w1", vote=False)) is c.Rejection.NEEDS_UPGRADE
     assert ask(state, SetRequest(name="w1", vote=True, zone="c")).command.needs_version == 2
     assert "vote" not in from_json(to_json(AddRequest(member=member("db4"))), dict)
-
-
-def test_a_silent_non_voter_does_not_make_harmless_transactions_errant():
-    state = cluster("r1")
-    reports = {name: a_report(name, state=state, timers=0) for name in THREE}
-    assert not errant_for_old_leader(state, "db2", gtids("B:1"), reports)
 
 
 @pytest.mark.parametrize(

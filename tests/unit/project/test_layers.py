@@ -200,37 +200,6 @@ def test_no_planner_gets_an_entry_of_the_history() -> None:
     assert [name for name, answer in answers.items() if "HistoryEntry" in answer] == []
 
 
-PEER_RELEASES = PACKAGE / "cluster/peer_releases.py"
-
-
-def test_one_module_says_what_a_release_can_do() -> None:
-    """These fields of a report say nothing else."""
-    assert {path for path, _ in uses_of({"knows_version", "long_names"})} == {PEER_RELEASES}
-
-
-def stand_ins(function: ast.FunctionDef | ast.AsyncFunctionDef) -> set[str]:
-    """Return the fields of a report of which the function asks only whether they are None."""
-    fields = {"leaving", "timers", "unheard", "drained_version", "relaxed"}  # an earlier release leaves them None
-    tested = [
-        node.left
-        for node in ast.walk(function)
-        if isinstance(node, ast.Compare) and isinstance(node.ops[0], ast.Is | ast.IsNot)
-    ]
-    uses = [node for node in ast.walk(function) if isinstance(node, ast.Attribute) and node.attr in fields]
-    return {use.attr for use in uses} - {use.attr for use in uses if use not in tested}
-
-
-def test_no_field_of_a_report_stands_for_its_release() -> None:
-    """Whoever wants to know what a peer can do asks by that name, and not whether some other field is missing."""
-    found = {
-        path
-        for path in modules()
-        for node in nodes(path)
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and stand_ins(node)
-    }
-    assert found == {PEER_RELEASES}
-
-
 def test_only_the_verified_kill_kills_mysqld() -> None:
     """Every use of a signal outside `MysqldKiller` is listed here. The sandbox injects faults, so it is exempt."""
     found = set()

@@ -680,17 +680,6 @@ async def test_a_name_is_not_followed_to_a_copy_of_the_members_memory(name, star
     assert (name.found.proven, name.found.of_mysqld, copy.history) == (name.OLD, name.OLD, [])
 
 
-async def test_a_peer_of_an_earlier_release_gets_no_nonce(name, monkeypatch):
-    monkeypatch.setattr("raftctl.raftnode.wire.PROTOCOLS", range(3, 4))
-    asked, knows = [], transport.knows_nonces
-    await name.connect()
-    await name.forward()
-    await name.move()
-    monkeypatch.setattr(transport, "knows_nonces", lambda protocol: asked.append(protocol) or knows(protocol))
-    await until(lambda: len(asked) >= 3)
-    assert (name.found.proven, name.member.transport._nonces, name.peer.history) == (name.OLD, {}, ["+db2"])
-
-
 def test_a_copy_of_the_members_memory_does_not_replace_its_connection():
     known, clone = instances.Instances(), instances.Caller(b"same", "192.0.2.9")
     known.at_address = b"same"

@@ -137,20 +137,27 @@ def test_a_later_protocol_version_is_refused_by_reason() -> None:
     assert caught.value.reason is PeerRefusal.VERSION
 
 
-@pytest.mark.parametrize(
-    ("theirs", "ours", "agreed"),
-    [((3,), range(3, 4), 3), ((3,), range(3, 6), 3), ((3, 9), range(3, 4), 3), ((2, 4), range(3, 6), 4)],
-)
-def test_peers_agree_on_the_highest_protocol_that_both_speak(theirs, ours, agreed, monkeypatch) -> None:
-    monkeypatch.setattr("raftctl.raftnode.wire.PROTOCOLS", ours)
-    hello = msgspec.msgpack.encode(["hello", theirs[0], msgspec.structs.astuple(identity("db1")), *theirs[1:]])
+def hello_of(oldest: int, *newest: int) -> bytes:
+    return msgspec.msgpack.encode(["hello", oldest, msgspec.structs.astuple(identity("db1")), *newest])
+
+
+@pytest.mark.parametrize("theirs", [(3, 4), (4,), (4, 4), (4, 9)])
+def test_a_peer_that_speaks_our_protocol_among_others_is_accepted(theirs) -> None:
     acceptor = AcceptorHandshake(me=identity("db2"), is_peer=MEMBERS.__contains__)
     acceptor.begin(DB1)
-    [reply] = bodies(acceptor.answer(hello)[0])
-    dialler = DiallerHandshake(me=identity("db2"), peer=DB1)
-    dialler.answer(hello)
-    assert (acceptor.protocol, dialler.protocol) == (agreed, agreed)
-    assert msgspec.msgpack.decode(reply)[1] == 3, "raftctl 1.0.0 accepts nothing else here"
+    [reply] = bodies(acceptor.answer(hello_of(*theirs))[0])
+    assert msgspec.msgpack.decode(reply)[1::2] == [4, 4]
+    assert DiallerHandshake(me=identity("db2"), peer=DB1).answer(hello_of(*theirs))[1] == identity("db1")
+
+
+@pytest.mark.parametrize("theirs", [(3,), (3, 3)])
+def test_a_peer_with_only_an_older_protocol_learns_why_it_is_refused(theirs) -> None:
+    acceptor = AcceptorHandshake(me=identity("db2"), is_peer=MEMBERS.__contains__)
+    acceptor.begin(DB1)
+    with pytest.raises(Refused) as caught:
+        acceptor.answer(hello_of(*theirs))
+    [reply] = bodies(caught.value.reply)
+    assert msgspec.msgpack.decode(reply)[:2] == ["refused", "protocol-version"]
 
 
 @given(st.binary(max_size=300))

@@ -153,7 +153,7 @@ def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
     assert (tolerated(answers), asked) == (1, [])
     assert (tolerated(answers | {"db3": "timed out"}), asked) == (0, [1]), "the leader may not have noticed yet"
     answers["db2"] = replace(answers["db2"], outlook=FaultTolerance(1, {}, 0))
-    assert status(answers).failover_forecast_seconds == 1.2, "a leader of an earlier release tells none"
+    assert status(answers).failover_forecast_seconds == 1.2, "the leader had none a moment ago"
 
 
 def test_an_unfit_replica_counts_for_nothing_before_its_lockout():

@@ -25,11 +25,11 @@ def status(answers, **settings):
     return build.status_of(members={}, answers=with_state(answers, settings=changed))
 
 
-def behind(answers, names, seconds, *, lag=120.0, version=5, state=MySQLState.REPLICA, **seen):
+def behind(answers, names, seconds, *, lag=120.0, state=MySQLState.REPLICA, **seen):
     for name in names:
         mysql = build.replica_mysqld(name=name, executed=40, received=100, lag=lag, **seen)
         mysql = replace(mysql, state=state, backlog_seconds=seconds)
-        answers = answers | {name: with_mysql(answers[name], mysql, knows_version=version)}
+        answers = answers | {name: with_mysql(answers[name], mysql)}
     return answers
 
 
@@ -49,7 +49,6 @@ def group_behind(name):
         pytest.param(group_behind("db3"), 6.5, False, id="it waits for no other member"),
         pytest.param(healthy(state=build.cluster_state(required_acks=0)), 13.4, True, id="async waits for the lease"),
         pytest.param(behind(healthy(), ["db3"], 90), 1.2, False, id="one lags"),
-        pytest.param(behind(healthy(), ["db3"], None, version=4), None, True, id="one of an older release lags"),
         pytest.param(behind(healthy(), BOTH, 90), 90.2, True, id="both lag"),
         pytest.param(behind(healthy(), BOTH, 3), 3.2, False, id="lag is not work"),
         pytest.param(behind(healthy(), BOTH, None, lag=4), None, False, id="a long statement has begun"),

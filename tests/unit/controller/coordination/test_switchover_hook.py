@@ -8,7 +8,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
-import msgspec
 import pytest
 
 from raftctl.cluster.apply import Outcome, apply
@@ -145,11 +144,3 @@ def test_the_decision_is_made_afresh(tmp_path: Path, happens: Callable[[Cluster]
     finally:
         (tmp_path / "go").touch()
     assert "begin-switchover" not in cluster.kinds
-
-
-def test_release_1_0_0_can_read_the_question() -> None:
-    class Facts(msgspec.Struct, tag="facts"):
-        """As 1.0.0 has it."""
-
-    question = messages.Facts(switchover=messages.PlannedSwitchover(1, "db2", "ann"))
-    assert msgspec.msgpack.decode(msgspec.msgpack.encode(question), type=Facts) == Facts()

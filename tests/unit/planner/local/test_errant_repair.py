@@ -18,7 +18,6 @@ from raftctl.planner.local.errant_repair import (
     amend,
     claimable,
     dispensable,
-    errant_for_old_leader,
     missing,
     suspects,
 )
@@ -69,14 +68,9 @@ def test_unrepaired_transactions_of_the_target_are_not_required() -> None:
     assert (made.certificate, made.sync_set) == (gtids("A:1-101,C:1"), ("db2", "db3"))
 
 
-def test_only_a_leader_of_release_1_0_0_takes_them_for_errant() -> None:
-    old = by_name(told("db1", "A:1-100,B:1"), told("db3", "A:1-100"))
-    new = {name: replace(report, timers=0) for name, report in old.items()}
-    assert not errant_for_old_leader(FAILOVER, "db2", gtids("B:1-2"), new)
-    errant = errant_for_old_leader(FAILOVER, "db2", gtids("B:1-2"), new | {"db3": old["db3"]})
-    assert errant == gtids("B:2")
+def test_harmless_ones_that_the_previous_release_reports_as_errant_do_not_count() -> None:
     db2 = told("db2", "A:1-100,B:1-2", "B:1-2", FAILOVER)
-    db2 = replace(db2, mysql=replace(db2.mysql, errant=errant))
+    db2 = replace(db2, mysql=replace(db2.mysql, errant=gtids("B:2")))
     assert chosen(db2, told("db3", "A:1-100", "", FAILOVER)) == ("db2", ("db2", "db3"))
 
 

@@ -39,7 +39,7 @@ def test_a_backlog_from_before_the_start_is_corrected_by_the_offset():
     assert lag(179.0, applied=10, since=98, ahead=90.0) == 89.0
 
 
-def test_a_standing_applier_shows_under_a_primary_of_an_earlier_release():
+def test_a_standing_applier_shows_without_the_stamps_of_the_primary():
     assert lag(0.0, applied=75, has_stamps=False) == 24.0
 
 

@@ -172,7 +172,7 @@ def test_a_replica_connects_with_semi_sync_before_commits_wait_for_it():
     assert not begins(replace(ALONE, settings=FROM_DISK))
     assert not begins(replace(ALONE, sync_set=("db1",)))
     assert settled(ALONE, db2={"seen": QUIET}, version_seconds=1.0) == ALONE
-    assert settled(ALONE, db2={"seen": QUIET}).source_acks == 1, "release 1.2.0 waits for this"
+    assert settled(ALONE, db2={"seen": QUIET}).source_acks == 1, "the wait for it is bounded"
 
 
 def test_the_remaining_replica_can_take_over_at_once():

@@ -9,7 +9,6 @@ from raftctl.cluster.accepted_loss import failover_acceptance
 from raftctl.cluster.facts import Fitness, MySQLState, Shared
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Phase, Settings
-from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.controller.api.role import RoleAnswer, replica_verdict
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
@@ -44,7 +43,7 @@ def behind(left=4000, lag=60.0, **changes):
 
 def part(state=STEADY, seen=None, own=(), db1=(), db2=(), after=0.0):
     """Return db3's part, `after` some seconds in this situation."""
-    usual = {"state": state, "seen": CURRENT, "knows_version": CLUSTER_VERSION}
+    usual = {"state": state, "seen": CURRENT}
     told = {"db1": db1, "db2": db2}
     others = {name: a_report(name, **usual | dict(changes)) for name, changes in told.items() if changes is not None}
     situation = (state, a_report("db3", state=state, **dict(own)), seen or behind(), others)
@@ -68,7 +67,6 @@ def test_a_replica_or_a_new_primary_far_behind_relaxes():
         {"own": {"fitness": Fitness(shared=Shared("8.4.6", uncopied_tables=("shop.old",)))}},
         {"db1": None},
         {"db1": {"mysql": MySQLState.DOWN}},
-        {"db1": {"knows_version": 4}},
         {"db1": {"seen": replace(CURRENT, version="8.0.40")}},
         {"db2": None},
         {"db2": {"forgot": True}},
