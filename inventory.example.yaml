@@ -1,67 +1,68 @@
 # An Ansible inventory: playbooks and raftctl read the same file.
-# A group whose vars hold `raftctl:` is a cluster. Copy this to inventory.yaml and keep what you need:
-# every value under `raftctl:` below is the default, except those marked "example".
+# A group whose vars hold `raftctl:` is a cluster. Copy this to inventory.yaml, and enter your hosts.
+# The comments under `raftctl:` show each setting with its default, except those marked "example". Remove the `# `
+# only before a setting that you choose, and before its section: a value that stands here is kept when an upgrade
+# brings a safer default.
 all:
   children:
     orders:
       vars:
         ansible_user: dba                      # example; ansible_port, ansible_ssh_private_key_file as usual
         raftctl:
-          engine: semi-sync                    # or group (MySQL Group Replication): docs/understand/group-replication.md
+          # engine: semi-sync                  # or group (MySQL Group Replication): docs/understand/group-replication.md
 
           # How many replicas must have a transaction before its commit is acknowledged:
           # majority (half of the data hosts) | all | async (none: a failover may lose writes) | a number |
           # zone (one replica outside the primary's raftctl_zone)
-          durability: majority
+          # durability: majority
           # When too few replicas are left: strict (commits wait) | available (the number is lowered, and
           # status says so). With two data hosts, or with `zone` and data hosts in two zones, the default is available:
           # else the loss of either stops all writes
-          durability_policy: strict
+          # durability_policy: strict
           # When a replica acknowledges: memory (once it has received the transaction) | disk (after an fsync of each
-          # event: much slower). The default is for new clusters; a running one keeps its value. See docs/understand/failures.md
-          acknowledge_from: memory
+          # event: much slower). See docs/understand/failures.md
+          # acknowledge_from: memory
 
           # group:                             # only with `engine: group`; docs/reference/group.md explains the settings
-          #   group_name: 8a94f357-aab4-11f0-9a3c-02fc00000001   # example; default: raftctl chooses one
-          #   single_primary_mode: true
-          #   member_expel_timeout: 0          # seconds
-          #   unreachable_majority_timeout: 0  # seconds; 0: no limit
-          #   exit_state_action: READ_ONLY     # READ_ONLY | OFFLINE_MODE | ABORT_SERVER
-          #   consistency: BEFORE_ON_PRIMARY_FAILOVER   # EVENTUAL | BEFORE | AFTER | BEFORE_AND_AFTER
+            # group_name: 8a94f357-aab4-11f0-9a3c-02fc00000001   # example; default: raftctl chooses one
+            # single_primary_mode: true
+            # member_expel_timeout: 0          # seconds
+            # unreachable_majority_timeout: 0  # seconds; 0: no limit
+            # exit_state_action: READ_ONLY     # READ_ONLY | OFFLINE_MODE | ABORT_SERVER
+            # consistency: BEFORE_ON_PRIMARY_FAILOVER   # EVENTUAL | BEFORE | AFTER | BEFORE_AND_AFTER
 
           # vip:                               # a virtual IP that moves with the primary: docs/operate/applications.md
             # address: 192.0.2.50/24           # example; or IPv6
             # interface: eth0                  # example; default: the one in that subnet
 
-          raft:
-            election_timeout: 1s               # a host that falls silent is replaced after about one of these
-            heartbeat_interval: 300ms          # the longest pause; default: 0.3 of election_timeout, at most 300ms
-            log_batch_size: 100                # log entries in one message to a follower
+          # raft:
+            # election_timeout: 1s             # a host that falls silent is replaced after about one of these
+            # heartbeat_interval: 300ms        # the longest pause; default: 0.3 of election_timeout, at most 300ms
+            # log_batch_size: 100              # log entries in one message to a follower
 
-          failover:
-            automatic: true                    # false: raftctl only does what a person asks for
-            cooldown: 1m                       # between two failovers for the same cause, if replicas still hear the primary
-            prefer_zone: none                  # a zone: the primary returns there once it has been well for one cooldown
-            max_outage: none                   # a duration: `raftctl check` warns if a failover would now take longer
-            fast_catch_up: true                # one member may apply a backlog without fsyncs; a power cut then costs its rebuild
-            # A primary whose disk or network is slow: switchover (to a member that is clearly better) | warn (it stays).
-            # The default is for new clusters; a running one keeps its value
-            when_slow: switchover
+          # failover:
+            # automatic: true                  # false: raftctl only does what a person asks for
+            # cooldown: 1m                     # between two failovers for the same cause, if replicas still hear the primary
+            # prefer_zone: none                # a zone: the primary returns there once it has been well for one cooldown
+            # max_outage: none                 # a duration: `raftctl check` warns if a failover would now take longer
+            # fast_catch_up: true              # one member may apply a backlog without fsyncs; a power cut then costs its rebuild
+            # A primary whose disk or network is slow: switchover (to a member that is clearly better) | warn (it stays)
+            # when_slow: switchover
 
-          switchover:
-            grace: 3s                          # for open transactions to finish; at most 10m. 0s: switch at once, without a drain
+          # switchover:
+            # grace: 3s                        # for open transactions to finish; at most 10m. 0s: switch at once, without a drain
 
-          rebuild:
-            max_bandwidth: none                # bytes a second for a full copy, such as 100M. none: MySQL's clone_max_* settings hold
+          # rebuild:
+            # max_bandwidth: none              # bytes a second for a full copy, such as 100M. none: MySQL's clone_max_* settings hold
 
-          monitoring:
-            enabled: true                      # Prometheus metrics at https://HOST:8008/metrics
+          # monitoring:
+            # enabled: true                    # Prometheus metrics at https://HOST:8008/metrics
 
-          mysql:
+          # mysql:
             # port: 3306                       # example. raftctl finds these three on each host, unless you name them
-            # socket: /run/mysqld/mysqld.sock
-            # service: mysql.service           # mysqld's systemd unit
-            admin_user: root                   # creates raftctl's own accounts at bootstrap. Its password:
+            # socket: /run/mysqld/mysqld.sock  # example
+            # service: mysql.service           # example: mysqld's systemd unit
+            # admin_user: root                 # creates raftctl's own accounts at bootstrap. Its password:
             # admin_password_file: /root/.mysql-password   # example; mode 0600. Or set
                                                # RAFTCTL_MYSQL_PASSWORD; neither for socket authentication
 
@@ -74,7 +75,7 @@ all:
               # name: orders.db.example.com    # an A or AAAA record
               # server: ns1.example.com        # HOST or HOST:PORT of the zone's primary name server
               # key_file: /home/dba/orders.key # a TSIG key from `tsig-keygen`. On this machine, with mode 0600
-              # ttl: 5s                        # the default
+              # ttl: 5s
             # consul:                          # the keys of Orchestrator, and the service CLUSTER-primary
               # address: http://127.0.0.1:8500 # as the data hosts reach it
               # token_file: /home/dba/orders.token   # optional. On this machine, with mode 0600
@@ -88,23 +89,23 @@ all:
                                                # lost primary answers: $RAFTCTL_FENCE_MEMBER, $RAFTCTL_FENCE_ADDRESS
             # on_event: /etc/raftctl/hooks/on_event                    # gets each event as JSON: docs/reference/hooks.md
 
-          notify:                              # messages by chat, mail or webhook: docs/operate/notifications.md
-            level: warning                     # the least severe events to send: info | warning | critical
+          # notify:                            # messages by chat, mail or webhook: docs/operate/notifications.md
+            # level: warning                   # the least severe events to send: info | warning | critical
             # urls: ["slack://T0/B0/TOKEN"]    # example: Apprise URLs, a list or one string. They are secrets
             # urls_file: /home/dba/orders.urls # example: more URLs, one in each line. On this machine, with mode 0600
 
-          backup:                              # docs/operate/backups.md. After a change, run `raftctl bootstrap`
-            repository: none                   # restic's: a directory that all hosts share, sftp:USER@HOST:/PATH or
+          # backup:                            # docs/operate/backups.md. After a change, run `raftctl bootstrap`
+            # repository: none                 # restic's: a directory that all hosts share, sftp:USER@HOST:/PATH or
                                                # s3:https://HOST/BUCKET. With password_file, it turns backups on
             # password_file: /home/dba/orders.password   # example. On this machine, with mode 0600. Keep a copy elsewhere
             # env_file: /home/dba/orders.env   # example; likewise. Lines of NAME=VALUE for restic, such as AWS_ACCESS_KEY_ID
-            schedule: daily                    # base backups, in UTC: hourly | daily (at 02:00) | weekly (Sun 02:00) |
+            # schedule: daily                  # base backups, in UTC: hourly | daily (at 02:00) | weekly (Sun 02:00) |
                                                # "02:30" | "Sun 02:30" | a duration such as 6h
-            verify_schedule: weekly            # when the cluster restores itself aside, and compares the rows. As
+            # verify_schedule: weekly          # when the cluster restores itself aside, and compares the rows. As
                                                # `schedule`, or never
-            keep: 14d                          # how far back a restore must reach
-            archive_interval: 60s              # the longest time until a commit is in the repository
-            work_dir: /var/lib/mysql-keyring   # on each host: room for one copy of the data, outside secure_file_priv
+            # keep: 14d                        # how far back a restore must reach
+            # archive_interval: 60s            # the longest time until a commit is in the repository
+            # work_dir: /var/lib/mysql-keyring # on each host: room for one copy of the data, outside secure_file_priv
             # restic: /opt/restic/restic       # example; default: the restic in /usr/local/bin or /usr/bin
 
       hosts:

@@ -19,7 +19,6 @@ from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member, Phase
 from raftctl.cluster.versions import Versioned, require_known
 from raftctl.errors import NoQuorumError, RefusedError, of_member
-from raftctl.inventory.group_settings import with_kept
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.secret import fingerprint
@@ -190,16 +189,12 @@ def _identity(member: Member) -> dict[str, str]:
 
 
 def ineffective_settings(cluster: ClusterInventory, state: ClusterState) -> list[str]:
-    """Return a line for each inventory setting that differs from the running cluster's."""
-    pairs: list[tuple[str, msgspec.Struct, msgspec.Struct]] = [("", with_kept(cluster, state.settings), state.settings)]
-    pairs += [(f"{name}'s ", member, state.members[name]) for name, member in cluster.members().items()]
-    lines: list[str] = []
-    for owner, listed, running in pairs:
-        new, old = msgspec.to_builtins(listed), msgspec.to_builtins(running)
-        new.pop("uid", None)  # the inventory has no uids
-        lines += [
-            f"{owner}{name} stays {old[name]!r}: {value!r} in the inventory has no effect"
-            for name, value in new.items()
-            if value != old[name]
-        ]
-    return lines
+    """Return a line for each value that the inventory names, and that differs from the running cluster's."""
+    running = msgspec.structs.asdict(state.settings)
+    listed = msgspec.structs.asdict(cluster.applied_to(state.settings))
+    values = [(name, running[name], value) for name, value in listed.items()]
+    for host in cluster.hosts:
+        member = state.members[host.name]
+        values += [(f"{host.name}'s zone", member.zone, host.zone)] if host.zone else []
+        values += [(f"{host.name}'s priority", member.priority, host.priority)] if host.names_priority else []
+    return [f"{name} stays {old!r}: {new!r} in the inventory has no effect" for name, old, new in values if new != old]

@@ -17,6 +17,7 @@ from raftctl.client.catching_up import CatchUp
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
 from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import InitCluster
+from raftctl.cluster.defaults import differing
 from raftctl.cluster.durability import required_acks
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
@@ -171,10 +172,12 @@ def adopt(
     Raises RefusedError and NoQuorumError."""
     with log_in(endpoint) as conn:
         command = _first_entry(cluster, conn, primary=group.primary, by=by)
+    settings = kept_settings(cluster, group)
     command = msgspec.structs.replace(
         command,
         members=kept_priorities(command.members, group),
-        settings=kept_settings(cluster, group),
+        settings=settings,
+        chosen=(*command.chosen, *differing(cluster.settings, settings)),  # the DBA has set the group's own values
         sync_set=group.members,
         required_acks=0,  # ignored for a group: the state machine computes it from the members
         adopts_group=True,
@@ -194,6 +197,7 @@ def _first_entry(cluster: ClusterInventory, conn: Connection, *, primary: str, b
         engine=cluster.engine,
         members=tuple(cluster.members().values()),
         settings=cluster.settings,
+        chosen=tuple(cluster.named_settings),
         primary=primary,
         required_gtids=variables.gtid_executed(conn),
         sync_set=data,

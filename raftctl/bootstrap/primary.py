@@ -17,7 +17,7 @@ from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member, MemberRole, Settings
 from raftctl.errors import RefusedError
-from raftctl.inventory.group_settings import CHANGEABLE, with_kept
+from raftctl.inventory.group_settings import CHANGEABLE
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.observe.server_facts import ServerFacts
@@ -338,9 +338,9 @@ def kept_settings(cluster: ClusterInventory, group: ExistingGroup) -> Settings:
     own: dict[str, str | int] = {"group_name": group.name}
     for name in CHANGEABLE:
         if live := group.settings[group.primary].get(name):
-            default = getattr(Settings(), f"group_{name}")
+            default = getattr(cluster.settings, f"group_{name}")
             own[f"group_{name}"] = live == "ON" if isinstance(default, bool) else type(default)(live)
-    return with_kept(cluster, msgspec.structs.replace(Settings(when_slow=cluster.settings.when_slow), **own))
+    return cluster.applied_to(msgspec.structs.replace(cluster.settings, **own))
 
 
 def kept_priorities(listed: Iterable[Member], group: ExistingGroup) -> tuple[Member, ...]:

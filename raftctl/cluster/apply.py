@@ -14,6 +14,7 @@ import msgspec
 from raftctl.cluster import (
     access,
     changes,
+    defaults,
     group,
     history,
     losses,
@@ -31,6 +32,7 @@ from raftctl.cluster.durability import are_valid_settings
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import (
     CLUSTER_VERSION,
+    ChosenSettings,
     ClusterState,
     Engine,
     Member,
@@ -102,7 +104,7 @@ def assert_invariants(state: ClusterState, *, before: ClusterState | None = None
     if state.phase is not Phase.UNINITIALIZED:
         assert bool(state.primary) != changing, "there is a primary unless a switchover or failover runs"
         _ENGINES[state.engine].assert_invariants(state)
-    for part in (changes, losses, rebuilds, stops):
+    for part in (changes, defaults, losses, rebuilds, stops):
         part.assert_invariants(state)
     if before is not None and state.incarnation == before.incarnation:
         assert state.epoch - before.epoch in (0, 1), "epochs grow by one"
@@ -126,7 +128,8 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
     if command.primary not in data or command.primary not in command.sync_set or not set(command.sync_set) <= data:
         return Rejection.INVALID_SET
     created = replace(state, cluster=command.cluster, engine=command.engine, members=members, settings=command.settings)
-    created = replace(created, cluster_version=CLUSTER_VERSION, raised_by=command.program)
+    chosen = defaults.with_chosen(ChosenSettings(is_complete=True), command.chosen)
+    created = replace(created, chosen=chosen, cluster_version=CLUSTER_VERSION, raised_by=command.program)
     initialize: Handler = _ENGINES[command.engine].HANDLERS[c.InitCluster]
     return initialize(created, command)
 
@@ -152,7 +155,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
     if command.settings is not None:
         if not are_valid_settings(command.settings, state.data_members, state.engine):
             return Rejection.INVALID_SETTINGS
-        state = _with_settings(state, command.settings)
+        state = _with_settings(state, command.settings, defaults.differing(timers.asked_for(state), command.settings))
     return replace(
         state,
         phase=Phase.PROMOTING,
@@ -200,15 +203,22 @@ def swapped(member: Member, *, vote: bool) -> Member:
     return replace(member, vote=vote, role=member.role if member.role is MemberRole.WITNESS else role)
 
 
-def _with_settings(state: ClusterState, settings: Settings) -> ClusterState:
-    after = timers.with_settings(state, settings)
-    return replace(after, settings_number=state.settings_number + 1, settings_before=timers.asked_for(state))
+def _with_settings(state: ClusterState, settings: Settings, chosen: tuple[str, ...]) -> ClusterState:
+    before = timers.asked_for(state)
+    return replace(
+        timers.with_settings(state, settings),
+        settings_number=state.settings_number + 1,
+        settings_before=before,
+        chosen=defaults.with_chosen(state.chosen, chosen, changed=defaults.differing(before, settings)),
+    )
 
 
 def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterState | Rejection:
     """Replace the settings. The leader later adapts semi-sync to the new settings."""
     if command.replaces != state.settings_number:
         return Rejection.STALE
+    if command.chosen and command.settings == timers.asked_for(state):  # no change to count, or to undo
+        return replace(state, chosen=defaults.with_chosen(state.chosen, command.chosen))
     if not state.primary:
         return Rejection.WRONG_PHASE
     if command.settings == timers.asked_for(state):
@@ -219,7 +229,7 @@ def _change_settings(state: ClusterState, command: c.ChangeSettings) -> ClusterS
         return Rejection.INVALID_SETTINGS
     if not are_valid_settings(command.settings, state.lasting_data_members, state.engine):
         return Rejection.INVALID_SETTINGS
-    after = changes.after_settings(_with_settings(state, command.settings), state.settings)
+    after = changes.after_settings(_with_settings(state, command.settings, command.chosen), state.settings)
     if command.takes_back:
         after = replace(after, settings_before=state.settings_before)
     if command.settings.durability_policy != "available":

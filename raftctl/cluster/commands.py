@@ -84,6 +84,7 @@ class InitCluster(Command, frozen=True, kw_only=True, tag="init-cluster"):
     adopts_group: bool = False  # the members in `sync_set` already form a running MySQL group
     xcom_addresses: dict[str, str] = {}  # see ClusterState
     program: str = ""  # the version of raftctl that creates it
+    chosen: tuple[str, ...] = ()  # the fields of `settings` that a person has set
 
 
 class BeginFailover(Decision, frozen=True, kw_only=True, tag="begin-failover"):
@@ -231,7 +232,7 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     branch: str = ""  # a random id, because two administrators may choose the same `incarnation`
     promoted: tuple[str, ...] = ()  # survivors that get a vote, and with a mysqld the role `data`
     demoted: tuple[str, ...] = ()  # lost members that lose their vote, and the role `data`
-    settings: Settings | None = None  # instead of settings that these roles cannot meet
+    settings: Settings | None = None  # instead of those that these roles cannot meet; a change counts as chosen
     revoked: tuple[str, ...] = ()  # the uids of credentials whose revocation this log may lack
     is_restore: bool = False  # it ends all sources, which would bring back what the restore has left out
 
@@ -239,10 +240,12 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
 class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):
     """Replace the settings, if `replaces` is still the current `settings_number`.
 
+    `chosen`: the fields of `settings` that a person has set, also to the value that they have.
     `takes_back`: the leader withdraws values with which a mysqld did not start. An undo must not restore them."""
 
     replaces: int
     settings: Settings
+    chosen: tuple[str, ...] = ()
     takes_back: bool = False
 
 

@@ -38,15 +38,6 @@ def required_acks(settings: Settings, data_members: Collection[str]) -> int:
     return acks
 
 
-def default_policy(durability: str, members: Iterable[Member]) -> str:
-    """Return the default `durability_policy`: `strict`, unless one failure would then stop all writes.
-
-    That is so with two data members, and for `durability: zone` with data members in two zones."""
-    data = [member for member in members if member.role is MemberRole.DATA]
-    places = {member.zone if durability == ZONE_DURABILITY else member.name for member in data}
-    return "available" if len(places) == 2 else "strict"
-
-
 def describe(settings: Settings, data_members: Collection[str]) -> str:
     """Say what the settings mean for the application's writes."""
     acks = required_acks(settings, data_members)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster import maintenance, timers, variables
 from raftctl.cluster.codec import pack
+from raftctl.cluster.defaults import CHOOSABLE
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, HistoryEntry, Settings
 
@@ -115,7 +116,8 @@ def _member(before: ClusterState, command: c.AnyCommand) -> str:
 def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
     match command:
         case c.ChangeSettings():
-            return _changed_settings(before, command.settings)
+            kept = {name: f"stays {getattr(command.settings, name)}" for name in command.chosen if name in CHOOSABLE}
+            return kept | _changed_settings(before, command.settings)
         case c.Record():
             return dict(command.detail)
         case c.BeginFailover():

@@ -109,10 +109,13 @@ class PauseRequest(_Body, frozen=True):
 
 
 class SettingsRequest(_Body, frozen=True):
-    """POST /v1/settings. `replaces` must equal the current `settings_number`."""
+    """POST /v1/settings. `replaces` must equal the current `settings_number`.
+
+    `chosen`: the keys of `settings` that a person has set. Without it, those whose value changes."""
 
     replaces: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
     settings: Settings
+    chosen: tuple[str, ...] | None = None
 
 
 class VariablesRequest(_Body, frozen=True):

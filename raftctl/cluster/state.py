@@ -113,7 +113,9 @@ BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """The cluster's settings for durability, failover and timing. Times are in seconds."""
+    """The cluster's settings for durability, failover and timing. Times are in seconds.
+
+    The defaults are those of a new cluster. `raftctl.cluster.defaults` adapts some to its layout and engine."""
 
     durability: str = "majority"  # majority | zone | all | async | a number of replica acknowledgements
     durability_policy: str = "strict"  # strict | available
@@ -121,7 +123,7 @@ class Settings(msgspec.Struct, frozen=True):
     failover_cooldown: float = 60.0
     election_timeout: float = 1.0
     heartbeat_interval: float = 0.3
-    acknowledge_from: str = "disk"  # disk | memory (rule R13). A stored state without this key has `disk`
+    acknowledge_from: str = "memory"  # memory | disk (rule R13)
 
     # Settings for the engine `group`. In MySQL, their names begin with `group_replication_` instead of `group_`.
     group_name: str = ""  # a UUID; "" means: derive it from the cluster's id
@@ -140,7 +142,7 @@ class Settings(msgspec.Struct, frozen=True):
     max_outage: float = 0.0  # `check` warns if a failover would take longer; 0: not set
     fast_catch_up: bool = True  # a member may apply a backlog without fsyncs (rule R21)
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
-    when_slow: str = "warn"  # warn | switchover, for a slow primary. A stored state without this key has `warn`
+    when_slow: str = "switchover"  # switchover | warn, for a slow primary
     mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.variables`)
 
     @property
@@ -167,6 +169,15 @@ class Settings(msgspec.Struct, frozen=True):
 
         An idle primary sends 20 heartbeats per second."""
         return min(1.25, max(0.15, self.election_timeout / 2))
+
+
+class ChosenSettings(msgspec.Struct, frozen=True):
+    """The fields of `Settings` whose present value a person has set, sorted. No new default moves these.
+
+    `is_complete`: nobody has set any other. Without it, that is unknown: the cluster is older than this record."""
+
+    names: tuple[str, ...] = ()
+    is_complete: bool = False
 
 
 class Timers(msgspec.Struct, frozen=True, kw_only=True):
@@ -373,6 +384,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     settings: Settings = Settings()
     settings_number: int = 0  # counts changes of the settings
     settings_before: Settings | None = None  # the previous settings, for `raftctl config undo`
+    chosen: ChosenSettings = ChosenSettings()  # see `raftctl.cluster.defaults`
     timers: Timers | None = None  # None until the Raft timers are changed
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()

@@ -30,10 +30,6 @@ def with_times(settings: Settings, election_timeout: float, heartbeat_interval: 
     return replace(settings, election_timeout=election_timeout, heartbeat_interval=heartbeat_interval)
 
 
-def default_heartbeat(election_timeout: float) -> float:
-    return min(0.3, 0.3 * election_timeout)
-
-
 def what_is_wrong(election_timeout: float, heartbeat_interval: float) -> str | None:
     """Return why a running cluster must not get these timers, None if it may."""
     if not ELECTION_TIMEOUT_MIN <= election_timeout <= ELECTION_TIMEOUT_MAX:

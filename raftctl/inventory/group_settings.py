@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-import msgspec
-
-from raftctl.cluster.state import Engine, Settings
+from raftctl.cluster.defaults import USUAL
+from raftctl.cluster.state import Engine
 from raftctl.inventory.fields import Fields, fault
-from raftctl.inventory.model import ClusterInventory
 
 CHANGEABLE: Final = (
     "single_primary_mode",
@@ -58,29 +56,18 @@ def group_settings(top: Fields, engine: Engine) -> dict[str, Any]:
             section.fault(name, why, hint=instead)
     found: dict[str, Any] = {
         "group_name": section.text("group_name", "", pattern=_UUID, form="a UUID in lower case"),
-        "group_single_primary_mode": section.boolean("single_primary_mode", True),
-        "group_member_expel_timeout": section.integer("member_expel_timeout", 0, low=0, high=EXPEL_TIMEOUT_MAX),
-        "group_unreachable_majority_timeout": section.integer(
-            "unreachable_majority_timeout", 0, low=0, high=MAJORITY_TIMEOUT_MAX
+        "group_single_primary_mode": section.boolean("single_primary_mode", USUAL.group_single_primary_mode),
+        "group_member_expel_timeout": section.integer(
+            "member_expel_timeout", USUAL.group_member_expel_timeout, low=0, high=EXPEL_TIMEOUT_MAX
         ),
-        "group_exit_state_action": section.word("exit_state_action", "READ_ONLY", EXIT_STATE_ACTIONS),
-        "group_consistency": section.word("consistency", "BEFORE_ON_PRIMARY_FAILOVER", CONSISTENCY),
+        "group_unreachable_majority_timeout": section.integer(
+            "unreachable_majority_timeout", USUAL.group_unreachable_majority_timeout, low=0, high=MAJORITY_TIMEOUT_MAX
+        ),
+        "group_exit_state_action": section.word("exit_state_action", USUAL.group_exit_state_action, EXIT_STATE_ACTIONS),
+        "group_consistency": section.word("consistency", USUAL.group_consistency, CONSISTENCY),
     }
     section.done(refused=CHOSEN)
     return {field: found[field] for name, field in _FIELDS.items() if section.raw(name) is not None}
-
-
-def with_kept(cluster: ClusterInventory, running: Settings) -> Settings:
-    """Return the inventory's settings, completed with values from `running`.
-
-    `running` supplies what the inventory omits of the Group Replication settings and MySQL variables, and of
-    `acknowledge_from` and `failover.when_slow`, whose defaults are for new clusters only."""
-    kept = {field: getattr(running, field) for field in _FIELDS.values() if field not in cluster.group_settings}
-    kept["mysqld"] = running.mysqld | cluster.settings.mysqld
-    if not cluster.names_when_slow:
-        kept["when_slow"] = running.when_slow
-    named = "" if running.durability == "async" else cluster.acknowledge_from
-    return msgspec.structs.replace(cluster.settings, acknowledge_from=named or running.acknowledge_from, **kept)
 
 
 def refuse_group_setting(where: tuple[str, ...], name: str) -> None:

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raftctl.cluster.clients import GRACE_SECONDS_MAX
-from raftctl.cluster.durability import default_policy
+from raftctl.cluster.defaults import USUAL, default_heartbeat, default_settings
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
-from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, Engine, MemberRole, Settings
-from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, default_heartbeat, times_of, with_times
+from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, Engine, Member, MemberRole, Settings
+from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, times_of, with_times
 from raftctl.cluster.variables import PREFIX
 from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
@@ -250,7 +250,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     where = (cluster, "raftctl")
     section = dict(_section(cluster, tree, path) or {})
     engine = _cluster(cluster, tree, path, Fields(section, where)).engine
-    known = _changeable(engine)
+    known = changeable(engine)
     values: dict[str, Any] = {**as_written(running, engine)}
     if math.isclose(running.heartbeat_interval, default_heartbeat(running.election_timeout), rel_tol=1e-5):
         values["raft.heartbeat_interval"] = None
@@ -277,8 +277,8 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     checked = _cluster(cluster, tree, path, Fields(section, where))
     relations.check({cluster: checked})
     after = msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
-    if checked.acknowledge_from:  # with `durability: async`, only a new cluster ignores it
-        after = msgspec.structs.replace(after, acknowledge_from=checked.acknowledge_from)
+    if named := checked.named_settings.get("acknowledge_from"):  # only a new cluster with `async` ignores it
+        after = msgspec.structs.replace(after, acknowledge_from=named)
     if [*map(format_duration, times_of(after))] == [*map(format_duration, times_of(running))]:
         return with_times(after, *times_of(running))  # writing and reading a time may change its last digit
     if math.isclose(after.heartbeat_interval, usual := default_heartbeat(after.election_timeout)):
@@ -286,7 +286,8 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     return after
 
 
-def _changeable(engine: Engine) -> dict[str, str]:
+def changeable(engine: Engine) -> dict[str, str]:
+    """Return those of SETTINGS and GROUP_SETTINGS that a cluster with this engine has."""
     if engine is not Engine.GROUP:
         return SETTINGS
     return {name: field for name, field in SETTINGS.items() if name != "acknowledge_from"} | GROUP_SETTINGS
@@ -302,7 +303,7 @@ def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...])
 
 def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str, str | bool | int | None]:
     """Return the changeable settings, with names and values as in the inventory. None: not set."""
-    values = {name: getattr(settings, field) for name, field in _changeable(engine).items()}
+    values = {name: getattr(settings, field) for name, field in changeable(engine).items()}
     values["failover.max_outage"] = settings.max_outage or None
     values["rebuild.max_bandwidth"] = f"{settings.rebuild_max_bandwidth}M" if settings.rebuild_max_bandwidth else None
     values |= {name: None for name, value in values.items() if value == ""}
@@ -312,13 +313,12 @@ def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str,
 
 def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
     """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
-    settings = cluster.settings
+    settings = msgspec.structs.replace(cluster.settings, **cluster.named_settings)
     servers = [host for host in cluster.hosts if host.has_mysql]
     mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
     flat = {
         "engine": cluster.engine.value,
         **{name: value for name, value in as_written(settings, cluster.engine).items() if value is not None},
-        **({"acknowledge_from": cluster.acknowledge_from} if cluster.acknowledge_from else {}),
         **({"group.group_name": settings.group_name} if settings.group_name else {}),
         "raft.log_batch_size": cluster.log_batch_size,
         "monitoring.enabled": cluster.monitoring,
@@ -367,47 +367,14 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
     hosts = tuple(_host(host, name, tree, path, defaults) for host in tree.hosts_of(name))
     engine = top.choice("engine", DEFAULT_ENGINE)
-    group = group_settings(top, engine)
-    election_timeout = raft.duration("election_timeout", 1.0, low=ELECTION_TIMEOUT_MIN)
-    durability = top.text(
-        "durability",
-        "majority",
-        pattern=r"majority|zone|all|async|[1-9][0-9]{0,2}",
-        form="majority, zone, all, async or a number of replica acknowledgements",
-    )
-    usual_policy = default_policy(durability, (host.member for host in hosts))
-    acknowledge_from = _acknowledge_from(top, engine)
-    # Where it has no effect, a new cluster gets the value that needs no later cluster version.
-    has_acks = engine.traits.counts_acks and durability != "async"
+    settings, named = _settings(top, raft, failover, engine, [host.member for host in hosts])
     cluster = ClusterInventory(
         name=name,
         path=path,
         hosts=hosts,
         engine=engine,
-        settings=Settings(
-            durability=durability,
-            durability_policy=top.word("durability_policy", usual_policy, ("strict", "available")),
-            acknowledge_from=(acknowledge_from or "memory") if has_acks else "disk",
-            failover_automatic=failover.boolean("automatic", True),
-            failover_cooldown=failover.duration("cooldown", 60.0, low=0.0),
-            failover_prefer_zone="" if is_unset(failover.raw("prefer_zone")) else _zone(failover, "prefer_zone"),
-            max_outage=0.0 if is_unset(failover.raw("max_outage")) else failover.duration("max_outage", 0.0, low=0.001),
-            fast_catch_up=failover.boolean("fast_catch_up", True),
-            when_slow=failover.word("when_slow", "switchover", ("switchover", "warn")),
-            rebuild_max_bandwidth=_bandwidth(top.section("rebuild")),
-            switchover_grace=_grace(top.section("switchover")),
-            election_timeout=election_timeout,
-            heartbeat_interval=raft.duration(
-                "heartbeat_interval", default_heartbeat(election_timeout), low=HEARTBEAT_INTERVAL_MIN
-            ),
-            mysqld=mysqld_settings(top),
-            **group,
-            **_vip_settings(top),
-        ),
-        group_settings=group,
-        acknowledge_from=acknowledge_from,
-        names_policy=top.raw("durability_policy") is not None,
-        names_when_slow=failover.raw("when_slow") is not None,
+        settings=settings,
+        named_settings=named,
         log_batch_size=raft.integer("log_batch_size", 100, low=1, high=10_000),
         monitoring=monitoring.boolean("enabled", True),
         admin=admin,
@@ -421,8 +388,52 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     return cluster
 
 
-def _grace(switchover: Fields) -> float:
-    seconds = switchover.duration("grace", Settings().switchover_grace, low=0.0, examples="0s, 500ms or 10s")
+def _settings(
+    top: Fields, raft: Fields, failover: Fields, engine: Engine, members: list[Member]
+) -> tuple[Settings, dict[str, Any]]:
+    """Return the settings of a new cluster, and the values that the inventory names, by field of `Settings`."""
+    group = group_settings(top, engine)
+    default = default_settings(
+        engine,
+        members,
+        election_timeout=raft.duration("election_timeout", USUAL.election_timeout, low=ELECTION_TIMEOUT_MIN),
+        durability=top.text(
+            "durability",
+            USUAL.durability,
+            pattern=r"majority|zone|all|async|[1-9][0-9]{0,2}",
+            form="majority, zone, all, async or a number of replica acknowledgements",
+        ),
+    )
+    settings = msgspec.structs.replace(
+        default,
+        acknowledge_from=_acknowledge_from(top, engine) or default.acknowledge_from,
+        durability_policy=top.word("durability_policy", default.durability_policy, ("strict", "available")),
+        failover_automatic=failover.boolean("automatic", default.failover_automatic),
+        failover_cooldown=failover.duration("cooldown", default.failover_cooldown, low=0.0),
+        failover_prefer_zone="" if is_unset(failover.raw("prefer_zone")) else _zone(failover, "prefer_zone"),
+        max_outage=0.0 if is_unset(failover.raw("max_outage")) else failover.duration("max_outage", 0.0, low=0.001),
+        fast_catch_up=failover.boolean("fast_catch_up", default.fast_catch_up),
+        when_slow=failover.word("when_slow", default.when_slow, ("switchover", "warn")),
+        rebuild_max_bandwidth=_bandwidth(top.section("rebuild")),
+        switchover_grace=_grace(top.section("switchover"), default.switchover_grace),
+        heartbeat_interval=raft.duration("heartbeat_interval", default.heartbeat_interval, low=HEARTBEAT_INTERVAL_MIN),
+        mysqld=mysqld_settings(top),
+        **group,
+        **_vip_settings(top),
+    )
+    named = {field: getattr(settings, field) for name, field in changeable(engine).items() if _is_named(top, name)}
+    if settings.durability == "async":
+        settings = msgspec.structs.replace(settings, acknowledge_from=default.acknowledge_from)
+    return settings, named | group
+
+
+def _is_named(top: Fields, name: str) -> bool:
+    section, _, key = name.rpartition(".")
+    return (top.section(section) if section else top).raw(key) is not None
+
+
+def _grace(switchover: Fields, default: float) -> float:
+    seconds = switchover.duration("grace", default, low=0.0, examples="0s, 500ms or 10s")
     if seconds > GRACE_SECONDS_MAX:
         switchover.fault("grace", f"must be at most {format_duration(GRACE_SECONDS_MAX)}")
     switchover.done()
@@ -485,6 +496,7 @@ def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDef
         services=own.absolute_path("services", ""),
         zone=_zone(own, "zone"),
         priority=own.integer("priority", 0, low=-PRIORITY_MAX, high=PRIORITY_MAX),
+        names_priority=own.raw("priority") is not None,
         python=_python(ansible),
         vip_interface=_interface_name(own, "vip_interface"),
         vote=own.boolean("vote", True),

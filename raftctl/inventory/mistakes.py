@@ -8,6 +8,8 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import COMMENT_HINT, fault, has_comment
 from raftctl.inventory.groups import GroupTree, Origin
@@ -96,11 +98,12 @@ def misplaced(
     found, warnings = [], []
     for name, origin in variables.items():
         try:
-            if name in (section or {}) or build({**(section or {}), name: origin.value}) == cluster:
+            if name in (section or {}) or (other := build({**(section or {}), name: origin.value})) == cluster:
                 continue
         except UsageError:
             continue
-        if name in _COMMON_NAMES:
+        is_default = replace(other, named_settings=cluster.named_settings) == cluster
+        if name in _COMMON_NAMES or is_default:
             warnings.append(f"{' -> '.join(origin.path)} -> {name}: is not under `raftctl:`, so raftctl ignores it")
         else:
             found.append(name)

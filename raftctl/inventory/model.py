@@ -82,6 +82,7 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
     services: str
     zone: str
     priority: int
+    names_priority: bool = False  # the inventory sets it
     python: str = PYTHON
     unnamed: frozenset[str] = frozenset()
     vip_interface: str = ""  # instead of the cluster's
@@ -167,10 +168,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     hosts: tuple[InventoryHost, ...]
     engine: Engine
     settings: Settings  # initial settings for a new cluster; a running cluster keeps its settings in the Raft log
-    group_settings: dict[str, Any] = {}  # only the values set in the section `group`, keyed by field of `Settings`
-    acknowledge_from: str = ""  # as the inventory names it; "" if it does not, and with the engine `group`
-    names_policy: bool = False  # whether the inventory sets `durability_policy`
-    names_when_slow: bool = False  # the same for `failover.when_slow`
+    named_settings: dict[str, Any] = {}  # only the values that the inventory names, by field of `Settings`; no `mysqld`
     log_batch_size: int
     monitoring: bool
     admin: AdminLogin
@@ -196,6 +194,13 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def voters(self) -> tuple[str, ...]:
         return tuple(host.name for host in self.hosts if host.vote)
+
+    def applied_to(self, running: Settings) -> Settings:
+        """Return the `running` settings with the values that the inventory names."""
+        named = dict(self.named_settings, mysqld=running.mysqld | self.settings.mysqld)
+        if running.durability == "async":
+            named.pop("acknowledge_from", None)  # no replica acknowledges, so neither value has an effect
+        return msgspec.structs.replace(running, **named)
 
     def host(self, name: str) -> InventoryHost:
         """Return the host. Raises UsageError if the cluster has no such host."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.durability import default_policy, wanted_acks, why_not_preferable
+from raftctl.cluster.defaults import default_settings
+from raftctl.cluster.durability import wanted_acks, why_not_preferable
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.cluster.zones import commits_leave_zone, is_too_near, is_zoned, why_unsuitable
@@ -41,9 +42,12 @@ def turns_zone(state: ClusterState, durability: str) -> bool:
 
 def policy_for(state: ClusterState, durability: str) -> str:
     """Return the policy after a change to `durability`. With `zone`, a default gives way to the new default."""
-    policy, members = state.settings.durability_policy, _lasting(state)
-    follows = turns_zone(state, durability) and policy == default_policy(state.settings.durability, members)
-    return default_policy(durability, members) if follows else policy
+    policy = state.settings.durability_policy
+    before, after = (
+        default_settings(state.engine, _lasting(state), durability=one).durability_policy
+        for one in (state.settings.durability, durability)
+    )
+    return after if turns_zone(state, durability) and policy == before else policy
 
 
 def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -> str:

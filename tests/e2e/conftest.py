@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.sandbox.distribution import MySQLDistribution
-from tests.support.stage import CALM, LOW_VERSION, Stage, start_stage
+from tests.support.stage import CALM, Stage, start_stage
 
 pytest.register_assert_rewrite("tests.support.full_server")
 
@@ -30,7 +30,7 @@ def either(request: pytest.FixtureRequest, distribution: MySQLDistribution) -> I
 @pytest.fixture(scope="session")
 def shared_group(distribution: MySQLDistribution) -> Iterator[Stage]:
     """One MySQL group, on loopback addresses, for single tests of several modules."""
-    with start_stage(namespaces=False, settings=("engine=group", *CALM, *LOW_VERSION)) as made:
+    with start_stage(namespaces=False, settings=("engine=group", *CALM)) as made:
         yield made
 
 

@@ -44,7 +44,6 @@ from tests.support.sandboxes import CALM_ELECTION_TIMEOUT
 from tests.support.waiting import wait_until
 
 CALM = (f"raft.election_timeout={CALM_ELECTION_TIMEOUT}",)
-LOW_VERSION = ("failover.when_slow=warn",)  # with the default, the cluster version could not rise any more
 WAIT_SECONDS = 90.0
 STATUS_PAUSE_SECONDS_MAX = 0.4  # a status asks every controller
 DISK_BYTES = 16 << 30  # what is used of it is what it takes

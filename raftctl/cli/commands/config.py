@@ -23,6 +23,7 @@ from raftctl.errors import RaftctlError, RefusedError, UsageError
 if TYPE_CHECKING:
     from raftctl.client.cluster import Cluster
     from raftctl.cluster.state import ClusterState, Settings
+    from raftctl.inventory.model import ClusterInventory
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
@@ -55,7 +56,6 @@ def show(options: Options) -> None:
     from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import has_inventory
     from raftctl.client.wording import pending_restarts
-    from raftctl.inventory.group_settings import with_kept
     from raftctl.inventory.load import as_written
     from raftctl.planner.switch_back import is_away, is_overruled
 
@@ -64,7 +64,7 @@ def show(options: Options) -> None:
     running = as_written(state.settings, state.engine)
     listed = running
     if has_inventory(cluster.inventory):
-        listed = as_written(with_kept(cluster.inventory, state.settings), state.engine)
+        listed = as_written(_of_inventory(cluster.inventory, state), state.engine)
     running |= dict.fromkeys(sorted(listed.keys() - running.keys()))
     live = _group_settings(cluster, state, options)
     variables, now = config_mysqld.in_force(cluster, state, options), cluster.patient_status(options.timeout)
@@ -82,7 +82,7 @@ def show(options: Options) -> None:
         [
             Cell(name),
             Cell(_text(value)),
-            Cell("" if value == listed[name] else f"{_text(listed[name])} in the inventory has no effect", "yellow"),
+            Cell("" if value == listed[name] else f"the inventory would give {_text(listed[name])}", "yellow"),
         ]
         for name, value in running.items()
     ]
@@ -100,6 +100,18 @@ def show(options: Options) -> None:
     if is_away(state):
         line(_way_back(state))
     line(f"number of changes since the cluster was bootstrapped: {state.settings_number}")
+
+
+def _of_inventory(inventory: ClusterInventory, state: ClusterState) -> Settings:
+    """Return the values that the inventory names, and its defaults for what a person has set only in the cluster.
+
+    Other values do not count as differences: the cluster began with them, or has adopted them from its MySQL group."""
+    from msgspec.structs import replace
+
+    from raftctl.inventory.load import SETTINGS
+
+    defaults = {field: getattr(inventory.settings, field) for field in SETTINGS.values() if field in state.chosen.names}
+    return inventory.applied_to(replace(state.settings, **defaults))
 
 
 @app.command("diff")
@@ -127,7 +139,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     rebuild.max_bandwidth, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
-    write the new values into it yourself.
+    write the new values into it yourself. A value that you have set stays when an upgrade brings a new default, even if
+    the setting had that value already.
 
     mysqld.NAME=VALUE sets a MySQL variable on all members, written as in my.cnf. One replica tries it first, and the
     primary last. If it needs a restart, run `raftctl restart --pending` afterwards.
@@ -227,13 +240,16 @@ def _change(
     from raftctl.client.lookup import require_administrator
     from raftctl.client.waiting import wait_until_synced
     from raftctl.cluster.request_bodies import SettingsRequest
+    from raftctl.cluster.timers import asked_for
     from raftctl.inventory.load import as_written
 
     cluster = open_cluster(options)
     require_administrator(cluster.inventory)
     now = cluster.require_quorum(options.timeout)
     state = _state(cluster, options)
-    settings, notes = _new_settings(cluster, state, wanted(state))
+    changes = wanted(state)
+    settings, notes = _new_settings(cluster, state, changes)
+    chosen = _chosen(state, settings, changes, named)
     after = as_written(settings, state.engine)
     plan = _differences(as_written(state.settings, state.engine), after) + _consequences(state, settings)
     plan += notes + _about_preference(state, settings, is_named="failover.prefer_zone" in named)
@@ -243,7 +259,7 @@ def _change(
         from raftctl.cli.commands import config_vip
 
         plan += config_vip.consequences(cluster.inventory, state, settings)
-    is_for_log = bool(plan) or settings.mysqld != old.mysqld
+    is_for_log = settings != old and (bool(plan) or settings.mysqld != old.mysqld)
     variables = VariableChange(cluster, now, state, settings.mysqld, named, is_undo=is_undo)
     plan = variables.plan() + plan
     question = f"Change these settings of {cluster.name}?"
@@ -253,11 +269,14 @@ def _change(
     if moves_vip and settings.vip_address:
         config_vip.tell_interfaces(cluster.inventory, state)
     if is_for_log:
-        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings)
+        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings, chosen=chosen)
         with shown(lines=False) as progress, variables.on_trial(progress):
             cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
-        if "failover.prefer_zone" in named and settings != old:
-            prefer_again(cluster, options)
+    elif chosen and not set(chosen) <= set(state.chosen.names):  # the values stay, and now are a person's
+        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state), chosen=chosen)
+        cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
+    if "failover.prefer_zone" in named:
+        prefer_again(cluster, options)
     missing = _wait_for_zones(cluster, state, settings, options, is_named="durability" in named)
     late = []
     if settings.acknowledge_from == "disk" and ("acknowledge_from" in named or old.acknowledge_from == "memory"):
@@ -289,13 +308,30 @@ def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, A
     if not turns_zone(state, settings.durability):
         return settings, []
     policy, notes = policy_for(state, settings.durability), []
-    if policy != settings.durability_policy and not ("durability_policy" in changes or cluster.inventory.names_policy):
+    is_named = "durability_policy" in {*changes, *cluster.inventory.named_settings}
+    if policy != settings.durability_policy and not is_named:
         notes = [
             f"durability_policy follows its default. To keep it, add durability_policy={settings.durability_policy}"
         ]
         settings = replace(settings, durability_policy=policy)
     meaning = f"{describe(settings, state.lasting_data_members)} (durability_policy: {settings.durability_policy})"
     return settings, [*notes, meaning]
+
+
+def _chosen(
+    state: ClusterState, wanted: Settings, changes: Collection[str], named: Collection[str]
+) -> tuple[str, ...] | None:
+    """Return the fields that the person has named or changed, without those that only follow another setting.
+
+    None until the cluster version has risen: the log cannot hold them, and the leader may refuse the key."""
+    from raftctl.cluster.defaults import differing
+    from raftctl.inventory.load import changeable
+    from raftctl.migrations.log.edge import has_risen
+
+    changed = differing(state.settings, wanted)
+    fields = {name: field for name, field in changeable(state.engine).items() if name in changes}
+    chosen = tuple(field for name, field in fields.items() if name in named or field in changed)
+    return chosen if has_risen(state) else None
 
 
 def _wait_for_zones(

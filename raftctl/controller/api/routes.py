@@ -20,6 +20,7 @@ from raftctl.cluster import access
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster
+from raftctl.cluster.defaults import CHOOSABLE, differing
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import FaultTolerance, MemberFacts
 from raftctl.cluster.request_bodies import (
@@ -526,9 +527,13 @@ async def _read_settings(request: web.Request, state: ClusterState) -> ChangeSet
     body: SettingsRequest = await read_body(request, SettingsRequest)
     named: Collection[str] = from_json(await request.read(), _NamedSettings).settings
     kept = {name: getattr(asked_for(state), name) for name in Settings.__struct_fields__ if name not in named}
-    is_stale = bool(kept) and body.replaces != state.settings_number  # `kept` is from other settings than it replaces
+    is_stale = body.replaces != state.settings_number  # `kept` and `chosen` come from the settings that it replaces
     settings = msgspec.structs.replace(body.settings, **kept)
-    return ChangeSettings(by=body.by, replaces=-1 if is_stale else body.replaces, settings=settings)
+    chosen = differing(asked_for(state), settings) if body.chosen is None else body.chosen
+    if not CHOOSABLE.issuperset(chosen):
+        raise web.HTTPBadRequest(text=f"chosen can name only {', '.join(sorted(CHOOSABLE))}")
+    replaces = -1 if is_stale else body.replaces
+    return ChangeSettings(by=body.by, replaces=replaces, settings=settings, chosen=tuple(sorted(set(chosen))))
 
 
 def _is_dry_run(request: web.Request) -> bool:

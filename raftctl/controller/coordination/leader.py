@@ -459,7 +459,7 @@ async def commit(log: ClusterLog, command: AnyCommand) -> OperationResult:
             return refused(refusals)
         if refusals := refuse_variables(state, command.settings):
             return refused(refusals)
-        if (command.replaces, command.settings) == (state.settings_number, asked_for(state)):
+        if not command.chosen and (command.replaces, command.settings) == (state.settings_number, asked_for(state)):
             command = renewal(state, by=command.by) or command
     if rejection := (await log.propose(command)).rejection:
         return rejected(rejection)

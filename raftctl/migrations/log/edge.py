@@ -5,11 +5,22 @@ with an entry that raises the version, and the next snapshot is in today's forma
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from functools import reduce
+
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import CLUSTER_VERSION, DEFAULT_ENGINE, ClusterState, Engine, Phase
+from raftctl.cluster.state import (
+    CLUSTER_VERSION,
+    DEFAULT_ENGINE,
+    ChosenSettings,
+    ClusterState,
+    Engine,
+    HistoryEntry,
+    Phase,
+)
 from raftctl.cluster.versions import unwrap, wrap
 from raftctl.migrations.log import previous_release, seeding
 from raftctl.migrations.log.version5 import apply as old_rules
@@ -25,6 +36,11 @@ def initial_state(engine: Engine = DEFAULT_ENGINE) -> ClusterState:
 
 def has_risen(state: ClusterState) -> bool:
     return state.cluster_version >= CLUSTER_VERSION
+
+
+def chosen_before_rise(state: ClusterState, history: Iterable[HistoryEntry]) -> ChosenSettings:
+    """Return what `state.chosen` will be after the rise. The controller that has reported `state` may not know it."""
+    return reduce(seeding.chosen_after, history, state.chosen)
 
 
 def apply_entry(state: ClusterState, data: bytes, index: int) -> tuple[ClusterState, Outcome]:

@@ -22,9 +22,10 @@ from raftctl.migrations.log.version5.settings import version_for
 
 # 1.5.0 stores the entry of the history that these commands give, and reads the fact from there.
 _RECORDED: Final = (c.AcceptLoss, c.AcceptRebuild, c.CancelRebuild, c.AnnounceStop, c.EndStop, c.PreferZone)
-# It reads these fields from an author or a reason. Any other field that it lacks must have its default.
+# It reads these fields from an author or a reason, and `chosen` from the values that the entry changes. Any other field
+# that it lacks must have its default.
 _IN_WORDS: Final = frozenset(
-    {"motive", "takes_back", "is_accepted", "from_primary", "is_cancelled", "becomes_passive", "in_one_zone"}
+    {"motive", "takes_back", "is_accepted", "from_primary", "is_cancelled", "becomes_passive", "in_one_zone", "chosen"}
 )
 
 

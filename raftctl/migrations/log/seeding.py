@@ -19,9 +19,19 @@ from raftctl.cluster import losses
 from raftctl.cluster.apply import remember
 from raftctl.cluster.codec import enc_hook
 from raftctl.cluster.commands import Cause, Motive, Proof
+from raftctl.cluster.defaults import with_chosen
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, HistoryEntry, Member, MemberRole, Settings, SwitchBack
+from raftctl.cluster.state import (
+    DEFAULT_ENGINE,
+    ChosenSettings,
+    ClusterState,
+    HistoryEntry,
+    Member,
+    MemberRole,
+    Settings,
+    SwitchBack,
+)
 from raftctl.migrations.log.phrases import (
     BY_CANCELLATION,
     BY_PLANNED_STOP,
@@ -112,7 +122,7 @@ def _before_the_history(state: ClusterState) -> ClusterState:
 
 def _after_entry(state: ClusterState, entry: HistoryEntry) -> ClusterState:
     """Update the seeds. The other fields of `state` may be from a later time than `entry`."""
-    then = replace(state, primary=entry.after, epoch=entry.epoch)
+    then = replace(state, primary=entry.after, epoch=entry.epoch, chosen=chosen_after(state.chosen, entry))
     if entry.kind == Event.CHANGE_SETTINGS:
         then = replace(then, handover_attempts=0) if "when_slow" in entry.detail else then
         then = replace(then, switch_back=SwitchBack()) if "failover_prefer_zone" in entry.detail else then
@@ -124,6 +134,15 @@ def _after_entry(state: ClusterState, entry: HistoryEntry) -> ClusterState:
             if other.kind == Event.PROMOTE and other.epoch == entry.epoch and other.index < entry.index:
                 then = losses.remember(then, _promotion(other))
     return replace(then, primary=state.primary, epoch=state.epoch)
+
+
+def chosen_after(chosen: ChosenSettings, entry: HistoryEntry) -> ChosenSettings:
+    """An entry names only the values that it has changed. Those count as a person's: raftctl changed only `mysqld`."""
+    if entry.kind == Event.INIT_CLUSTER:
+        return replace(chosen, is_complete=True)  # no later entry is forgotten
+    if entry.kind in (Event.CHANGE_SETTINGS, Event.FORCE_MEMBERS):
+        return with_chosen(chosen, entry.detail)
+    return chosen
 
 
 def _of_primary(entry: HistoryEntry) -> c.AnyCommand | None:

@@ -33,12 +33,11 @@ from tests.support.faults.cut_command import cut_at_every_step
 from tests.support.paced_writer import PacedWriter
 from tests.support.program import run_program
 from tests.support.programs.haproxy import start_haproxy
-from tests.support.stage import LOW_VERSION, WAIT_SECONDS, Stage, connect_soon, reopened
+from tests.support.stage import WAIT_SECONDS, Stage, connect_soon, reopened
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql]
 
-MORE_SETTINGS = LOW_VERSION
 HOSTS = ("db1", "db2", "db3")
 USERS = remote_users(dict.fromkeys(HOSTS, ""))
 RECOVER = ("access", "recover", "--yes")

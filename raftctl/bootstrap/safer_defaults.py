@@ -1,0 +1,118 @@
+"""Move a running cluster to defaults that are safer than those with which it began.
+
+This is the only change of the settings that `bootstrap` makes, after the cluster version has risen."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from raftctl.bootstrap import formation
+from raftctl.bootstrap.checks.finding import Finding, warning
+from raftctl.client.api import ApiClient
+from raftctl.client.waiting import FIRST_CALL_SECONDS
+from raftctl.cluster.defaults import default_settings
+from raftctl.cluster.request_bodies import SettingsRequest
+from raftctl.cluster.state import ClusterState, HistoryEntry, Member
+from raftctl.cluster.timers import asked_for
+from raftctl.errors import NoQuorumError
+from raftctl.inventory.load import changeable
+from raftctl.inventory.model import ClusterInventory
+from raftctl.migrations.log.edge import chosen_before_rise, has_risen
+from raftctl.runner.steps import Step
+from raftctl.status.catalogue import IssueCode
+from raftctl.status.model import ClusterStatus
+
+
+class Ranking(msgspec.Struct, frozen=True):
+    """A setting whose default has become safer. `key`: as in the inventory. `values`: from the weakest to the safest.
+
+    The default itself, and the layouts that get it, stand in `raftctl.cluster.defaults`.
+    `lacks`: what the cluster still needs for the safer value, "" if nothing."""
+
+    key: str
+    values: tuple[str, ...]
+    lacks: Callable[[ClusterStatus], str] = lambda _status: ""
+
+
+RANKINGS: Final[tuple[Ranking, ...]] = ()
+
+
+class Move(msgspec.Struct, frozen=True):
+    """`field`: of `Settings`. `is_certain`: the cluster knows that nobody has set the `old` value."""
+
+    ranking: Ranking
+    field: str
+    old: str
+    new: str
+    is_certain: bool
+
+    def __str__(self) -> str:
+        key = self.ranking.key
+        doubt = "" if self.is_certain else f"The history is too short to tell whether somebody chose {self.old}. "
+        keep = f"To keep {self.old}, write it into the inventory"
+        return f"{key}: {self.old} -> {self.new}, the safer default, if the cluster is healthy. {doubt}{keep}"
+
+
+def moves(state: ClusterState, named: Mapping[str, object], rankings: Collection[Ranking]) -> list[Move]:
+    """Return the defaults that the cluster should take. `named`: the inventory's values, by field of `Settings`."""
+    default = default_settings(state.engine, state.members.values(), durability=state.settings.durability)
+    fields, found = changeable(state.engine), []
+    for ranking in (one for one in rankings if one.key in fields):
+        field = fields[ranking.key]
+        old, new = getattr(state.settings, field), getattr(default, field)
+        is_safer = {old, new} <= set(ranking.values) and ranking.values.index(new) > ranking.values.index(old)
+        if is_safer and named.get(field, new) == new and field not in state.chosen.names:
+            found.append(Move(ranking, field, old, new, state.chosen.is_complete))
+    return found
+
+
+def why_not_now(move: Move, state: ClusterState, named: Mapping[str, object], status: ClusterStatus) -> str:
+    """Return what keeps the cluster from a planned `move`, "" if nothing does."""
+    if not has_risen(state):
+        return "the cluster version has not risen"
+    if (move.old, move.new) not in [(one.old, one.new) for one in moves(state, named, [move.ranking])]:
+        return "the settings or members have changed since the plan"
+    if any(issue.code is not IssueCode.SINGLE_POINT_OF_FAILURE for issue in status.availability_issues):
+        return "the cluster is not healthy"
+    return move.ranking.lacks(status)
+
+
+class SaferDefaults(msgspec.Struct, frozen=True):
+    """`changed`, `warnings`: those of bootstrap's report. A move that must wait goes from the first to the second."""
+
+    cluster: ClusterInventory
+    api: ApiClient
+    members: Mapping[str, Member]
+    by: str
+    timeout: float
+    changed: list[str]
+    warnings: list[Finding]
+
+    def steps(self, state: ClusterState) -> Iterator[Step]:
+        """`state`: before this run, whose earlier steps may raise the version. Only what is planned here is moved."""
+        if not has_risen(state) and moves(state, self.cluster.named_settings, RANKINGS):
+            state = replace(state, chosen=chosen_before_rise(state, self._history()))
+        for move in moves(state, self.cluster.named_settings, RANKINGS):
+            yield Step(partial(self._move, move), f"setting {move.ranking.key} to {move.new}", plan=[str(move)])
+
+    def _history(self) -> list[HistoryEntry]:
+        try:
+            return self.api.fetch(self.members, "/v1/history", FIRST_CALL_SECONDS, list[HistoryEntry])
+        except NoQuorumError:
+            return []  # then the plan says that it cannot tell
+
+    def _move(self, move: Move) -> None:
+        state = formation.wait_for_leader(self.api, self.members, timeout=self.timeout).state
+        if why := why_not_now(move, state, self.cluster.named_settings, formation.read_status(self.api, self.members)):
+            self.changed.remove(str(move))
+            what = f"{move.ranking.key} has not moved to its default, {move.new}: {why}"
+            self.warnings.append(warning(self.cluster.name, "settings", what, "run `raftctl bootstrap` again later"))
+            return
+        settings = replace(asked_for(state), **{move.field: move.new})
+        body = SettingsRequest(by=self.by, replaces=state.settings_number, settings=settings, chosen=())
+        self.api.post(self.members, "/v1/settings", body, self.timeout)
