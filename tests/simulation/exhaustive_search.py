@@ -31,6 +31,7 @@ from tests.simulation.exhaustive_model import (
     written,
 )
 from tests.support.builders.planner_builders import a_state
+from tests.support.builders.settings import some_settings
 
 ROUNDS = 40
 _TO_DISK = "acknowledge_from changes to disk"  # a step that only `Start.after` can take
@@ -50,7 +51,7 @@ class Start:
 
     name: str
     data: int = 3
-    settings: Settings = Settings()  # noqa: RUF009 (frozen)
+    settings: Settings = some_settings()  # noqa: RUF009 (frozen)
     changes: dict[str, object] = dataclasses.field(default_factory=dict)
     crashes: int = 1
     writes: int = 2
@@ -189,14 +190,14 @@ def _way(ways: dict[int, tuple[int, str]], end: int) -> list[str]:
     return labels[::-1]
 
 
-_AVAILABLE = Settings(durability_policy="available")
-_ALL = Settings(durability="all")
+_AVAILABLE = some_settings(durability_policy="available")
+_ALL = some_settings(durability="all")
 _RELIEVED = {"epoch": 2, "primary": "", "previous_primary": "db1"}
 _FAILOVER = _RELIEVED | {"phase": Phase.FAILOVER}
 _SWITCHOVER = _RELIEVED | {"phase": Phase.SWITCHOVER, "target": "db2"}
-_MEMORY = Settings(acknowledge_from="memory")
-_MEMORY_ALL = Settings(acknowledge_from="memory", durability="all")
-_MEMORY_AVAILABLE = Settings(acknowledge_from="memory", durability_policy="available")
+_MEMORY = some_settings(acknowledge_from="memory")
+_MEMORY_ALL = some_settings(acknowledge_from="memory", durability="all")
+_MEMORY_AVAILABLE = some_settings(acknowledge_from="memory", durability_policy="available")
 _ACKED = ("a client writes to db1", "db2 receives and acknowledges")
 _FORGOT = (*_ACKED, "db2 loses power")
 _REPORTED = ("db1 looks", "db2 looks", "db3 looks")

@@ -8,13 +8,13 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftctl.cluster.state import Settings
 from tests.simulation.cluster.zones import move, setting
 from tests.simulation.exhaustive_model import NAMES, replace
 from tests.simulation.exhaustive_search import Start
 from tests.support.builders.planner_builders import a_member
+from tests.support.builders.settings import some_settings
 
-_STRICT = Settings(durability="zone", acknowledge_from="disk")
+_STRICT = some_settings(durability="zone", acknowledge_from="disk")
 _AVAILABLE = replace(_STRICT, durability_policy="available")
 _MEMORY = replace(_AVAILABLE, acknowledge_from="memory")
 _ORDERS = {
@@ -72,6 +72,6 @@ ZONE_STARTS = (
     _start("zones, turned on", state=_MAJORITY, silences=1),
     _start("zones, turned on while db2 leaves", zones="abab", state=_MAJORITY | {"locked": ("db2",)}),
     _start("zones, turned on without b", state=_MAJORITY | {"sync_set": ("db1", "db2"), "locked": ("db3", "db4")}),
-    _start("zones, turned off", settings=Settings(acknowledge_from="disk"), silences=1),
+    _start("zones, turned off", settings=some_settings(acknowledge_from="disk"), silences=1),
     _start("zones, a person changes them", *_ACKED, orders=_ORDERS, wishes=2, writes=0),
 )

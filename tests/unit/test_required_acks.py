@@ -7,10 +7,11 @@ import pytest
 from raftctl.cluster.durability import describe, required_acks
 from raftctl.cluster.state import Settings
 from raftctl.errors import UsageError
+from tests.support.builders.settings import some_settings
 
 
 def acks(durability: str, members: int) -> int:
-    return required_acks(Settings(durability=durability), [f"db{n}" for n in range(members)])
+    return required_acks(some_settings(durability=durability), [f"db{n}" for n in range(members)])
 
 
 @pytest.mark.parametrize(
@@ -43,12 +44,12 @@ def test_what_cannot_be_met_or_read_is_refused(durability: str) -> None:
 @pytest.mark.parametrize(
     ("settings", "meaning"),
     [
-        (Settings(), "each write waits for 1 replica; if too few are left, writes stop"),
+        (some_settings(), "each write waits for 1 replica; if too few are left, writes stop"),
         (
-            Settings(durability="all", durability_policy="available"),
+            some_settings(durability="all", durability_policy="available"),
             "each write waits for 2 replicas; if too few are left, writes continue without them",
         ),
-        (Settings(durability="async"), "writes wait for no replica: a failover may lose the latest ones"),
+        (some_settings(durability="async"), "writes wait for no replica: a failover may lose the latest ones"),
     ],
 )
 def test_bootstrap_says_what_the_settings_mean(settings: Settings, meaning: str) -> None:

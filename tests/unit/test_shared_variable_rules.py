@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cluster.commands import ChangeSettings
-from raftctl.cluster.state import Settings
 from raftctl.cluster.variables import ClientUsage, Variable, VariablesReport, canonical, differences, why_refused
 from raftctl.errors import UsageError
 from raftctl.inventory.load import changed_settings, parse_inventory
@@ -21,6 +20,7 @@ from raftctl.status.build import build_status
 from tests.support.builders.lone_leader import lone_leader
 from tests.support.builders.member_facts import healthy, with_mysql
 from tests.support.builders.planner_builders import a_report, a_state, a_view, applied
+from tests.support.builders.settings import some_settings
 
 
 def inventory(section: str) -> bytes:
@@ -31,7 +31,7 @@ def test_the_inventory_takes_the_spellings_of_my_cnf() -> None:
     section = "{mysqld: {Tmp-Table-Size: 2G, slave_net_timeout: 9, general_log: OFF, sql_mode: '', a.b: none}}"
     settings = parse_inventory(inventory(section)).clusters["orders"].settings
     expected = {"tmp_table_size": "2G", "replica_net_timeout": "9", "general_log": "OFF", "sql_mode": "", "a.b": "none"}
-    assert (settings.mysqld, Settings(mysqld=expected).needs_version) == (expected, 5)
+    assert (settings.mysqld, some_settings(mysqld=expected).needs_version) == (expected, 5)
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_what_raftctl_enforces_is_refused() -> None:
 
 def test_a_change_touches_only_the_named_variables(tmp_path: Path) -> None:
     (path := tmp_path / "inventory.yaml").write_bytes(inventory("{mysqld: {listed: 1}}"))
-    running = Settings(mysqld={"kept": "1", "a_b": "2"})
+    running = some_settings(mysqld={"kept": "1", "a_b": "2"})
     asked = parse_settings(["mysqld.a-b=unset", "mysqld.empty=", "mysqld.quoted='+10:00'"])
     assert changed_settings(path, "orders", running, asked).mysqld == {"kept": "1", "empty": "", "quoted": "+10:00"}
     with pytest.raises(UsageError) as refusal:
@@ -71,7 +71,7 @@ async def test_the_leader_refuses_them_too(tmp_path: Path) -> None:
 
 
 def test_a_fatal_value_is_taken_back_unless_a_member_runs_with_it() -> None:
-    state = a_state(settings=Settings(mysqld={"a": "2", "b": "2", "c": "2"}), settings_number=3, cluster_version=5)
+    state = a_state(settings=some_settings(mysqld={"a": "2", "b": "2", "c": "2"}), settings_number=3, cluster_version=5)
     waits = VariablesReport(3, {"a": "1", "b": None})
     failed = replace(waits, fatal=("a", "b"))
 

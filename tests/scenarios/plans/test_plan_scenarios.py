@@ -24,7 +24,7 @@ import pytest
 from raftctl.cluster.commands import Decision
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.semi_sync.failover import choose, consider_failover
@@ -44,6 +44,7 @@ from tests.support.builders.planner_builders import (
     a_view,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 DIRECTORY = Path(__file__).parent
 SEPARATOR = "----\n"
@@ -74,7 +75,7 @@ def _state(line: str) -> ClusterState:
         "required_gtids": gtids(values.get("required_gtids", "A:1-50")),
         "locked": _names(values.get("locked", "")),
         "leaving": values.get("leaving", ""),
-        "settings": Settings(durability=durability, failover_automatic="manual" not in flags),
+        "settings": some_settings(durability=durability, failover_automatic="manual" not in flags),
         "paused": Pause("maintenance", "ann", 0) if "paused" in flags else None,
     }
     if "sync_set" in values:

@@ -16,7 +16,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.state import Engine, Member, MemberRole, Phase, Settings
+from raftctl.cluster.state import Engine, Member, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances
 from raftctl.planner.plans import Reshape
@@ -25,6 +25,7 @@ from raftctl.planner.view import ClusterView
 from tests.simulation.cluster.controller import Controller
 from tests.simulation.cluster.mysqld import Mysqld, Transaction
 from tests.simulation.cluster.world import World
+from tests.support.builders.settings import some_settings
 
 MEMBERS_MAX = 5
 OLD = Transaction("00000000-0000-0000-0000-000000000001", 1, 0)  # older than the bootstrap, and in no binary log
@@ -65,7 +66,7 @@ class MemberWorld(World):
         for name in names:
             self.mysqlds[name].executed[OLD.gtid] = OLD.content
             self.mysqlds[name].executed_set = self.mysqlds[name].purged = OLD.gtids
-        settings = Settings(
+        settings = some_settings(
             durability="majority" if self.config.acks else "async",
             durability_policy="available" if self.config.available else "strict",
             acknowledge_from=self.config.acknowledge_from,

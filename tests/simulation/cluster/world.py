@@ -23,7 +23,7 @@ from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.failsafe import Look, Receiver
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner import semi_sync
 from raftctl.planner.high_water import Held
 from raftctl.planner.lease import may_be_granted
@@ -43,6 +43,7 @@ from tests.simulation.cluster.mysqld import Dump, Mysqld, Transaction, Violation
 from tests.simulation.cluster.outsiders import Outsiders
 from tests.simulation.cluster.setbacks import Operator, Setbacks
 from tests.simulation.cluster.zone_checks import acknowledgers, check_not_passive
+from tests.support.builders.settings import some_settings
 
 TICK = 0.25  # seconds of virtual time
 HEAL_TICKS_MAX = 600
@@ -144,7 +145,7 @@ class World:
                 cluster="model",
                 engine=Engine.SEMI_SYNC,
                 members=members,
-                settings=Settings(
+                settings=some_settings(
                     durability="async" if self.config.acks == 0 else str(self.config.acks),
                     durability_policy="available" if self.config.available else "strict",
                     acknowledge_from=self.config.acknowledge_from,

@@ -16,7 +16,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.cluster.zones import by_zone, commits_leave_zone, why_no_second_copy
 from raftctl.planner.plans import Verdict
 from tests.simulation.cluster.controller import GAP_SECONDS, Controller
@@ -25,6 +25,7 @@ from tests.simulation.cluster.mysqld import Mysqld, Violation
 from tests.simulation.cluster.world import Rules, World
 from tests.simulation.cluster.zone_checks import check_kept, check_two_zones, is_far
 from tests.support.builders.planner_builders import a_member, an_init
+from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
 
@@ -78,7 +79,7 @@ class ZoneWorld(World):
             data=len(names),
             acks=self._acks_for(config.durability),
             members=tuple(replace(member, zone=zone) for member, zone in zip(members, config.zones, strict=True)),
-            settings=Settings(
+            settings=some_settings(
                 durability=config.durability,
                 durability_policy="available" if config.available else "strict",
                 acknowledge_from=config.acknowledge_from,

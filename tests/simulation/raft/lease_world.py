@@ -22,6 +22,7 @@ from raftctl.planner.semi_sync.failover import lease_is_over
 from raftctl.planner.view import ClusterView
 from tests.simulation.raft.checks import require
 from tests.simulation.raft.world import Node, Weather, World
+from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
 
@@ -73,7 +74,7 @@ class LeaseWorld(World):
     def __init__(self, seed: int, *, rules: Rules | None = None) -> None:
         rng = random.Random(seed)
         self.rules = rules or Rules()
-        self.settings = Settings(durability="async", election_timeout=1.0)
+        self.settings = some_settings(durability="async", election_timeout=1.0)
         self.controllers: dict[str, Controller] = {}
         self.writable_until: dict[str, float] = {}  # world's clock: when each mysqld is fenced at the latest
         self.promotions = 0

@@ -9,11 +9,12 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.state import ClusterState, Phase
 from tests.support.builders.planner_builders import a_change, a_promote, a_state, applied, gtids
+from tests.support.builders.settings import some_settings
 
 STEADY = a_state()
-AVAILABLE = a_state(settings=Settings(durability_policy="available"))
+AVAILABLE = a_state(settings=some_settings(durability_policy="available"))
 FAILOVER = a_change(Phase.FAILOVER)
 SWITCHOVER = a_change(Phase.SWITCHOVER, target="db2")
 PROMOTING = applied(FAILOVER, a_promote(FAILOVER))

@@ -6,7 +6,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import ClusterState, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
@@ -21,6 +21,7 @@ from tests.support.builders.planner_builders import (
     a_state,
     a_view,
 )
+from tests.support.builders.settings import some_settings
 
 STEADY = a_state()
 FAILOVER = a_change(Phase.FAILOVER)
@@ -45,7 +46,7 @@ def reasons(result: object) -> list[Reason]:
     return [r.reason for r in found]
 
 
-ASYNC = a_change(Phase.FAILOVER, required_acks=0, settings=Settings(durability="async"))
+ASYNC = a_change(Phase.FAILOVER, required_acks=0, settings=some_settings(durability="async"))
 
 
 def quiet(state: ClusterState, *, primary: str = "A:1-100", target: str = "A:1-100") -> ClusterView:

@@ -17,7 +17,7 @@ from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, issue_credential, issue_node, serials
 from raftctl.cluster.commands import BeginRemoval, Decision, GrantAccess, RemoveMember
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import AccessRole, Credential, Member, MemberRole, Settings
+from raftctl.cluster.state import AccessRole, Credential, Member, MemberRole
 from raftctl.consensus.types import Config, RaftEvent
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import MemberList, MembersFile
@@ -39,6 +39,7 @@ from raftctl.secret import Secret
 from tests.support.builders.api_server import AUTHORITY, NOW, write_pair
 from tests.support.builders.bootstrap_builders import configuration
 from tests.support.builders.planner_builders import an_init
+from tests.support.builders.settings import some_settings
 
 LEADER = "w9"  # the others' names are smaller: they connect to it
 DEADLINE = 30.0
@@ -93,7 +94,7 @@ async def lone_leader(directory: Path) -> AsyncIterator[Node]:
             members=tuple(everybody.values()),
             sync_set=("db1", "db2"),
             required_gtids=GTIDSet(),
-            settings=Settings(failover_automatic=False),
+            settings=some_settings(failover_automatic=False),
         )
         assert (await node.commit(init)).applied
         yield node

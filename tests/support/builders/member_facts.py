@@ -15,10 +15,11 @@ from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, MySQLSt
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import ReceiverState, SemiSync
-from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner.fault_tolerance import tolerance_of_answers
 from raftctl.status.build import build_status
 from tests.support.builders.planner_builders import a_channel, a_replica, a_semi_sync, a_source
+from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
 status_of = partial(build_status, foresee=tolerance_of_answers)
@@ -62,7 +63,7 @@ def cluster_state(
         required_acks=required_acks,
         source_acks=required_acks,
         members=members,
-        settings=Settings(durability=_durability(required_acks, len(data)), durability_policy=policy),
+        settings=some_settings(durability=_durability(required_acks, len(data)), durability_policy=policy),
     )
     return replace(state, **changes)
 

@@ -14,10 +14,11 @@ from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
-from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.view import ClusterView, Seen
+from tests.support.builders.settings import some_settings
 
 UUIDS = {letter: f"{letter * 8}-0000-0000-0000-000000000000".lower() for letter in "ABCDEF"}
 HEALTHY = "A:1-100"
@@ -51,6 +52,7 @@ def a_state(*, data: int = 3, members: Collection[Member] = (), **changes: Any) 
         sync_set=names,
         required_acks=len(names) // 2,
         members={m.name: m for m in members},
+        settings=some_settings(),
     )
     acks = changes.get("required_acks", healthy.required_acks)
     return msgspec.structs.replace(healthy, **({"source_acks": acks} | changes))
@@ -67,7 +69,7 @@ def an_init(*, data: int = 3, acks: int = 1, **changes: Any) -> c.InitCluster:
         cluster="test",
         engine=Engine.SEMI_SYNC,
         members=members,
-        settings=Settings(),
+        settings=some_settings(),
         primary="db1",
         required_gtids=gtids("A:1-50"),
         sync_set=tuple(m.name for m in members),

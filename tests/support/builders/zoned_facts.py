@@ -7,10 +7,11 @@ from __future__ import annotations
 from typing import Any
 
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
 from raftctl.planner.zone_layout import healthy_view, settled
 from raftctl.status.model import ClusterStatus
 from tests.support.builders.member_facts import cut_off, facts, replace, status_of
+from tests.support.builders.settings import some_settings
 
 
 def zoned(data: Any, witnesses: Any = "", readers: Any = "", *, group: bool = False, **settings: Any) -> ClusterState:
@@ -23,7 +24,7 @@ def zoned(data: Any, witnesses: Any = "", readers: Any = "", *, group: bool = Fa
             mysql = None if role is MemberRole.WITNESS else f"{host}:3306"
             members[name] = Member(name, role, f"{host}:8007", f"{host}:8008", mysql, zone, vote=prefix != "r")
     engine = Engine.GROUP if group else Engine.SEMI_SYNC
-    state = settled(ClusterState(engine=engine, members=members, settings=Settings(**settings)), "db1")
+    state = settled(ClusterState(engine=engine, members=members, settings=some_settings(**settings)), "db1")
     return replace(state, cluster="orders")
 
 

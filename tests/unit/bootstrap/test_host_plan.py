@@ -12,11 +12,11 @@ import pytest
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import Credentials, prepare
 from raftctl.bootstrap.set_up import HostPlan, controller_config, plan_host, write_files
-from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files import config as c
 from tests.support.builders.bootstrap_builders import a_mysql_facts
+from tests.support.builders.settings import some_settings
 
 NOW = dt.datetime.now(dt.UTC)
 
@@ -71,7 +71,7 @@ def test_the_times_of_a_running_cluster_win_over_the_inventory(
 ) -> None:
     """Leases depend on the times in the log, so all controllers must use them."""
     host, found = cluster.host("db1"), HostFacts(name="db1")
-    times = Settings(election_timeout=3.0, heartbeat_interval=0.2)
+    times = some_settings(election_timeout=3.0, heartbeat_interval=0.2)
     planned = plan_host(cluster, host, found, credentials, now=NOW, settings=times)
     config = c.parse_config(planned.files[-1].data, name="controller.yaml")
     assert (config.raft.election_timeout, config.raft.heartbeat_interval) == (3.0, 0.2)

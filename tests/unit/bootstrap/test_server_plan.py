@@ -11,11 +11,11 @@ from raftctl.bootstrap.checks.startup import Startup
 from raftctl.bootstrap.cluster_plan import plan_servers
 from raftctl.bootstrap.install.mysqld_options import bound_address, overridden, server_id, without_include
 from raftctl.bootstrap.server_plan import Server
-from raftctl.cluster.state import Settings
 from raftctl.inventory.load import parse_inventory
 from raftctl.mysql.replication.existing_setup import FORMER_PLUGINS, RunState
 from raftctl.mysql.server_config import PLUGINS, member_settings
 from tests.support.builders.bootstrap_builders import configuration
+from tests.support.builders.settings import some_settings
 
 CLUSTER = parse_inventory(b"""
 orders:
@@ -167,7 +167,7 @@ def test_a_server_on_loopback_also_listens_on_the_hosts_addresses(bound):
 
 @pytest.mark.parametrize(("bound", "expected"), [("127.0.0.1", ["*"]), ("192.0.2.1", [])])
 def test_a_vip_widens_only_a_bind_address_that_bootstrap_changes_anyway(bound, expected):
-    cluster = msgspec.structs.replace(CLUSTER, settings=Settings(vip_address="192.0.2.50/24"))
+    cluster = msgspec.structs.replace(CLUSTER, settings=some_settings(vip_address="192.0.2.50/24"))
     facts = {"db1": found(bind_address=bound, addresses=("192.0.2.1",))}
     made = plan_servers(cluster, facts, cluster_id="abc", primary="db1", is_formed=False)[0]["db1"]
     assert [change.new for change in made.changes if change.name == "bind_address"] == expected

@@ -12,10 +12,11 @@ import pytest
 
 from raftctl.bootstrap.checks import updates
 from raftctl.bootstrap.checks.updates import AutomaticUpdates, check_updates, read_updates
-from raftctl.cluster.state import Engine, Settings
+from raftctl.cluster.state import Engine
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.programs import automatic_updates as program
 from tests.support.builders.planner_builders import a_state
+from tests.support.builders.settings import some_settings
 
 ON = 'APT::Periodic::Unattended-Upgrade "1";\nUnattended-Upgrade::Package-Blacklist "";\n'
 HOOK = 'DPkg::Post-Invoke:: "test -x /usr/lib/needrestart/apt-pinvoke && /usr/lib/needrestart/apt-pinvoke{} || true";\n'
@@ -63,7 +64,7 @@ def machine(tmp_path, monkeypatch):
 
 
 def a_cluster(*, data, engine=Engine.SEMI_SYNC, policy="strict"):
-    members, settings = a_state(data=data).members, Settings(durability_policy=policy)
+    members, settings = a_state(data=data).members, some_settings(durability_policy=policy)
     return SimpleNamespace(name="test", engine=engine, members=lambda: members, settings=settings)
 
 

@@ -7,7 +7,7 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, MemberRole, Phase, ServerCertificate, Settings
+from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, MemberRole, Phase, ServerCertificate
 from tests.support.builders.apply_builders import (
     AVAILABLE,
     FAILOVER,
@@ -18,6 +18,7 @@ from tests.support.builders.apply_builders import (
     rejection,
 )
 from tests.support.builders.planner_builders import a_change, a_promote, a_state, an_init, applied, gtids
+from tests.support.builders.settings import some_settings
 
 
 def test_init_cluster_begins_the_first_epoch() -> None:
@@ -33,7 +34,7 @@ def test_begin_failover_starts_an_epoch_without_a_primary() -> None:
 
 
 def test_changed_settings_get_a_number_and_keep_the_previous_ones() -> None:
-    wished = Settings(durability="all", failover_cooldown=5.0)
+    wished = some_settings(durability="all", failover_cooldown=5.0)
     after = applied(STEADY, c.ChangeSettings(replaces=0, settings=wished))
     assert (after.settings, after.settings_before, after.settings_number) == (wished, STEADY.settings, 1)
     assert (after.version, after.required_acks, after.source_acks) == (11, 1, 1), "k follows in separate steps"
@@ -45,7 +46,7 @@ def test_changed_settings_get_a_number_and_keep_the_previous_ones() -> None:
 def test_available_lowers_k_to_what_the_sync_set_can_give() -> None:
     """If writes wait for a lost replica, an operator can let them continue this way."""
     short = a_state(sync_set=("db1",))
-    after = applied(short, c.ChangeSettings(replaces=0, settings=Settings(durability_policy="available")))
+    after = applied(short, c.ChangeSettings(replaces=0, settings=some_settings(durability_policy="available")))
     assert (after.required_acks, after.source_acks) == (0, 0)
 
 
@@ -106,7 +107,7 @@ def test_promote_with_the_report_of_the_previous_primary() -> None:
 
 
 def test_promote_without_acknowledgements() -> None:
-    state = a_change(Phase.FAILOVER, required_acks=0, settings=Settings(durability="async"))
+    state = a_change(Phase.FAILOVER, required_acks=0, settings=some_settings(durability="async"))
     assert applied(state, a_promote(state, proof=c.Proof.ASYNC_MAJORITY)).primary == "db2"
 
 

@@ -16,7 +16,6 @@ from raftctl.cluster.state import (
     OutsideSource,
     Phase,
     ServerCertificate,
-    Settings,
     SourceLogin,
 )
 from tests.support.builders.apply_builders import (
@@ -29,13 +28,14 @@ from tests.support.builders.apply_builders import (
     rejection,
 )
 from tests.support.builders.planner_builders import a_change, a_member, a_promote, a_state, an_init, applied, gtids
+from tests.support.builders.settings import some_settings
 
 WITNESSED = a_state(members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)])
 LOCKED = a_state(locked=("db3",))
 BIG = a_change(Phase.FAILOVER, data=5)
 FIVE = ("db1", "db2", "db3", "db4", "db5")
 
-OTHER = Settings(failover_cooldown=1.0)
+OTHER = some_settings(failover_cooldown=1.0)
 VIEWERS = [Credential(f"v{i}", f"{i:032x}", AccessRole.VIEWER, 2 * 10**12, "01") for i in range(CREDENTIALS_MAX + 1)]
 FULL = msgspec.structs.replace(STEADY, cluster_version=4, credentials={one.name: one for one in VIEWERS[1:]})
 REJECTIONS = {
@@ -73,37 +73,37 @@ REJECTIONS = {
     "more acknowledgements than replicas": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(durability="3")),
+        c.ChangeSettings(replaces=0, settings=some_settings(durability="3")),
     ),
     "an unknown word for durability": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(durability="both")),
+        c.ChangeSettings(replaces=0, settings=some_settings(durability="both")),
     ),
     "a number for durability that is too long": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(durability="1" * 5000)),
+        c.ChangeSettings(replaces=0, settings=some_settings(durability="1" * 5000)),
     ),
     "an unknown policy": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(durability_policy="Strict")),
+        c.ChangeSettings(replaces=0, settings=some_settings(durability_policy="Strict")),
     ),
     "a negative cooldown": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(failover_cooldown=-1.0)),
+        c.ChangeSettings(replaces=0, settings=some_settings(failover_cooldown=-1.0)),
     ),
     "an infinite cooldown": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(failover_cooldown=float("inf"))),
+        c.ChangeSettings(replaces=0, settings=some_settings(failover_cooldown=float("inf"))),
     ),
     "times that are also in the controllers' own configuration": (
         Rejection.INVALID_SETTINGS,
         STEADY,
-        c.ChangeSettings(replaces=0, settings=Settings(election_timeout=2.0)),
+        c.ChangeSettings(replaces=0, settings=some_settings(election_timeout=2.0)),
     ),
     "an incarnation that is not newer": (
         Rejection.STALE,
@@ -130,32 +130,32 @@ REJECTIONS = {
     "init: an unknown word for durability": (
         Rejection.INVALID_SETTINGS,
         ClusterState(),
-        an_init(settings=Settings(durability="both")),
+        an_init(settings=some_settings(durability="both")),
     ),
     "init: more acknowledgements than replicas": (
         Rejection.INVALID_SETTINGS,
         ClusterState(),
-        an_init(settings=Settings(durability="3")),
+        an_init(settings=some_settings(durability="3")),
     ),
     "init: an unknown policy": (
         Rejection.INVALID_SETTINGS,
         ClusterState(),
-        an_init(settings=Settings(durability_policy="")),
+        an_init(settings=some_settings(durability_policy="")),
     ),
     "init: an election timeout of 0": (
         Rejection.INVALID_SETTINGS,
         ClusterState(),
-        an_init(settings=Settings(election_timeout=0.0)),
+        an_init(settings=some_settings(election_timeout=0.0)),
     ),
     "init: heartbeats slower than elections": (
         Rejection.INVALID_SETTINGS,
         ClusterState(),
-        an_init(settings=Settings(heartbeat_interval=2.0)),
+        an_init(settings=some_settings(heartbeat_interval=2.0)),
     ),
     "init: a time that is not a number": (
         Rejection.INVALID_SETTINGS,
         ClusterState(),
-        an_init(settings=Settings(election_timeout=float("nan"))),
+        an_init(settings=some_settings(election_timeout=float("nan"))),
     ),
     "init: a member without an address": (
         Rejection.INVALID_MEMBER,
@@ -297,11 +297,11 @@ REJECTIONS = {
     "init: more acknowledgements than `available` allows": (
         Rejection.INVALID_ACKS,
         ClusterState(),
-        an_init(required_acks=3, settings=Settings(durability_policy="available")),
+        an_init(required_acks=3, settings=some_settings(durability_policy="available")),
     ),
     "promote with more acknowledgements than `available` allows": (
         Rejection.INVALID_ACKS,
-        a_change(Phase.FAILOVER, settings=Settings(durability_policy="available")),
+        a_change(Phase.FAILOVER, settings=some_settings(durability_policy="available")),
         a_promote(FAILOVER, required_acks=2),
     ),
     "k grows before the primary waits for more": (
@@ -331,7 +331,7 @@ REJECTIONS = {
     ),
     "promote by majority although only the policy lowered k": (
         Rejection.NO_PROOF,
-        a_change(Phase.FAILOVER, required_acks=0, settings=Settings(durability_policy="available")),
+        a_change(Phase.FAILOVER, required_acks=0, settings=some_settings(durability_policy="available")),
         a_promote(FAILOVER, required_acks=0, proof=c.Proof.ASYNC_MAJORITY),
     ),
     "admit without a primary": (

@@ -15,12 +15,12 @@ from raftctl.cluster.state import (
     MemberRole,
     OutsideSource,
     ServerCertificate,
-    Settings,
     SourceLogin,
 )
 from raftctl.cluster.timers import with_times
 from tests.support.builders.apply_builders import a_forced_membership
 from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
+from tests.support.builders.settings import some_settings
 
 NAMES = st.sampled_from(("db1", "db2", "db3", "db4", "w1", "db9"))
 NAME_SETS = st.lists(NAMES, unique=True, max_size=5).map(tuple)
@@ -108,7 +108,7 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
         case c.Record:
             return c.Record(kind="note", member=name, epoch=1)
         case c.ChangeSettings:
-            changed = Settings(durability=draw(DURABILITIES), durability_policy=draw(POLICIES))
+            changed = some_settings(durability=draw(DURABILITIES), durability_policy=draw(POLICIES))
             changed = with_times(changed, draw(st.sampled_from((1.0, 1.0, 0.5, 3.0))), 0.3)
             return c.ChangeSettings(replaces=draw(st.integers(0, 2)), settings=changed)
         case c.ForceMembers:
@@ -128,7 +128,7 @@ def test_random_commands_keep_the_invariants(data: st.DataObject, acks: int, pol
         members=MEMBERS,
         sync_set=("db1", "db2", "db3"),
         required_acks=acks,
-        settings=Settings(durability_policy=policy),
+        settings=some_settings(durability_policy=policy),
     )
     state = applied(ClusterState(), init)
     for index in range(data.draw(st.integers(1, 40))):

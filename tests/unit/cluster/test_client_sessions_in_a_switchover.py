@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.clients import DRAIN_SECONDS_MAX, ClientSession, left_open, next_round, still_open
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import Phase
 from raftctl.planner.reports import awaits_drain, is_outdated_primary, may_drain
 from tests.support.builders.planner_builders import a_report, a_state
+from tests.support.builders.settings import some_settings
 
 LONG = {"busy_seconds": 9.0}
 
@@ -58,7 +59,7 @@ def test_only_a_working_primary_is_drained():
     state = a_state()
     report = a_report(state.primary, state=state)
     assert may_drain(state, report)
-    assert not may_drain(replace(state, settings=Settings(switchover_grace=0.0)), report)
+    assert not may_drain(replace(state, settings=some_settings(switchover_grace=0.0)), report)
     assert not may_drain(state, replace(report, mysql=replace(report.mysql, damage="a page")))
 
 

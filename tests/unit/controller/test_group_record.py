@@ -9,9 +9,10 @@ from typing import Any, cast
 import msgspec
 import pytest
 from msgspec.structs import replace
+from tests.support.builders.settings import some_settings
 
 from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.state import ClusterState, Settings
+from raftctl.cluster.state import ClusterState
 from raftctl.controller.mysqld.group_actions import FILE, GroupRecordFile
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.mysql.connection.admin_port import FILES
@@ -60,7 +61,7 @@ class Process:
 WHOLE, TWO = a_group("db1"), a_group("db1", ("db1", "db2"))
 OPENS = (do.EnableWrites(0),)
 BY_HAND = pytest.mark.parametrize(
-    "state", [PAUSED, replace(STATE, settings=Settings(failover_automatic=False))], ids=["paused", "off"]
+    "state", [PAUSED, replace(STATE, settings=some_settings(failover_automatic=False))], ids=["paused", "off"]
 )
 
 

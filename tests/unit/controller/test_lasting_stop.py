@@ -12,7 +12,7 @@ from raftctl.cluster.history_questions import is_by_a_person
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Pause, Phase, Settings
+from raftctl.cluster.state import Pause, Phase
 from raftctl.controller import lasting_stop
 from raftctl.controller.coordination.messages import OperationResult, PreStop
 from raftctl.controller.lasting_stop import LastingStop, stop_lasts
@@ -24,6 +24,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ClusterView
 from tests.support.builders.member_facts import healthy_group
 from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view, applied
+from tests.support.builders.settings import some_settings
 from tests.support.waiting import until
 
 STEADY, FIVE = a_state(), a_state(data=5)
@@ -59,7 +60,7 @@ def test_a_groups_primary_is_handed_over():
     ("state", "reason"),
     [
         (PAUSED, Reason.PAUSED),
-        (a_state(settings=Settings(failover_automatic=False)), Reason.AUTOMATIC_OFF),
+        (a_state(settings=some_settings(failover_automatic=False)), Reason.AUTOMATIC_OFF),
         (ON_DB2, Reason.NOT_PRIMARY),
     ],
 )

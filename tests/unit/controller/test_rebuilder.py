@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -30,6 +30,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from tests.support.builders.planner_builders import a_change, a_replica, a_state, gtids
+from tests.support.builders.settings import some_settings
 from tests.unit.controller.test_fencing_retries import reconciler_of
 
 
@@ -113,7 +114,7 @@ async def test_nothing_is_saved_killed_or_marked_for_a_clone_that_would_fail(err
 
 async def test_with_async_durability_a_failover_may_leave_the_only_copy_here(tmp_path: Path) -> None:
     executor = Executor(saved="", left="")
-    await rebuild(a_state(required_acks=0, settings=Settings(durability="async")), executor, tmp_path)
+    await rebuild(a_state(required_acks=0, settings=some_settings(durability="async")), executor, tmp_path)
     assert not executor.cloned
 
 

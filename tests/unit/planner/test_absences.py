@@ -21,7 +21,7 @@ from raftctl.cluster.request_bodies import (
     SetRequest,
     SwitchoverRequest,
 )
-from raftctl.cluster.state import Engine, MemberRole, Phase, Settings
+from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.absences import announcement, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
@@ -31,6 +31,7 @@ from raftctl.planner.view import ANNOUNCED_SECONDS
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.leader_views import reasons
 from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view
+from tests.support.builders.settings import some_settings
 
 REQUESTS = {
     "restart": lambda name: RestartRequest(name=name, by="ann"),
@@ -42,7 +43,7 @@ REQUESTS = {
 
 def cluster(data=3, policy="strict", **changes):
     acks = data // 2
-    settings = Settings(durability_policy=policy)
+    settings = some_settings(durability_policy=policy)
     return a_state(data=data, settings=settings, required_acks=acks, source_acks=acks, **changes)
 
 
@@ -87,7 +88,7 @@ def test_the_second_absence_is_refused_with_the_name_of_the_first(first, second)
 @pytest.mark.parametrize(("data", "is_refused"), [(3, True), (4, True), (5, False)])
 def test_a_group_keeps_its_majority_with_any_durability(data, is_refused):
     state = stopping(cluster(data), "db2")
-    state = replace(state, engine=Engine.GROUP, settings=Settings(durability="1"))
+    state = replace(state, engine=Engine.GROUP, settings=some_settings(durability="1"))
     assert bool(refuse_absence(state, view_of(state), "db3")) is is_refused
 
 

@@ -7,11 +7,12 @@ import msgspec
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover, Promote
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import unfit
 from tests.support.builders.planner_builders import UUIDS, a_change, a_replica, a_report, a_state, a_view
+from tests.support.builders.settings import some_settings
 
 SAID = "MY-011971: Page log sequence number is in the future"
 
@@ -45,7 +46,7 @@ def test_strict_keeps_a_damaged_replica_that_is_needed_for_acknowledgements() ->
 
 
 def test_available_rebuilds_a_damaged_replica_that_is_needed() -> None:
-    state = a_state(data=2, settings=Settings(durability_policy="available"))
+    state = a_state(data=2, settings=some_settings(durability_policy="available"))
     command = decide(state, a_view(state, reports=[damaged("db2", state=state)])).command
     assert isinstance(command, BeginRebuild)
 
@@ -86,7 +87,7 @@ def test_a_failed_switchover_is_not_retried_at_once() -> None:
 
 
 def test_without_automatic_failover_the_switchover_is_only_recommended() -> None:
-    by_people = a_state(settings=Settings(failover_automatic=False))
+    by_people = a_state(settings=some_settings(failover_automatic=False))
     paused = a_state(paused=Pause(reason="upgrade", by="dba", at_ms=0))
     for state, reason in ((by_people, Reason.AUTOMATIC_OFF), (paused, Reason.PAUSED)):
         verdict = decide(state, a_view(state, reports=[damaged("db1", state=state)]))

@@ -13,7 +13,7 @@ from raftctl.cluster.commands import Rejection
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.maintenance import expired
 from raftctl.cluster.request_bodies import DrainRequest, FailoverRequest, SwitchoverRequest, UndrainRequest
-from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase, Settings
+from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase
 from raftctl.controller.coordination.leader import commit
 from raftctl.planner.group.settings import member_weight
 from raftctl.planner.local import actions as do
@@ -37,6 +37,7 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 STEADY = a_state(cluster_version=3)
 WITH_ASYNC = a_state(members=[*STEADY.members.values(), a_member("db4", role=MemberRole.ASYNC)])
@@ -73,7 +74,7 @@ def test_a_drain_is_refused(state, name, missing, reason) -> None:
         (STEADY, "db3", ("db3",)),
         (drained(STEADY, "db3"), "db3", ("db2",)),
         (drained(WITH_ASYNC, "db3"), "db4", ()),
-        (replace(WITNESSED, settings=Settings(durability_policy="available")), "db2", ()),
+        (replace(WITNESSED, settings=some_settings(durability_policy="available")), "db2", ()),
     ],
 )
 def test_a_drain_is_accepted(state, name, missing) -> None:
@@ -175,7 +176,7 @@ def test_a_member_that_was_shut_out_keeps_only_a_backlog_that_the_primary_has(is
 
 
 def test_a_crashed_primary_gets_time_if_the_only_replica_has_a_backlog() -> None:
-    state = drained(replace(WITNESSED, settings=Settings(durability_policy="available")), "db2")
+    state = drained(replace(WITNESSED, settings=some_settings(durability_policy="available")), "db2")
     reports = [a_report("db1", state=state, mysql=MySQLState.DOWN), a_report("db2", state=state, seen=stopped())]
     assert reasons(consider_failover(state, a_view(state, reports=reports))) == [Reason.LAGGING]
 

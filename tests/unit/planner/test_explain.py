@@ -8,11 +8,12 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase
 from raftctl.planner.explanation import Explanation
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.explain import explain_loss
 from tests.support.builders.planner_builders import a_change, a_member, a_replica, a_report, a_state, a_view
+from tests.support.builders.settings import some_settings
 
 
 def explained(state: ClusterState, lost: str, *, leader: str = "db2", **view: Any) -> Explanation:
@@ -67,7 +68,7 @@ def test_losing_a_replica_is_harmless_if_another_acknowledges() -> None:
 def test_losing_the_last_acknowledging_replica() -> None:
     members = [a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)]
     for policy, serving in (("strict", False), ("available", True)):
-        state = a_state(members=members, settings=Settings(durability_policy=policy))
+        state = a_state(members=members, settings=some_settings(durability_policy=policy))
         witness = MemberReport(member="w1", seq=1, version=10, epoch=1)
         found = explained(state, "db2", reports=[witness], leader="db1")
         assert found.serving is serving, policy
@@ -103,12 +104,12 @@ def test_a_failover_that_would_not_start_has_a_reason() -> None:
     paused = explained(a_state(paused=Pause("disk swap", "dba", 0)), "db1")
     assert ([r.reason for r in paused.refusals], paused.serving) == ([Reason.PAUSED], False)
     assert reasons(paused) == {"db2": "", "db3": ""}, "both could be promoted by hand"
-    by_hand = explained(a_state(settings=Settings(failover_automatic=False)), "db1")
+    by_hand = explained(a_state(settings=some_settings(failover_automatic=False)), "db1")
     assert [r.reason for r in by_hand.refusals] == [Reason.AUTOMATIC_OFF]
 
 
 def test_losing_a_primary_that_is_alone_in_the_sync_set() -> None:
-    state = a_state(sync_set=("db1",), required_acks=0, settings=Settings(durability_policy="available"))
+    state = a_state(sync_set=("db1",), required_acks=0, settings=some_settings(durability_policy="available"))
     found = explained(state, "db1")
     assert [r.reason for r in found.refusals] == [Reason.PRIMARY_ALONE]
     assert reasons(found) == {"db2": "not-in-sync-set", "db3": "not-in-sync-set"}

@@ -12,7 +12,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase, Settings
+from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync import membership_rules as rules
@@ -33,6 +33,7 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 STEADY = a_state()
 TWO = a_state(members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)])
@@ -78,7 +79,7 @@ WITH_ASYNC = a_state(
     members=[*(a_member(f"db{i}") for i in (1, 2, 3)), a_member("db4", role=MemberRole.ASYNC)],
     sync_set=("db1", "db2", "db3"),
 )
-DURABILITY_2 = a_state(settings=Settings(durability="2"), required_acks=2)
+DURABILITY_2 = a_state(settings=some_settings(durability="2"), required_acks=2)
 DOWN = a_report("db3", state=STEADY, mysql=MySQLState.DOWN)
 LOST = a_report("db3", state=STEADY, seen=a_replica(channel=a_channel(receiver="CONNECTING")), mysql=MySQLState.JOINING)
 ERRANT = a_report("db3", state=STEADY, errant="C:1")
@@ -203,7 +204,7 @@ def test_a_dead_member_outside_the_sync_set_may_be_removed() -> None:
 
 
 def test_with_available_the_last_replica_may_be_removed() -> None:
-    state = msgspec.structs.replace(TWO, settings=Settings(durability_policy="available"))
+    state = msgspec.structs.replace(TWO, settings=some_settings(durability_policy="available"))
     assert isinstance(removal(state, "db2"), c.BeginRemoval)
 
 
@@ -319,7 +320,7 @@ def test_the_sync_set_is_maintained_while_a_member_cannot_leave_raft() -> None:
     """db3 has left S, then db2 is lost.
 
     Raft keeps db3 until db2 is back, but writes must not wait for that."""
-    settings = Settings(durability_policy="available")
+    settings = some_settings(durability_policy="available")
     state = a_state(leaving="db3", sync_set=("db1", "db2"), locked=("db3",), settings=settings)
     primary = a_report("db1", state=state, seen=a_source(clients=0))
     verdict = decide(state, seen(state, reports=[primary], missing=["db2"]))
@@ -371,7 +372,7 @@ def test_k_is_lowered_before_a_needed_member_leaves() -> None:
     """k = 2, but only one other replica remains.
 
     So k must be lowered first, or db3 could never leave."""
-    state = a_state(settings=Settings(durability="all"), required_acks=2, leaving="db3")
+    state = a_state(settings=some_settings(durability="all"), required_acks=2, leaving="db3")
     state, verdict = step(state, seen(state))
     assert isinstance(verdict.command, c.ChangeAcks)
     assert state.required_acks == 1

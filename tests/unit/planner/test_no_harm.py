@@ -11,7 +11,7 @@ from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Quorum, Terms
 from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
-from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase, Settings
+from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase
 from raftctl.planner.absences import Absence, Kind, announcement, under_way
 from raftctl.planner.backup_duties import last_rebuild
 from raftctl.planner.lease import Lease
@@ -41,6 +41,7 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 STEADY = a_state()
 REQUESTED = applied(STEADY, c.BeginRebuild(based_on=STEADY.version, member="db2", server_uuid=UUIDS["B"], by="ann"))
@@ -121,7 +122,7 @@ def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(history, erran
 OUTSIDE = a_state(sync_set=("db1", "db3"))
 PAUSED, DRAINED = {"paused": Pause("work", "ann", 0)}, {"drains": {"db2": Drain("work", "ann", 0)}}
 WITH_A_READER = [a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")]
-AVAILABLE = Settings(durability_policy="available")
+AVAILABLE = some_settings(durability_policy="available")
 CANCELLATION = c.Record(kind="rebuild-cancelled", member="db2", epoch=1, why="requested by ann", by="ann")
 
 
@@ -359,7 +360,7 @@ def test_a_read_only_start_vouches_only_for_that_process_and_only_until_it_answe
 
 # --- planned restarts ---
 
-ASYNC = a_state(required_acks=0, settings=Settings(durability="async"))
+ASYNC = a_state(required_acks=0, settings=some_settings(durability="async"))
 
 
 @pytest.mark.parametrize(

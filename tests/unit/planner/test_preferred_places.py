@@ -8,7 +8,7 @@ from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.facts import Fitness, MySQLState, PathFailure, Shared
 from raftctl.cluster.observation import ReplicationOptions
 from raftctl.cluster.request_bodies import RebuildRequest
-from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause, Settings
+from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause
 from raftctl.planner.donors import near_donor
 from raftctl.planner.engines import rules_for
 from raftctl.planner.group.settings import member_weight
@@ -18,8 +18,9 @@ from raftctl.planner.switch_back import is_overruled, renewal, wait_seconds
 from raftctl.planner.zone_layout import healthy_view
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, healthy_group, replace
 from tests.support.builders.planner_builders import applied
+from tests.support.builders.settings import some_settings
 
-PREFERS_A = Settings(failover_prefer_zone="a", failover_cooldown=0.0)
+PREFERS_A = some_settings(failover_prefer_zone="a", failover_cooldown=0.0)
 
 
 def placed(state, zones, **changes):
@@ -75,7 +76,7 @@ def switches_at(answers, member="", fault=None, during=range(200), **changes):
         ({}, 10),
         ({"settings": replace(PREFERS_A, failover_cooldown=60.0)}, 60),
         ({"settings": replace(PREFERS_A, failover_automatic=False)}, None),
-        ({"settings": Settings()}, None),
+        ({"settings": some_settings()}, None),
         ({"paused": Pause("", "dba", 0)}, None),
         ({"drains": {"db2": Drain("", "dba", 0)}}, None),
         ({"history": LEFT}, None),
@@ -131,7 +132,7 @@ def test_what_any_leader_reads_from_the_history(history, overruled, wait):
     ],
 )
 def test_a_group_elects_by_preferred_zone_then_priority_then_nearness(zones, preferred, priority, weights):
-    state = placed(cluster_state(), zones, settings=Settings(failover_prefer_zone=preferred))
+    state = placed(cluster_state(), zones, settings=some_settings(failover_prefer_zone=preferred))
     state = replace(state, members=state.members | {"db2": replace(state.members["db2"], priority=priority)})
     assert (member_weight(state, "db2"), member_weight(state, "db3")) == weights
 

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster.facts import MySQLFacts, MySQLState
-from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
@@ -41,15 +41,16 @@ from tests.support.builders.planner_builders import (
     a_view,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 from tests.unit.planner.test_damage_decisions import damaged
 from tests.unit.planner.test_membership_decisions import REFUSALS as MEMBERSHIP_REFUSALS
 
-ALONE = a_state(required_acks=0, settings=Settings(durability_policy="available"))
+ALONE = a_state(required_acks=0, settings=some_settings(durability_policy="available"))
 
 REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
     "absurd timers": (
         Reason.INVALID_SETTINGS,
-        lambda: refuse_change(STEADY, Settings(election_timeout=3600.0)),
+        lambda: refuse_change(STEADY, some_settings(election_timeout=3600.0)),
     ),
     "no cluster": (Reason.NOT_INITIALIZED, lambda: ask(state=ClusterState())),
     "a change is under way": (Reason.CHANGE_UNDER_WAY, lambda: ask(state=FAILOVER)),
@@ -94,7 +95,7 @@ REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
     ),
     "not automatic": (
         Reason.AUTOMATIC_OFF,
-        lambda: consider_failover(a_state(settings=Settings(failover_automatic=False)), down(STEADY)),
+        lambda: consider_failover(a_state(settings=some_settings(failover_automatic=False)), down(STEADY)),
     ),
     "two of three lost": (
         Reason.TOO_FEW_REPLICAS,

@@ -9,7 +9,7 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ForceMembers, Rejection
 from raftctl.cluster.facts import Fitness
 from raftctl.cluster.observation import ReceiverState, ReplicationOptions
-from raftctl.cluster.state import ZONES_VERSION, Engine, MemberRole, Settings
+from raftctl.cluster.state import ZONES_VERSION, Engine, MemberRole
 from raftctl.errors import UsageError
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForceReason, judge_again, judge_force
@@ -18,6 +18,7 @@ from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.region import members_in, plan_swap
 from raftctl.planner.survivor_probe import SurvivorProbe
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, replica_mysqld
+from tests.support.builders.settings import some_settings
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 HOME, FAR = ("db1", "db2", "db3"), ("db4", "db5")
@@ -157,7 +158,7 @@ def test_a_restore_names_all_members_and_swaps_nothing():
         ({"demoted": ("db4",)}, Rejection.INVALID_SET),
         ({"promoted": ("db1",)}, Rejection.INVALID_SET),
         ({"demoted": ("db9",)}, Rejection.UNKNOWN_MEMBER),
-        ({"settings": Settings(durability="2")}, Rejection.INVALID_SETTINGS),
+        ({"settings": some_settings(durability="2")}, Rejection.INVALID_SETTINGS),
     ],
 )
 def test_a_wrong_swap_is_rejected(wrong, rejection):
@@ -176,7 +177,7 @@ def test_a_wrong_swap_is_rejected(wrong, rejection):
     ],
 )
 def test_settings_that_the_region_cannot_meet_change(field, before, after):
-    settings = Settings(vip_address="192.0.2.50/24", **{field: before})
+    settings = some_settings(vip_address="192.0.2.50/24", **{field: before})
     swap = plan_swap(replace(STATE, settings=settings), promoted=FAR, demoted=(*HOME, "w1"))
     assert swap.settings == replace(settings, durability_policy="available", **{field: after})
     assert len(swap.changes) == 1 + (before != after)

@@ -13,7 +13,7 @@ from raftctl.cluster.commands import Rejection
 from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Commits
 from raftctl.planner.semi_sync.leader import decide
@@ -34,6 +34,7 @@ from tests.support.builders.planner_builders import (
     a_view,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 PAIR = a_state(data=2)
 LOCKED = a_state(data=2, locked=("db2",))
@@ -218,7 +219,7 @@ def test_commits_that_no_member_can_acknowledge_end_with_an_error() -> None:
     context = a_context(locked=("db2",), commits=Commits.STALLED)
     (action,) = decide_local(LOCKED, "db1", waiting, context).actions
     assert isinstance(action, do.Fence)
-    lowering = a_state(data=2, locked=("db2",), settings=Settings(durability_policy="available"))
+    lowering = a_state(data=2, locked=("db2",), settings=some_settings(durability_policy="available"))
     assert not any(isinstance(a, do.Fence) for a in decide_local(lowering, "db1", waiting, context).actions)
 
 
@@ -227,7 +228,7 @@ def test_commits_that_no_member_can_acknowledge_end_with_an_error() -> None:
     [
         (LOCKED, GTIDSet()),
         (LOCKED, gtids("A:1-49")),
-        (a_state(data=2, locked=("db2",), settings=Settings(durability_policy="available")), gtids("A:1-100")),
+        (a_state(data=2, locked=("db2",), settings=some_settings(durability_policy="available")), gtids("A:1-100")),
     ],
     ids=["no required GTIDs", "fewer required GTIDs", "available"],
 )

@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import HISTORY_LIMIT, Phase, Settings
+from raftctl.cluster.state import HISTORY_LIMIT, Phase
 from raftctl.cluster.timers import times_of
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchdog.protocol import Renewal
@@ -18,6 +18,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.semi_sync.failover import lease_is_over
 from tests.support.builders.instant_log import InstantLog as Log
 from tests.support.builders.planner_builders import a_change, a_state
+from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
 
@@ -44,9 +45,9 @@ def test_another_change_does_not_hurry_the_timers() -> None:
     log = Log()
     assert log.set(election_timeout=0.3, heartbeat_interval=0.09).applied
     assert log.set(failover_cooldown=7.0).applied
-    assert log.state.settings == Settings(failover_cooldown=7.0, heartbeat_interval=0.09)
+    assert log.state.settings == some_settings(failover_cooldown=7.0, heartbeat_interval=0.09)
     log.advance()
-    assert log.state.settings == Settings(failover_cooldown=7.0, election_timeout=0.3, heartbeat_interval=0.09)
+    assert log.state.settings == some_settings(failover_cooldown=7.0, election_timeout=0.3, heartbeat_interval=0.09)
 
 
 def waits_for_lease(log: Log, seconds: float) -> bool:
@@ -81,7 +82,7 @@ def test_the_primary_and_its_watchdog_give_up_a_long_lease() -> None:
 
 def test_new_timers_in_a_log_of_version_2_are_rejected_as_by_1_0_0() -> None:
     log = Log()
-    outcome = log.append(c.ChangeSettings(replaces=0, settings=Settings(election_timeout=5.0)))
+    outcome = log.append(c.ChangeSettings(replaces=0, settings=some_settings(election_timeout=5.0)))
     assert (outcome.rejection, log.state) == (Rejection.INVALID_SETTINGS, a_state())
 
 
@@ -116,7 +117,7 @@ def test_every_member_must_be_able_to_follow(serial: str) -> None:
 
 
 def test_undo_may_go_back_to_timers_beyond_the_limits() -> None:
-    log = Log(a_state(settings=Settings(election_timeout=120.0)))
+    log = Log(a_state(settings=some_settings(election_timeout=120.0)))
     log.change(election_timeout=5.0)
     log.change(election_timeout=120.0)
     assert (log.state.settings.election_timeout, log.state.cluster_version) == (120.0, 3)

@@ -10,7 +10,7 @@ from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitch
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.state import HistoryEntry, Pause, Phase, Settings
+from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner import semi_sync
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
@@ -24,8 +24,9 @@ from raftctl.planner.verdict import is_worth_waiting, judge
 from tests.support.builders import member_facts
 from tests.support.builders.leader_views import FAILOVER, SWITCHOVER, WITNESSED, fenced
 from tests.support.builders.planner_builders import a_channel, a_context, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.settings import some_settings
 
-SETTINGS = Settings(when_slow="switchover", acknowledge_from="memory")
+SETTINGS = some_settings(when_slow="switchover", acknowledge_from="memory")
 STATE, PAIR = a_state(settings=SETTINGS), replace(WITNESSED, settings=SETTINGS)
 FAST, SLOW = Gauge(Part.DISK, 0.001, 0.001), Gauge(Part.DISK, 0.3, 0.001, raised_seconds=21)
 MB = 1 << 20
@@ -262,7 +263,7 @@ def test_when_flow_control_ignores_a_secondary(state, queue, is_slow, already, m
     ],
 )
 def test_what_status_says(report, when_slow, verdict, issues, health):
-    answers = member_facts.with_state(member_facts.healthy(), settings=Settings(when_slow=when_slow))
+    answers = member_facts.with_state(member_facts.healthy(), settings=some_settings(when_slow=when_slow))
     for name, one in answers.items():
         answers[name] = replace(one, report=replace(one.report, **(report if name == "db1" else {"gauges": (FAST,)})))
     status = member_facts.status_of(members={}, answers=answers)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from tests.support.builders.settings import some_settings
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.membership import with_primary
 from raftctl.cluster.request_bodies import AddRequest, RemoveRequest, SetRequest
-from raftctl.cluster.state import Engine, MemberRole, Settings
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.planner.engines import rules_for
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason
@@ -32,7 +33,7 @@ def cluster(*others, **changes):
 
 
 def zoned(**zones):
-    settings = Settings(durability="zone", durability_policy="available")
+    settings = some_settings(durability="zone", durability_policy="available")
     members = [member(name, zone) for name, zone in zones.items()]
     return a_state(members=members, settings=settings, required_acks=1, cluster_version=4)
 

@@ -11,7 +11,7 @@ from raftctl.cli.views.nagios import Level, Topic, judge
 from raftctl.cluster.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLState
 from raftctl.cluster.group_view import GroupMember, GroupState
 from raftctl.cluster.observation import ReceiverState
-from raftctl.cluster.state import Engine, Pause, Settings
+from raftctl.cluster.state import Engine, Pause
 from raftctl.planner import fault_tolerance
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync import explain
@@ -34,6 +34,7 @@ from tests.support.builders.member_facts import (
     with_mysql,
     with_state,
 )
+from tests.support.builders.settings import some_settings
 
 FIVE = ("db1", "db2", "db3", "db4", "db5")
 
@@ -108,7 +109,7 @@ def test_a_lost_witness_makes_both_data_members_single_points():
         cluster_state(data=("db1",), required_acks=0),
         cluster_state(data=("db1", "db2"), policy="available"),
         cluster_state(required_acks=2),
-        cluster_state(settings=Settings(failover_automatic=False)),
+        cluster_state(settings=some_settings(failover_automatic=False)),
     ],
     ids=["one server", "two voters", "durability all", "no automatic failover"],
 )

@@ -14,11 +14,11 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import ChangeSettings, Rejection
 from raftctl.cluster.facts import VipReport
-from raftctl.cluster.state import Settings
 from raftctl.errors import UsageError
 from raftctl.inventory.load import as_written, changed_settings, parse_inventory, written_settings
 from raftctl.sandbox.layout import Shape, plan
 from tests.support.builders.member_facts import cluster_state, healthy, replace, status_of
+from tests.support.builders.settings import some_settings
 
 ADDRESS = "192.0.2.50/24"
 
@@ -37,7 +37,7 @@ def test_the_settings_are_read_and_need_cluster_version_3():
     found = cluster({"address": "2001:DB8:0::50/64", "interface": "bond0.7"}, {"raftctl_vip_interface": "eth1"})
     assert written_settings(found)["vip"] == {"address": "2001:db8::50/64", "interface": "bond0.7"}
     assert [host.vip_interface for host in found.hosts] == ["", "eth1", ""]
-    assert Settings(vip_address=ADDRESS).needs_version == 3
+    assert some_settings(vip_address=ADDRESS).needs_version == 3
 
 
 @pytest.mark.parametrize(
@@ -73,12 +73,12 @@ def test_a_variable_vip_of_another_role_breaks_no_inventory():
 def test_it_is_changed_removed_and_restored_online(tmp_path):
     path = tmp_path / "inventory.yaml"
     path.write_bytes(inventory({"address": "192.0.2.60/24", "interface": "eth9"}))
-    running = changed_settings(path, "orders", Settings(), {"vip.address": ADDRESS, "vip.interface": "eth1"})
-    assert running == Settings(vip_address=ADDRESS, vip_interface="eth1")
-    assert changed_settings(path, "orders", running, {"vip.address": "none"}) == Settings()
-    assert changed_settings(path, "orders", running, {"vip.interface": "none"}) == Settings(vip_address=ADDRESS)
-    assert changed_settings(path, "orders", running, as_written(Settings())) == Settings()
-    assert changed_settings(path, "orders", Settings(), as_written(running)) == running
+    running = changed_settings(path, "orders", some_settings(), {"vip.address": ADDRESS, "vip.interface": "eth1"})
+    assert running == some_settings(vip_address=ADDRESS, vip_interface="eth1")
+    assert changed_settings(path, "orders", running, {"vip.address": "none"}) == some_settings()
+    assert changed_settings(path, "orders", running, {"vip.interface": "none"}) == some_settings(vip_address=ADDRESS)
+    assert changed_settings(path, "orders", running, as_written(some_settings())) == some_settings()
+    assert changed_settings(path, "orders", some_settings(), as_written(running)) == running
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_it_is_changed_removed_and_restored_online(tmp_path):
     [(3, ADDRESS, None), (2, ADDRESS, Rejection.NEEDS_UPGRADE), (3, "nonsense", Rejection.INVALID_SETTINGS)],
 )
 def test_the_log_takes_only_a_valid_address(version, address, rejection):
-    command = ChangeSettings(replaces=0, settings=Settings(vip_address=address))
+    command = ChangeSettings(replaces=0, settings=some_settings(vip_address=address))
     assert apply(cluster_state(cluster_version=version), command, 9)[1].rejection is rejection
 
 
@@ -147,7 +147,7 @@ HELD, IDLE, BROKEN = VipReport(ADDRESS, True), VipReport(ADDRESS), VipReport(ADD
     ],
 )
 def test_status_and_check_show_the_holder(reports, holder, issues, level):
-    answers = healthy(state=cluster_state(settings=Settings(vip_address=ADDRESS)))
+    answers = healthy(state=cluster_state(settings=some_settings(vip_address=ADDRESS)))
     answers = {n: replace(f, report=replace(f.report, vip=reports.get(n, IDLE))) for n, f in answers.items()}
     status = status_of(members={}, answers=answers)
     assert json.loads(to_json(status))["vip"] == {"address": ADDRESS, "holder": holder}

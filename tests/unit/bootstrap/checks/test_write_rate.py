@@ -19,12 +19,13 @@ from raftctl.bootstrap.checks import write_rate
 from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.write_rate import Disk, check_write_rate, judge, measure_fsync, relay_log_directory
-from raftctl.cluster.state import Engine, Settings
+from raftctl.cluster.state import Engine
 from raftctl.errors import HostError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.load import parse_inventory
 from tests.bench.slow_disk import slow_disk
 from tests.support.builders.bootstrap_builders import a_mysql_facts, variables
+from tests.support.builders.settings import some_settings
 from tests.support.waiting import wait_until
 
 MACHINE = LocalHost("db1", python=sys.executable)
@@ -166,14 +167,14 @@ def test_each_host_whose_mysqld_answers_is_measured(home: Path, listener: str) -
     for number in (1, 2):
         (home / f"sock{number}").symlink_to(listener)
     cluster = parse_inventory(f"orders: {{vars: {{raftctl: , {own}}}, hosts: {{{hosts}}}}}".encode()).cluster()
-    cluster = msgspec.structs.replace(cluster, settings=Settings(acknowledge_from="disk"))
+    cluster = msgspec.structs.replace(cluster, settings=some_settings(acknowledge_from="disk"))
     facts = {
         name: HostFacts(name=name, mysql=a_mysql_facts(variables=variables(datadir=str(home / directory))))
         for name, directory in (("db1", "data"), ("db2", "gone"))
     } | {"db3": HostFacts(name="db3", error="no SSH connection")}
     found = {one.host: one.severity for one in check_write_rate(cluster, facts, has_cluster=False)}
     assert (found.keys(), found["db1"], found["db2"]) == ({"db1", "db2", "orders"}, Severity.PASS, Severity.WARN)
-    without_acks = msgspec.structs.replace(cluster, settings=Settings(durability="async"))
+    without_acks = msgspec.structs.replace(cluster, settings=some_settings(durability="async"))
     assert {one.host for one in check_write_rate(without_acks, facts, has_cluster=False)} == {"db1", "db2"}
     group = msgspec.structs.replace(cluster, engine=Engine.GROUP)
     assert check_write_rate(group, facts, has_cluster=False) == []

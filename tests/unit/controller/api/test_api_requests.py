@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.support.builders.settings import some_settings
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import InitCluster
 from raftctl.cluster.request_bodies import RemoveRequest, SwitchoverRequest
-from raftctl.cluster.state import Settings
 from raftctl.controller.api.routes import what_is_foreign
 from raftctl.controller.coordination.messages import OperationResult
 from raftctl.controller.node import Node
@@ -130,7 +130,7 @@ async def test_the_api_answers_503_until_the_log_is_read(tmp_path: Path, path: s
 
 
 OWN = an_init(
-    cluster=CONFIG.cluster, members=tuple(CONFIG.peers.values()), settings=Settings(election_timeout=2.0), data=1
+    cluster=CONFIG.cluster, members=tuple(CONFIG.peers.values()), settings=some_settings(election_timeout=2.0), data=1
 )
 
 
@@ -145,7 +145,7 @@ def other(**changes: Any) -> InitCluster:
         other(members=OWN.members[:1]),
         other(members=(*OWN.members, a_member("db9"))),
         other(members=(OWN.members[0], msgspec.structs.replace(OWN.members[1], raft="192.0.2.9:8007"))),
-        other(settings=Settings(election_timeout=1.0)),
+        other(settings=some_settings(election_timeout=1.0)),
     ],
     ids=["name", "too few", "too many", "address", "times"],
 )

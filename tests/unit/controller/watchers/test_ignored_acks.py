@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.commands import ChangeAcks, GrowSyncSet, Lockout
-from raftctl.cluster.state import Settings
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.watchers.progress import ProgressWatch
@@ -20,12 +19,13 @@ from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.primary import IGNORED_ACKS_SECONDS
 from raftctl.planner.semi_sync.sync_set import maintain
 from tests.support.builders.planner_builders import a_context, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.settings import some_settings
 from tests.unit.controller.test_fencing_retries import reconciler_of
 from tests.unit.planner.semi_sync.test_zone_decisions import zoned
 
 SECONDS = int(IGNORED_ACKS_SECONDS) + 1
 WAITING = a_source(waiting=1, owned="A:101")
-AVAILABLE = {"settings": Settings(durability_policy="available")}
+AVAILABLE = {"settings": some_settings(durability_policy="available")}
 CLUSTERS = {
     "available, two data hosts": (a_state(data=2, **AVAILABLE), ["db2"]),
     "available, one replica is locked out": (a_state(locked=("db3",), **AVAILABLE), ["db2"]),

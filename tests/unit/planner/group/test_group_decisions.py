@@ -8,7 +8,7 @@ import pytest
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, FollowGroup, Promote
 from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCertificate, Settings
+from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCertificate
 from raftctl.planner.group import decide, decide_local, describe, promised_epoch
 from raftctl.planner.group.settings import missing_certificates, online_settings
 from raftctl.planner.local import actions as do
@@ -28,6 +28,7 @@ from tests.support.builders.planner_builders import (
     gtids,
 )
 from tests.support.builders.server_certificates import generated
+from tests.support.builders.settings import some_settings
 
 LOST = a_change(Phase.FAILOVER, engine=Engine.GROUP)
 OUTSIDE = a_replica(channel=None)
@@ -278,7 +279,7 @@ def actions(
     disk_stalled: bool = False,
 ) -> tuple[do.Action, ...]:
     """Return what db1, a member of a working group, does. Its mysqld has these settings."""
-    state = a_state(engine=Engine.GROUP, settings=Settings(group_member_expel_timeout=5))
+    state = a_state(engine=Engine.GROUP, settings=some_settings(group_member_expel_timeout=5))
     members = {name: msgspec.structs.replace(m, priority=weight) for name, m in state.members.items()}
     state = msgspec.structs.replace(state, members=members)
     group = GroupView(
@@ -377,7 +378,7 @@ def test_clients_that_block_an_elected_primary_are_ended() -> None:
 def test_a_member_whose_group_hangs_is_restarted_unless_failover_is_off() -> None:
     """Afterwards, it founds the group again, which is a failover."""
     paused = msgspec.structs.replace(STATE, paused=Pause("test", "dba", 0))
-    by_hand = msgspec.structs.replace(STATE, settings=Settings(failover_automatic=False))
+    by_hand = msgspec.structs.replace(STATE, settings=some_settings(failover_automatic=False))
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
     seen = msgspec.structs.replace(OUTSIDE, read_only=False, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())

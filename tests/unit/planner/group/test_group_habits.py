@@ -11,7 +11,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState, Stall
 from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase
 from raftctl.controller.mysqld_unit.pre_stop import primaries_to_close
 from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
@@ -33,6 +33,7 @@ from tests.support.builders.planner_builders import (
     a_view,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
 STATE = a_state(engine=Engine.GROUP)
@@ -348,7 +349,7 @@ ALONE = a_group("db1", ("db1",))
         (STATE, ALONE, True),
         (STATE, a_group("db1", ("db1", "db2")), False),
         (a_state(data=5, engine=Engine.GROUP), a_group("db1", ("db1", "db2")), True),
-        (replace(STATE, settings=Settings(durability_policy="available")), ALONE, False),
+        (replace(STATE, settings=some_settings(durability_policy="available")), ALONE, False),
         (STATE, replace(ALONE, was_whole=False), False),
         (a_state(data=1, engine=Engine.GROUP), ALONE, False),
     ],
@@ -398,7 +399,7 @@ def test_a_primary_whose_writes_are_held_repairs_what_keeps_a_member_from_joinin
     ("data", "policy", "begins"), [(2, "strict", False), (2, "available", True), (3, "strict", True)]
 )
 def test_no_rebuild_stops_the_writes(data: int, policy: str, begins: bool) -> None:
-    state = a_state(data=data, engine=Engine.GROUP, settings=Settings(durability_policy=policy))
+    state = a_state(data=data, engine=Engine.GROUP, settings=some_settings(durability_policy=policy))
     reports = [a_report(m, state=state, seen=seen_in(a_group(m, ALL[:data]))) for m in ALL[:data]]
     decided = rules.membership_rules.request_rebuild(state, a_view(state, reports=reports), "db2", by="ann")
     assert isinstance(decided, c.BeginRebuild) == begins
@@ -408,7 +409,7 @@ def test_the_last_secondary_stops_the_writes_before_its_planned_stop() -> None:
     two = a_group("db2", ("db1", "db2"))
     assert primaries_to_close(STATE, "db2", two) == ["db1"]
     assert primaries_to_close(STATE, "db2", a_group("db2")) == []
-    assert primaries_to_close(replace(STATE, settings=Settings(durability_policy="available")), "db2", two) == []
+    assert primaries_to_close(replace(STATE, settings=some_settings(durability_policy="available")), "db2", two) == []
 
 
 # --- a second group ---------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ import pytest
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import MySQLObservation
-from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
+from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS, is_step_of_change
@@ -26,6 +26,7 @@ from tests.support.builders.planner_builders import (
     a_state,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 HEALTHY = Circumstances(confirmed=True, lease_valid=True)
 PROVEN = Proofs(
@@ -187,7 +188,7 @@ def test_a_frozen_primary_is_fenced_and_a_frozen_replica_is_not(me: str, fenced:
         ({}, 2.0, True),
         ({"sync_set": ("db1",)}, 29.0, False),
         ({"sync_set": ("db1",)}, 30.0, True),
-        ({"settings": Settings(failover_automatic=False)}, 29.0, False),
+        ({"settings": some_settings(failover_automatic=False)}, 29.0, False),
     ],
     ids=["another one takes over", "alone", "alone, for long", "nobody takes over"],
 )
@@ -323,7 +324,7 @@ def test_a_report_waits_only_for_a_quick_step_of_a_change(phase, actions, waits)
 
 
 def test_a_short_election_timeout_observes_a_quiet_server_more_often() -> None:
-    memory, state = memory_of("db1"), a_state(settings=Settings(election_timeout=0.2))
+    memory, state = memory_of("db1"), a_state(settings=some_settings(election_timeout=0.2))
     memory.observed(state, ProbeResult(1, a_source()), HEALTHY, 0.0)
     assert memory.rest_seconds(state, 0.0) == 0.1
 
@@ -367,7 +368,7 @@ def test_a_clone_ends_every_proof() -> None:
         ({}, "db1", HANGING_SECONDS - 1.0, False),
         ({}, "db1", HANGING_SECONDS, True),
         ({}, "db2", HANGING_SECONDS, False),
-        ({"settings": Settings(failover_automatic=False)}, "db1", HANGING_SECONDS, False),
+        ({"settings": some_settings(failover_automatic=False)}, "db1", HANGING_SECONDS, False),
     ],
     ids=["its group has lost it", "a slow primary", "a primary", "a replica", "failover is off"],
 )

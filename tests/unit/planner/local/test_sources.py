@@ -9,7 +9,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.sources import SourceFacts
-from raftctl.cluster.state import Engine, OutsideSource, Phase, Settings, SourceLogin
+from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
@@ -27,6 +27,7 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 OLD = OutsideSource("old", "0123abcd", SourceLogin("old", 3306, "move"), server_id=99, server_uuid=UUIDS["C"])
 STEADY = a_state(sources={"old": OLD}, cluster_version=5)
@@ -169,7 +170,7 @@ def test_the_copy_outlives_its_source_and_a_forced_membership_but_no_restore() -
     assert (restored.sources, restored.copied_gtids) == ({}, gtids(""))
 
 
-SEVERAL = Settings(group_single_primary_mode=False)
+SEVERAL = some_settings(group_single_primary_mode=False)
 GROUP = a_state(engine=Engine.GROUP, cluster_version=5)
 
 

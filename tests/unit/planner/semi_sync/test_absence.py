@@ -9,7 +9,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.observation import Reader
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import Phase
 from raftctl.cluster.vitals import Gauge, Part
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
@@ -28,8 +28,9 @@ from tests.support.builders.planner_builders import (
     a_view,
     applied,
 )
+from tests.support.builders.settings import some_settings
 
-AVAILABLE = Settings(durability_policy="available", acknowledge_from="memory")
+AVAILABLE = some_settings(durability_policy="available", acknowledge_from="memory")
 FROM_DISK = replace(AVAILABLE, acknowledge_from="disk")
 TWO = a_state(data=2, settings=AVAILABLE)
 ALONE = replace(TWO, required_acks=0, source_acks=0)
@@ -129,7 +130,9 @@ def test_writes_do_not_wait_for_a_slow_former_primary_to_attach():
         pytest.param(HANDED_OVER, attaching(SLOW, ages={"db1": 0.5}), id="the new primary is silent"),
         pytest.param(TWO, attaching(SLOW), id="it was not the primary"),
         pytest.param(replace(HANDED_OVER, phase=Phase.PROMOTING), attaching(SLOW), id="in a promotion"),
-        pytest.param(replace(HANDED_OVER, settings=Settings(acknowledge_from="memory")), attaching(SLOW), id="strict"),
+        pytest.param(
+            replace(HANDED_OVER, settings=some_settings(acknowledge_from="memory")), attaching(SLOW), id="strict"
+        ),
     ],
 )
 def test_in_any_other_case_they_wait_for_it(state, facts):

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from raftctl.cluster.accepted_loss import failover_acceptance
+from tests.support.builders.settings import some_settings
 
 from raftctl.cluster.facts import Fitness, MySQLState, Shared
 from raftctl.cluster.names import RELAXED
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import Phase
 from raftctl.controller.api.role import RoleAnswer, replica_verdict
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
@@ -31,7 +32,7 @@ from tests.support.builders.planner_builders import (
 )
 
 ALL = "A:1-5000"
-SETTINGS = Settings(acknowledge_from="memory")
+SETTINGS = some_settings(acknowledge_from="memory")
 STEADY = a_state(settings=SETTINGS)
 PROMOTING = replace(STEADY, phase=Phase.PROMOTING, primary="db3", sync_set=("db2", "db3"), required_gtids=gtids(ALL))
 CURRENT = a_replica(executed=ALL)

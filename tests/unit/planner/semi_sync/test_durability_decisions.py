@@ -9,7 +9,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.observation import TOO_MANY_CONNECTIONS, MySQLObservation
-from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.local.actions import BecomeSource
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.leader import decide
@@ -30,8 +30,9 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
-AVAILABLE = Settings(durability_policy="available")
+AVAILABLE = some_settings(durability_policy="available")
 TWO = a_state(data=2, settings=AVAILABLE)
 LONG = 60.0
 REPLICAS = ("db2", "db3")
@@ -53,7 +54,7 @@ REPLICAS = ("db2", "db3")
     ],
 )
 def test_k_for_five_members(durability: str, policy: str, size: int, k: int) -> None:
-    state = a_state(data=5, settings=Settings(durability=durability, durability_policy=policy))
+    state = a_state(data=5, settings=some_settings(durability=durability, durability_policy=policy))
     assert wanted_acks(state, state.data_members[:size]) == k
 
 
@@ -120,7 +121,7 @@ def test_a_restarted_primary_accepts_writes_again_after_its_replica_is_gone_for_
     assert after_a_power_cut(TWO, gone=LONG) is None, "db2's host may need that long to restart"
     assert after_a_power_cut(TWO, gone=GONE_SECONDS, listening=LONG) is None, "the leader has not listened long enough"
     assert after_a_power_cut(TWO, gone=GONE_SECONDS, executed="A:1-40") is None, "the primary lacks required data"
-    strict = msgspec.structs.replace(TWO, settings=Settings())
+    strict = msgspec.structs.replace(TWO, settings=some_settings())
     assert after_a_power_cut(strict, gone=GONE_SECONDS) is None
 
 
@@ -136,7 +137,7 @@ def test_strict_never_lowers_k() -> None:
 
 def test_durability_all_is_lowered_when_one_of_three_members_is_lost() -> None:
     state = a_state(
-        required_acks=2, settings=Settings(durability="all", durability_policy="available"), locked=("db3",)
+        required_acks=2, settings=some_settings(durability="all", durability_policy="available"), locked=("db3",)
     )
     shrink = decide(state, a_view(state, missing=["db3"])).command
     assert isinstance(shrink, c.ShrinkSyncSet)
@@ -249,7 +250,7 @@ def test_strict_keeps_k_and_writes_wait() -> None:
 
 
 def test_a_promotion_that_lowers_k_waits_for_late_reports() -> None:
-    settings = Settings(durability="all", durability_policy="available")
+    settings = some_settings(durability="all", durability_policy="available")
     state = a_change(Phase.FAILOVER, required_acks=2, settings=settings)
     assert not isinstance(choose(state, fenced(state, "db2", version_seconds=0.2)), c.Promote)
     assert not isinstance(choose(state, fenced(state, "db2", listening=0.2)), c.Promote), "the leader was paused"

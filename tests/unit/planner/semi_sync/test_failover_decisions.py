@@ -10,7 +10,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.observation import Channel, ReceiverState
-from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover, lease_is_over
 from raftctl.planner.semi_sync.leader import decide
@@ -38,11 +38,12 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 PAUSE = Pause("upgrade", "ann", 0)
-AVAILABLE = Settings(durability_policy="available")
-AVAILABLE_BY_HAND = Settings(durability_policy="available", failover_automatic=False)
-NO_ACKS = a_state(required_acks=0, settings=Settings(durability="async"))
+AVAILABLE = some_settings(durability_policy="available")
+AVAILABLE_BY_HAND = some_settings(durability_policy="available", failover_automatic=False)
+NO_ACKS = a_state(required_acks=0, settings=some_settings(durability="async"))
 
 # --- is the primary lost? ---------------------------------------------------------------------------
 
@@ -290,7 +291,7 @@ def test_a_short_election_timeout_also_shortens_the_wait_for_a_frozen_mysqld() -
     """But a busy mysqld gets at least a quarter of a second, and a second failover waits for the cooldown."""
 
     def decision(unanswered: float, since: float = 3600.0, cause: c.Cause = c.Cause.HOST_SILENT) -> object:
-        state = a_state(settings=Settings(election_timeout=0.2), failover_cause=cause.value)
+        state = a_state(settings=some_settings(election_timeout=0.2), failover_cause=cause.value)
         return consider_failover(state, fell_silent(state, age=0.05, unanswered=unanswered, since=since))
 
     assert isinstance(decision(0.25), c.BeginFailover)
@@ -420,7 +421,7 @@ def test_without_acknowledgements_the_lease_must_expire_first() -> None:
 def test_with_two_data_hosts_the_only_replica_is_enough() -> None:
     """Two data hosts and a witness, without acknowledgements: the other host takes over."""
     members = [a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)]
-    state = a_state(members=members, required_acks=0, settings=Settings(durability="async"))
+    state = a_state(members=members, required_acks=0, settings=some_settings(durability="async"))
     began = consider_failover(state, down(state))
     assert isinstance(began, c.BeginFailover)
     failover = applied(state, began)

@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import Phase
 from raftctl.planner.fault_tolerance import predict_tolerance
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
@@ -30,9 +30,10 @@ from tests.support.builders.planner_builders import (
     a_view,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 replace = msgspec.structs.replace
-IN_MEMORY = Settings(acknowledge_from="memory")
+IN_MEMORY = some_settings(acknowledge_from="memory")
 MEMORY, DISK = a_state(settings=IN_MEMORY), a_state()
 FAILOVER = a_change(Phase.FAILOVER, settings=IN_MEMORY)
 SWITCHOVER = a_change(Phase.SWITCHOVER, settings=IN_MEMORY, target="db2")
@@ -240,7 +241,7 @@ def test_five_members_fail_over_without_the_one_that_forgot():
 def test_a_new_primary_with_a_torn_relay_log_is_replaced_without_a_quorum_of_replicas(durability, acks):
     sync_set = ("db1", "db2") if durability == "async" else ("db1", "db2", "db3")
     state = a_state(
-        settings=Settings(durability=durability),
+        settings=some_settings(durability=durability),
         phase=Phase.PROMOTING,
         primary="db2",
         sync_set=sync_set,

@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import ClusterState, Pause, Phase, Settings
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.plans import Compare, Start, Wait
 from raftctl.planner.semi_sync.local import CHANGE_SECONDS, GRACE_SECONDS, STUCK_SECONDS, decide_start
 from raftctl.planner.view import ClusterView
 from tests.support.builders.member_facts import cluster_state
 from tests.support.builders.planner_builders import a_change, a_report, a_state, a_view
+from tests.support.builders.settings import some_settings
 
 NOTHING_HEARD = ClusterView({}, 0.0, 0.0)
 FAILOVER: dict[str, Any] = {"phase": Phase.FAILOVER, "epoch": 5, "primary": "", "previous_primary": "db1"}
@@ -30,7 +31,7 @@ def state(**changes: Any) -> ClusterState:
         ("db1", state(), 0.0, Wait),
         ("db1", state(), GRACE_SECONDS, Start),
         ("db1", state(sync_set=("db1",), required_acks=0), 0.0, Start),
-        ("db1", state(settings=Settings(failover_automatic=False)), 0.0, Start),
+        ("db1", state(settings=some_settings(failover_automatic=False)), 0.0, Start),
         ("db1", state(paused=Pause(reason="", by="", at_ms=0)), 0.0, Start),
         # a failover is under way: the previous primary waits for the next one, for as long as it may not be needed
         ("db1", state(**FAILOVER), 0.0, Wait),

@@ -9,7 +9,7 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import Phase
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView
@@ -33,6 +33,7 @@ from tests.support.builders.planner_builders import (
     a_view,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 
 def test_a_writable_primary_completes_its_promotion() -> None:
@@ -62,7 +63,7 @@ def test_no_member_is_locked_out_too_early(view: ClusterView) -> None:
 
 def test_the_only_replica_leaves_before_it_can_be_admitted_again() -> None:
     """It works, but it does not reach the primary. Its report may arrive before the primary has locked its account."""
-    state = a_state(data=2, settings=Settings(durability_policy="available"), locked=("db2",))
+    state = a_state(data=2, settings=some_settings(durability_policy="available"), locked=("db2",))
     replica = a_report("db2", state=state, seen=a_replica(channel=a_channel(receiver="CONNECTING")))
     for locked, expected in (((), None), (("db2",), c.ShrinkSyncSet)):
         view = a_view(state, reports=[a_report("db1", state=state, seen=a_source(), locked=locked), replica])

@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.state import Phase, Settings
+from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
@@ -16,9 +16,10 @@ from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import reconsider_target
 from tests.support.builders.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
+from tests.support.builders.settings import some_settings
 
 ONE_REPLICA = a_state(sync_set=("db1", "db2"), locked=("db3",))
-MAY_BE_ALONE = msgspec.structs.replace(ONE_REPLICA, settings=Settings(durability_policy="available"))
+MAY_BE_ALONE = msgspec.structs.replace(ONE_REPLICA, settings=some_settings(durability_policy="available"))
 CASES = [
     (ONE_REPLICA, 2.5, False),
     (ONE_REPLICA, HANGING_SECONDS, True),

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.state import ZONES_VERSION, MemberRole, Phase, Settings
+from raftctl.cluster.state import ZONES_VERSION, MemberRole, Phase
 from raftctl.cluster.zones import commits_leave_zone
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_switchover
@@ -25,6 +25,7 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 ZONES = {"db1": "a", "db2": "a", "db3": "b", "db4": "b"}
 SILENT = a_semi_sync(replica_enabled=False, replica_status=False)
@@ -33,7 +34,7 @@ SILENT = a_semi_sync(replica_enabled=False, replica_status=False)
 def zoned(policy="available", durability="zone", **changes):
     members = [replace(a_member(name), zone=zone) for name, zone in ZONES.items()]
     members.append(replace(a_member("w1", role=MemberRole.WITNESS), zone="c"))
-    settings = Settings(durability=durability, durability_policy=policy)
+    settings = some_settings(durability=durability, durability_policy=policy)
     usual = {"passive": ("db2",), "required_acks": 1, "cluster_version": ZONES_VERSION}
     return a_state(members=members, settings=settings, **(usual | changes))
 
