@@ -12,8 +12,9 @@
   block:
     - name: Bootstrap; to watch it, run tail -f {{ bootstrap_log.path | default('') }}
       ansible.builtin.command:
-        argv: "{{ into_log + raftctl_command + raftctl_cluster + ['-o', 'json', 'bootstrap', '--yes'] }}"
+        argv: "{{ into_log + raftctl_command + raftctl_cluster + ['-o', 'json', 'bootstrap', '--yes'] + way_back }}"
       vars:
+        way_back: "{{ ['--keep-way-back'] if keep_way_back | bool else [] }}"
         into_log: [sh, -c, '"$@" < /dev/null 2> "$0" || { code=$?; cat "$0" >&2; exit $code; }', "{{ bootstrap_log.path }}"]
       timeout: "{{ bootstrap_seconds }}"
       register: bootstrap

@@ -9,6 +9,8 @@ mysql_still_seconds: 3600  # a start or stop that does not advance
 bootstrap_seconds: 0       # `raftctl bootstrap`; 0: as long as it advances
 first_health_retries: 60   # checks of the cluster's health, after which only a member that catches up is waited for
 
+keep_way_back: false  # true: `raftctl bootstrap` leaves the cluster version as it is, so that you can roll back
+
 raftctl_command: [raftctl, -i, "{{ ansible_inventory_sources[0] }}"]
 raftctl_cluster: "{{ ['-c', cluster] if cluster is defined else [] }}"
 raftctl_directory: "{{ raftctl_dir | default('/var/lib/raftctl') }}"

@@ -5,6 +5,7 @@ reports them. If it has other members, bootstrap refuses: controllers with diffe
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -13,12 +14,12 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import is_replacing_passwords
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.api import ApiClient
-from raftctl.client.waiting import FIRST_CALL_SECONDS
+from raftctl.client.waiting import CALL_SECONDS, FIRST_CALL_SECONDS
 from raftctl.cluster.codec import from_json
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.state import ClusterState, Member, Phase
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Member, Phase
 from raftctl.cluster.versions import Versioned, require_known
-from raftctl.errors import NoQuorumError, RefusedError, of_member
+from raftctl.errors import HostError, NoQuorumError, RefusedError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.secret import fingerprint
@@ -36,8 +37,18 @@ def newest_state(answers: Iterable[MemberFacts | str]) -> ClusterState | None:
     return newest.state
 
 
+class _Outline(Versioned):
+    """The part of the state that every release tells alike. A later one may have other phases."""
+
+    phase: str = Phase.UNINITIALIZED
+
+    @property
+    def is_formed(self) -> bool:
+        return self.phase != Phase.UNINITIALIZED
+
+
 class _OfAnyRelease(msgspec.Struct):
-    state: Versioned
+    state: _Outline
 
 
 def refuse_later_cluster(api: ApiClient, members: Mapping[str, Member]) -> None:
@@ -45,6 +56,27 @@ def refuse_later_cluster(api: ApiClient, members: Mapping[str, Member]) -> None:
     for answer in api.fetch_all(members, "/v1/member", FIRST_CALL_SECONDS, _OfAnyRelease).values():
         if not isinstance(answer, str):
             require_known(answer.state)
+
+
+def reports_old_version(api: ApiClient, members: Mapping[str, Member]) -> bool:
+    """Whether the controllers that answer say that the cluster version has yet to rise."""
+    answers = api.fetch_all(members, "/v1/member", CALL_SECONDS, _OfAnyRelease).values()
+    return _await_rise(answer.state for answer in answers if not isinstance(answer, str))
+
+
+def logs_old_version(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> bool:
+    """Whether the hosts' Raft logs say that. For when no controller tells."""
+    states = []
+    for found in facts.values():
+        with contextlib.suppress(HostError):
+            if found.has_log and found.config:
+                states.append(_logged(cluster.host(found.name)))
+    return _await_rise(states)
+
+
+def _await_rise(states: Iterable[_Outline]) -> bool:
+    versions = [state.cluster_version for state in states if state.is_formed]
+    return bool(versions) and max(versions) < CLUSTER_VERSION
 
 
 def current_state(api: ApiClient, cluster: ClusterInventory) -> ClusterState:
@@ -145,8 +177,12 @@ def is_formed(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> bool
 
 def _has_worked(host: InventoryHost) -> bool:
     """Whether the host's Raft log is from an initialized cluster. Raises HostError."""
-    state: ClusterState = from_json(run_on_host(host, "log-state"), ClusterState)
-    return state.phase is not Phase.UNINITIALIZED
+    return _logged(host).is_formed
+
+
+def _logged(host: InventoryHost) -> _Outline:
+    logged: _Outline = from_json(run_on_host(host, "log-state"), _Outline)
+    return logged
 
 
 def check_passwords(cluster: ClusterInventory, facts: Mapping[str, HostFacts], ours: Secrets) -> None:

@@ -65,7 +65,7 @@ def change_in_turn(
         plan = pending.pop(name)
         yield Step(partial(set_up, plan))
         yield Step(partial(start_units, plan.host, again=True), f"restarting the controller of {name}")
-        if problem := wait_for_member(api, plan.host.member, timeout=timeout, problem=_other_program):
+        if problem := wait_for_member(api, plan.host.member, timeout=timeout, problem=other_program):
             rest = f"; {', '.join(pending)} unchanged" if pending else ""
             hint = f"see `raftctl logs {name}`; then run `raftctl bootstrap` again"
             raise RaftctlError(f"{name}: its controller does not start{rest}", causes=[problem], hint=hint)
@@ -77,5 +77,5 @@ def _is_unsettled(status: ClusterStatus) -> bool:
     return (status.health is Health.CRITICAL and not is_about_backups) or status.phase != Phase.STEADY
 
 
-def _other_program(facts: MemberFacts) -> str:
+def other_program(facts: MemberFacts) -> str:
     return "" if facts.version == __version__ else f"raftctl {facts.version} answers, not {__version__}"

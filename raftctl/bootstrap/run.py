@@ -10,17 +10,16 @@ import datetime as dt
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Protocol
 
 import msgspec
 
 from raftctl import __version__
-from raftctl.bootstrap import formation, old_files, set_up
+from raftctl.bootstrap import formation, set_up, version_rise
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks import variable_checks
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
-from raftctl.bootstrap.checks.preflight import check_cluster, check_upgrade
+from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.reachability import check_replication_addresses
 from raftctl.bootstrap.checks.vip_checks import check_running
 from raftctl.bootstrap.checks.write_rate import check_write_rate
@@ -34,10 +33,13 @@ from raftctl.bootstrap.existing_cluster import (
     configured_members,
     ineffective_settings,
     is_formed,
+    logs_old_version,
     newest_state,
     refuse_later_cluster,
+    reports_old_version,
     with_uids,
 )
+from raftctl.bootstrap.migrating import Migrations, Replacement
 from raftctl.bootstrap.primary import FirstPrimary
 from raftctl.bootstrap.publishing import PublishSurvey, check_servers
 from raftctl.bootstrap.receivers import check_receivers
@@ -54,7 +56,7 @@ from raftctl.client.variables import wait_for_reports
 from raftctl.cluster import durability
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
+from raftctl.cluster.state import CLUSTER_VERSION, ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
@@ -83,20 +85,6 @@ class BootstrapReport(msgspec.Struct, kw_only=True):
     warnings: list[Finding] = []
 
 
-class Migrate(Protocol):
-    """Converts a cluster of 0.1.0 and returns the changes. Callers pass it in, because it builds on this package."""
-
-    def __call__(
-        self,
-        cluster: ClusterInventory,
-        runner: Runner,
-        *,
-        progress: Callable[[str], None],
-        dry_run: bool,
-        timeout: float,
-    ) -> list[str]: ...
-
-
 def bootstrap(
     cluster: ClusterInventory,
     *,
@@ -105,28 +93,34 @@ def bootstrap(
     by: str = "raftctl",
     timeout: float = TIMEOUT_SECONDS,
     runner: Runner | None = None,
-    migrate: Migrate | None = None,
+    migrations: Migrations | None = None,
     may_create: bool = True,
+    keep_way_back: bool = False,
 ) -> BootstrapReport:
     """Set up the cluster, or do what is missing, until it is healthy.
 
     Can be repeated. `progress` gets a line before each step. `by` is shown in the history. `timeout` is for each wait,
     in seconds. Raises PreflightError if a host fails the checks, RefusedError if no first primary can be chosen, and
     other RaftctlErrors if a step fails. `runner`: from `begin`, if the caller has the lock already.
-    `migrate` is called only for a cluster of 0.1.0; without it, such a cluster is refused.
+    `migrations` open a cluster that no rolling upgrade can. `keep_way_back`: leave the cluster version as it is.
     Without `may_create`, raises UsageError unless the cluster exists."""
     if not may_create and not (cluster.credentials / "secrets.json").exists():
         raise _not_set_up(cluster)
-    attempt = partial(_Bootstrap, cluster, progress, dry_run=dry_run, by=by, timeout=timeout)
+    attempt = partial(
+        _Bootstrap, cluster, progress, migrations, dry_run=dry_run, by=by, timeout=timeout, keep_way_back=keep_way_back
+    )
     with contextlib.nullcontext(runner) if runner else begin(cluster, dry_run=dry_run) as locked:
-        if migrate is None or not old_files.has_old_credentials(cluster):
+        if migrations is None or not migrations.must_convert(cluster):
             try:
                 return attempt().run(locked, may_create=may_create)
             except RefusedError as error:
-                if migrate is None or not old_files.is_about_old_files(error, cluster):
+                if migrations is None or not migrations.must_convert(cluster, error):
                     raise
-        changes = migrate(cluster, locked, progress=progress, dry_run=dry_run, timeout=timeout)
-        report = BootstrapReport(cluster=cluster.name, dry_run=True) if dry_run else attempt().run(locked)
+        changes = migrations.convert(cluster, locked, progress=progress, dry_run=dry_run, timeout=timeout)
+        if dry_run:
+            rise = [] if keep_way_back else [version_rise.plan_line(cluster.name)]
+            return BootstrapReport(cluster=cluster.name, dry_run=True, changed=[*changes, *rise])
+        report = attempt().run(locked)
     report.changed[:0] = changes
     return report
 
@@ -222,10 +216,20 @@ def _examine_plan(
 
 class _Bootstrap:
     def __init__(
-        self, cluster: ClusterInventory, progress: Callable[[str], None], *, dry_run: bool, by: str, timeout: float
+        self,
+        cluster: ClusterInventory,
+        progress: Callable[[str], None],
+        migrations: Migrations | None,
+        *,
+        dry_run: bool,
+        by: str,
+        timeout: float,
+        keep_way_back: bool,
     ) -> None:
         self._cluster = cluster
         self._progress = progress
+        self._migrations = migrations
+        self._keeps_way_back = keep_way_back
         self._by = by
         self._timeout = timeout
         self._now = dt.datetime.now(dt.UTC)
@@ -234,13 +238,23 @@ class _Bootstrap:
         self._known: Mapping[str, Member] = {}
         self._settings: Settings | None = None  # the running cluster's settings; None for a new cluster
         self._primary = ""  # of a running cluster
-        self._ignores_filters = False  # a controller of a release that knows no unfit members still runs
+        self._replacement: Replacement | None = None
         self._is_blocked = False  # a dry run cannot ask the controllers, because their certificates have expired
         self._report = BootstrapReport(cluster=cluster.name, dry_run=dry_run)
 
     def run(self, runner: Runner, *, may_create: bool = True) -> BootstrapReport:
+        try:
+            return self._run(runner, may_create=may_create)
+        except RaftctlError as error:
+            with contextlib.suppress(UsageError):  # a new cluster has no certificates
+                if not self._keeps_way_back and reports_old_version(api_of(self._cluster), self._cluster.members()):
+                    error.add_note(version_rise.NOT_RISEN)
+            raise
+
+    def _run(self, runner: Runner, *, may_create: bool) -> BootstrapReport:
         facts = self._check_hosts(runner)
         if self._is_blocked:
+            self._note(plan_of(self._rise(facts, None)))
             return self._report
         publishing = PublishSurvey(self._cluster, self._cluster.hosts, repairs=True)
         self._accept([*publishing.findings, *check_servers(self._cluster, _servers_of(facts))])
@@ -251,12 +265,27 @@ class _Bootstrap:
         self._report.primary = first.name if first else state.primary or "" if state else ""
         backups = BackupSurvey(self._cluster, _servers_of(facts), is_formed=first is None, repairs=True)
         self._accept(backups.for_bootstrap(self._credentials.secrets.cluster_id))
-        steps = [*backups.steps(self._report.warnings), *self._steps(facts, first, servers)]
+        steps = [*backups.steps(self._report.warnings), *self._steps(facts, state, first, servers)]
         steps += publishing.steps(self._credentials.secrets.cluster_id, state, self._members, self._report.warnings)
+        steps += self._rise(facts, state) if first is None else []
         self._note(plan_of(steps))
         if not self._report.dry_run:
             runner.run(steps, self._progress)
         return self._report
+
+    def _rise(self, facts: Mapping[str, HostFacts], state: ClusterState | None) -> Iterator[Step]:
+        if not (state.cluster_version < CLUSTER_VERSION if state else logs_old_version(self._cluster, facts)):
+            return
+        if self._keeps_way_back:
+            self._report.warnings.append(version_rise.kept(self._cluster.name))
+            return
+        yield Step(
+            lambda: version_rise.raise_version(
+                api_of(self._cluster), self._members, by=self._by, timeout=self._timeout
+            ),
+            "raising the cluster version",
+            plan=[version_rise.plan_line(self._cluster.name)],
+        )
 
     def _plan_servers(
         self, facts: Mapping[str, HostFacts], state: ClusterState | None
@@ -274,8 +303,7 @@ class _Bootstrap:
             servers, findings = plan_servers(
                 self._cluster, facts, cluster_id=secrets.cluster_id, primary=primary, is_formed=True, state=state
             )
-            if state is not None and self._ignores_filters:
-                findings += check_upgrade(self._cluster, facts, state)
+            findings += self._replacement.findings(state) if self._replacement else []
         self._accept(findings)
         return first, servers
 
@@ -285,7 +313,11 @@ class _Bootstrap:
         self._report.warnings += [finding for finding in findings if finding.severity is Severity.WARN]
 
     def _steps(
-        self, facts: Mapping[str, HostFacts], first: FirstPrimary | None, servers: Mapping[str, ServerPlan]
+        self,
+        facts: Mapping[str, HostFacts],
+        state: ClusterState | None,
+        first: FirstPrimary | None,
+        servers: Mapping[str, ServerPlan],
     ) -> Iterator[Step]:
         cluster, directory = self._cluster, self._cluster.credentials
         new = [name for name, found in facts.items() if found.is_new]
@@ -305,7 +337,8 @@ class _Bootstrap:
         in_order = sorted(plans, key=lambda plan: plan.host.name == (first.name if first else self._primary))
         changes = [line for plan in in_order for line in plan.changes]
         if first is None:
-            yield Step(partial(self._update, plans, new=new), plan=changes)
+            changes += self._replacement.describe(state) if self._replacement else []
+            yield Step(partial(self._update, plans, state, new=new), plan=changes)
             yield Step(self._wait_until_healthy, _WAITING)
         else:
             in_use = is_in_use(facts, first)
@@ -421,15 +454,12 @@ class _Bootstrap:
         if not configured:
             return None
         members = configured | self._cluster.members()
-        answers = api_of(self._cluster).fetch_all(members, "/v1/member", waiting.FIRST_CALL_SECONDS, MemberFacts)
-        if (state := newest_state(answers.values())) is None:
-            refuse_later_cluster(api_of(self._cluster), members)
+        versions, state = self._ask_controllers(facts, members)
         self._primary = state.primary if state else ""
         for name, found in sorted(facts.items(), key=lambda item: item[0] == self._primary):
-            if isinstance(answer := answers.get(name), MemberFacts) and answer.version != __version__:
+            if (version := versions.get(name, __version__)) != __version__:
                 found.restart_pending = True
-                self._ignores_filters |= found.mysql is not None and answer.report.fitness.shared is None
-                self._note([f"{name}: raftctl {answer.version} -> {__version__}"])
+                self._note([f"{name}: raftctl {version} -> {__version__}"])
         self._known = state.members if state else configured
         check_members(self._cluster, self._known)
         check_configured(self._cluster, facts, state)
@@ -441,7 +471,24 @@ class _Bootstrap:
             ]
         return state
 
-    def _update(self, plans: list[HostPlan], *, new: Collection[str]) -> Iterator[Step]:
+    def _ask_controllers(
+        self, facts: Mapping[str, HostFacts], members: Mapping[str, Member]
+    ) -> tuple[dict[str, str], ClusterState | None]:
+        """Return the controllers' releases, and the newest state that one of them has."""
+        api = api_of(self._cluster)
+        if self._migrations:
+            self._replacement = self._migrations.replacement(self._cluster, facts, members)
+        old = self._replacement
+        versions = dict(old.versions) if old else {}
+        peers = {name: member for name, member in members.items() if name not in versions}
+        answers = api.fetch_all(peers, "/v1/member", waiting.FIRST_CALL_SECONDS, MemberFacts)
+        if (state := newest_state(answers.values())) is None:
+            refuse_later_cluster(api, peers)
+        versions |= {name: answer.version for name, answer in answers.items() if isinstance(answer, MemberFacts)}
+        states = [one for one in (state, old.state if old else None) if one is not None]
+        return versions, max(states, key=lambda one: (one.incarnation, one.version), default=None)
+
+    def _update(self, plans: list[HostPlan], state: ClusterState | None, *, new: Collection[str]) -> Iterator[Step]:
         """Bring the hosts of an existing cluster up to date."""
         cluster, secrets, api = self._cluster, self._credentials.secrets, api_of(self._cluster)
 
@@ -460,8 +507,12 @@ class _Bootstrap:
                 server.configure(is_idle=True)  # the controllers do not use the old semi-sync plugins
             start(plan, progress=self._progress)
 
-        waiting.on_all(work, [plan for plan in plans if plan.changes and not plan.restart])
-        running = [plan for plan in plans if plan.restart]
+        rest = plans
+        if old := self._replacement:
+            yield from old.steps([plan for plan in plans if plan.host.name in old.hosts], state, work, self._timeout)
+            rest = [plan for plan in plans if plan.host.name not in old.hosts]
+        waiting.on_all(work, [plan for plan in rest if plan.changes and not plan.restart])
+        running = [plan for plan in rest if plan.restart]
         members = self._members
         yield from change_in_turn(api, members, running, set_up=work, progress=self._progress, timeout=self._timeout)
         self._progress("waiting for the controllers to elect a leader")

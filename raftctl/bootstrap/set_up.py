@@ -48,6 +48,7 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
     start: bool  # start the controller
     restart: bool  # restart the running controller
     server: ServerPlan | None = None
+    old_watchdog: bool = False  # the controller is down, but a watchdog may still run with the old program or files
 
     @property
     def changes(self) -> list[str]:
@@ -102,14 +103,16 @@ def plan_host(
     settings_files = [*receiver_files(cluster, host), *publish_files(cluster, host), *backup_files(cluster, host)]
     files = missing_files(reach(host), [*settings_files, *_files(config, host, credentials, now=now)])
     system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
+    is_outdated = bool(files or system.replaces_controller or found.restart_pending)
     return HostPlan(
         host=host,
         system=system,
         admin_account=found.mysql is not None and not found.mysql.own_account,
         files=files,
         start=not found.controller_active,
-        restart=found.controller_active and bool(files or system.replaces_controller or found.restart_pending),
+        restart=found.controller_active and is_outdated,
         server=server,
+        old_watchdog=host.has_mysql and found.config is not None and not found.controller_active and is_outdated,
     )
 
 
@@ -241,7 +244,7 @@ def install(
     def step(what: str) -> None:
         progress(f"{plan.host.name}: {what}")
 
-    if plan.restart:
+    if plan.restart or plan.old_watchdog:
         reach(plan.host).write_file(HostLayout(plan.host.directory).restart_pending, b"", mode=0o600)
     system.apply(plan.host, plan.system, progress=step)
     if plan.admin_account:
@@ -257,6 +260,8 @@ def start(plan: HostPlan, *, progress: Callable[[str], None]) -> None:
     write_files(plan)
     if plan.start:
         progress(f"{plan.host.name}: starting the controller")
+        if plan.old_watchdog:
+            services_of(plan.host).restart(Unit.WATCHDOG, timeout=COMMAND_SECONDS)
         start_units(plan.host)
 
 

@@ -1,4 +1,4 @@
-"""Migrate a cluster of raftctl 0.1.0. Its controllers cannot talk to today's, so all hosts change at once.
+"""Migrate a cluster of raftctl 0.1.0. Its controllers are replaced as in `at_once.py`, and its files change meanwhile.
 
     1  Check all hosts, and copy the new program beside the old one. The cluster still runs as before.
     2  Stop all controllers. Nobody decides anything any more, and the guards still watch the primary's lease.
@@ -20,17 +20,13 @@ from typing import Final
 
 import msgspec
 
-from raftctl import __version__
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials.cluster_ca import COPY_DIRECTORY
 from raftctl.bootstrap.credentials.files import NEXT_SECRETS
 from raftctl.bootstrap.install import runtime, system
-from raftctl.bootstrap.set_up import start_units
-from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.client.waiting import on_all
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RefusedError, UsageError
 from raftctl.hosts.reach import reach, services_of
@@ -38,6 +34,7 @@ from raftctl.hosts.services import UNIT_DIRECTORY, Unit
 from raftctl.inventory.model import AdminLogin, ClusterInventory, InventoryHost
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.migrations import format1_files as files
+from raftctl.migrations.at_once import Restart, stop_controller
 from raftctl.migrations.format1_files import MemberFiles
 from raftctl.mysql import accounts, fencing
 from raftctl.mysql.connection.client import Connection
@@ -62,32 +59,7 @@ ln -sT "$1/raftctl" "$3" || :
 _REMOVE_GUARD: Final = 'test ! -e "$1/$2" || { systemctl disable --no-reload --now "$2" && rm "$1/$2"; }'
 
 
-def retire_sandbox(cluster: ClusterInventory, power_off: Callable[[], None]) -> None:
-    """Power a local sandbox off if another release runs it, or if it is of 0.1.0. Raises RaftctlError.
-
-    Its supervisors would go on starting the old program. The hosts of 0.1.0 then run only mysqld, until `Migration`."""
-    hosts = [host for host in cluster.hosts if host.services]
-    members = []
-    for host in hosts:
-        with contextlib.suppress(UsageError):  # bootstrap reports a damaged configuration
-            members.append(MemberFiles(reach(host), host.directory))
-    if any(member.is_old for member in members) or any(map(_has_old_supervisor, hosts)):
-        pending = files.check(members)
-        power_off()
-        for member in pending:
-            member.park()
-    elif any(member.config for member in members) and _runs_another_release(cluster):
-        power_off()
-
-
-def _runs_another_release(cluster: ClusterInventory) -> bool:
-    with contextlib.suppress(UsageError):  # bootstrap creates missing certificates
-        answers = api_of(cluster).fetch_all(cluster.members(), "/v1/member", waiting.CALL_SECONDS, MemberFacts)
-        return any(not isinstance(facts, str) and facts.version != __version__ for facts in answers.values())
-    return False
-
-
-def _has_old_supervisor(host: InventoryHost) -> bool:
+def has_old_supervisor(host: InventoryHost) -> bool:
     with contextlib.suppress(ValueError, KeyError):
         return "guard" in json.loads(reach(host).read_file(f"{host.directory}/supervisor.json") or b"")["units"]
     return False
@@ -179,7 +151,7 @@ class Migration:
             raise _refusal(what, "members-differ", "correct the inventory, or remove the member with raftctl 0.1.0")
 
     def _check_host(self, host: InventoryHost) -> None:
-        if host.services and (self._files[host.name].is_old or _has_old_supervisor(host)):
+        if host.services and (self._files[host.name].is_old or has_old_supervisor(host)):
             what = f"{host.name} is a host of a sandbox"
             raise _refusal(what, "sandbox", f"run `raftctl sandbox up {shlex.quote(str(self._cluster.path.parent))}`")
         if host.name in self._platforms and (problem := system.unsuitable(host, self._platforms[host.name])):
@@ -201,7 +173,7 @@ class Migration:
 
     def _stop_controller(self, host: InventoryHost) -> None:
         self._files[host.name].park()  # first, so that neither the guard nor systemd can start it again
-        services_of(host).stop(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
+        stop_controller(host)
 
     def _close(self, host: InventoryHost, *, timeout: float) -> None:
         """Make mysqld read-only. Only then can it do without its guard."""
@@ -235,7 +207,9 @@ class Migration:
             system.apply(host, msgspec.structs.replace(plan, target=None), progress=lambda _: None)
 
     def _start_controllers(self, timeout: float) -> None:
-        on_all(_start, self._configured)
+        restart = Restart([host for host in self._configured if not _controller_runs(host)])
+        restart.start()
+        restart.require_all()
         # Bootstrap needs the cluster's state. If there is no leader, it says why, or renews expired certificates.
         with contextlib.suppress(UsageError, NoQuorumError):
             api, members = api_of(self._cluster), self._cluster.members()
@@ -259,9 +233,8 @@ class Migration:
             raise
 
 
-def _start(host: InventoryHost) -> None:
-    if not services_of(host).is_active(Unit.CONTROLLER, timeout=COMMAND_SECONDS):
-        start_units(host)
+def _controller_runs(host: InventoryHost) -> bool:
+    return services_of(host).is_active(Unit.CONTROLLER, timeout=COMMAND_SECONDS)
 
 
 def _refusal(cause: str | Exception, reason: str, hint: str) -> RefusedError:

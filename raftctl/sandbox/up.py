@@ -19,8 +19,8 @@ from raftctl.client.mysql_login import admin_endpoint, admin_secret
 from raftctl.errors import HostError, NoQuorumError, UsageError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
-from raftctl.migrations.format1_cluster import retire_sandbox
-from raftctl.migrations.run import migrate
+from raftctl.migrations import run as migrations
+from raftctl.migrations.sandboxes import retire_sandbox
 from raftctl.mysql.application import create_database
 from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.apt import Progress, ignore_progress
@@ -69,7 +69,10 @@ def bring_up(
             return sandbox
         try:
             report = bootstrap(
-                cluster, progress=lambda what: progress(what, None), timeout=timeout or TIMEOUT_SECONDS, migrate=migrate
+                cluster,
+                progress=lambda what: progress(what, None),
+                timeout=timeout or TIMEOUT_SECONDS,
+                migrations=migrations,
             )
         except PreflightError:
             if before is not None:  # no host has got the new settings

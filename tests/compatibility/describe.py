@@ -316,9 +316,13 @@ def _has_versions(state):
     return hasattr(state, "cluster_version")
 
 
-def _apply_entry(state, entry):
-    data = find("versions:unwrap")(entry.data) if _has_versions(state) else entry.data
-    return find("cluster.apply:apply")(state, codec.unpack(data, find("AnyCommand")), entry.index)
+def command_of(entry):
+    data = find("versions:unwrap")(entry.data) if _has_versions(find("ClusterState")()) else entry.data
+    return codec.unpack(data, find("AnyCommand"))
+
+
+def apply_entry(state, entry):
+    return find("cluster.apply:apply")(state, command_of(entry), entry.index)
 
 
 def compact(config_path: Path) -> None:
@@ -329,7 +333,7 @@ def compact(config_path: Path) -> None:
     state, membership, covered = find("ClusterState")(), None, log.entries[: len(log.entries) * 3 // 4]
     for entry in covered:
         if entry.kind is find("EntryKind").COMMAND:
-            state, _ = _apply_entry(state, entry)
+            state, _ = apply_entry(state, entry)
         elif entry.data:
             membership = msgspec.msgpack.decode(entry.data, type=find("consensus.membership:Membership"))
     last = covered[-1]

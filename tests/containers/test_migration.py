@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
-import itertools
 from pathlib import Path
 
 import pytest
 
 from raftctl.bootstrap.run import bootstrap
-from raftctl.errors import EarlierFormatError
+from raftctl.cluster.state import CLUSTER_VERSION
 from raftctl.inventory.load import load_inventory
-from raftctl.migrations.run import migrate
-from raftctl.mysql.connection.client import Endpoint
+from raftctl.migrations import run as migrations
 from tests.support.hosts.container_hosts import container_hosts
+from tests.support.old_clusters import history_by, history_of, with_application
 from tests.support.releases import Release
-from tests.support.stage import Stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
@@ -25,18 +22,6 @@ FILES = "cd /var/lib/raftctl && ls . /opt/raftctl && cat controller.yaml secrets
 
 class CtrlC(Exception):
     pass
-
-
-class Impatient(Stage):
-    """While raftctl names no primary, the writer tries each server in turn."""
-
-    servers = itertools.cycle(NAMES)
-
-    def primary_endpoint(self) -> Endpoint:
-        with contextlib.suppress(EarlierFormatError):  # without controllers, `status` needs MySQL's passwords
-            if endpoint := super().primary_endpoint():
-                return endpoint
-        return self.endpoint(next(self.servers))
 
 
 def interrupt(step: str) -> None:
@@ -50,11 +35,8 @@ def test_cluster_of_0_1_0_is_migrated_without_a_lost_write_or_a_restart_of_mysql
         for name in NAMES:
             hosts.wait_for_units(name, "mysql")
         release.bootstrap(hosts.inventory)
-        stage = hosts.stage()
-        primary = stage.healthy_primary()
-        app = "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'app-Pass.1'; GRANT ALL ON app.* TO app"
-        hosts.sql(primary, app)
-        history = stage.history()
+        stage = with_application(hosts, release)
+        history = history_by(release, hosts.inventory)
 
         def on_hosts(script: str) -> list[str]:
             return [hosts.sh(name, script) for name in NAMES]
@@ -70,15 +52,16 @@ def test_cluster_of_0_1_0_is_migrated_without_a_lost_write_or_a_restart_of_mysql
         assert (refused.returncode, "not-reporting" in refused.stderr) == (1, True), refused.stderr
         assert on_hosts(untouched) == before
 
-        with Impatient(**vars(stage)).writing() as writer:
+        with stage.writing() as writer:
             with pytest.raises(CtrlC):
-                bootstrap(load_inventory(hosts.inventory).cluster(), progress=interrupt, migrate=migrate)
+                bootstrap(load_inventory(hosts.inventory).cluster(), progress=interrupt, migrations=migrations)
             assert [hosts.sql(name, "SELECT @@super_read_only") for name in NAMES] == ["1"] * 3
             hosts.raftctl("bootstrap", "--yes")
             assert writer.wait_for(20, 90)
             assert on_hosts(pids) == mysqlds
             assert on_hosts("cat /var/lib/raftctl/tls/*.crt") == certificates
-            assert stage.history()[: len(history)] == history
+            assert history_of(stage)[: len(history)] == history
+            assert stage.wait_healthy().cluster_version == CLUSTER_VERSION
             assert on_hosts("systemctl is-active raftctl-guard raftctl-watchdog") == ["inactive\nactive"] * 3
             assert "nothing to do" in hosts.raftctl("bootstrap", "--dry-run")
 

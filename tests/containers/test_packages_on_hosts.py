@@ -12,8 +12,9 @@ import raftctl
 from tests.support import hand_made
 from tests.support.container_image import NO_PYTHON_IMAGE
 from tests.support.hosts.container_hosts import COMMAND_SECONDS, container_hosts
+from tests.support.old_clusters import status_by, with_application
 from tests.support.packages import built_bundle, built_deb
-from tests.support.releases import Release
+from tests.support.releases import LAST_RELEASE, Release
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]
@@ -163,30 +164,32 @@ def test_a_new_host_joins_and_later_commands_work(site):
     assert site.main_pid(other, "mysql") != mysqld
 
 
-def test_a_cluster_of_the_last_release_moves_to_the_package_and_back(tmp_path):
-    old, program = Release("1.1.0", tmp_path), built_bundle() / "raftctl"
+def test_an_old_cluster_moves_to_the_package_and_back_to_the_last_release(tmp_path):
+    old, last, program = Release("1.1.0", tmp_path), Release(LAST_RELEASE, tmp_path), built_bundle() / "raftctl"
     with container_hosts(tmp_path, subnet="10.213.84") as hosts:
         hosts.wait_for_mysqld(*MEMBERS)
         old.bootstrap(hosts.inventory)
-        hosts.create_application()
-        stage = hosts.stage()
+        stage, before = with_application(hosts, old), status_by(old, hosts.inventory)
+
+        def pids():
+            return [hosts.main_pid(name, "mysql") for name in MEMBERS]
 
         def look():
-            status, pids = stage.wait_healthy(), [hosts.main_pid(name, "mysql") for name in MEMBERS]
-            return {row.raftctl_version for row in status.members}, (status.epoch, pids)
+            status = stage.wait_healthy()
+            return {row.raftctl_version for row in status.members}, (status.epoch, pids())
 
         def bootstrap():
-            command = [program, "-i", hosts.inventory, "-o", "json", "bootstrap", "--yes"]
+            command = [program, "-i", hosts.inventory, "-o", "json", "bootstrap", "--yes", "--keep-way-back"]
             return json.loads(subprocess.check_output(command, timeout=COMMAND_SECONDS))["changed"]
 
-        undisturbed = look()[1]
+        undisturbed = before["epoch"], pids()
         with stage.writing(patience=30) as writer:
             install_package(hosts, "db2")
             assert bootstrap() != []
             assert look() == ({raftctl.__version__}, undisturbed)
             assert {runs_from(hosts, name, "raftctl-controller") for name in MEMBERS} == {f"/opt/raftctl/{release()}"}
             assert bootstrap() == []
-            old.bootstrap(hosts.inventory)
-            assert look() == ({old.version}, undisturbed)
+            last.bootstrap(hosts.inventory)
+            assert look() == ({last.version}, undisturbed)
         assert writer.errors == []
         assert stage.verify(writer).acknowledged >= 20

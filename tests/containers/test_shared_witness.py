@@ -12,7 +12,7 @@ import yaml
 
 from raftctl.status.model import IssueCode
 from tests.support.hosts.container_hosts import ContainerHosts, container_hosts
-from tests.support.releases import Release
+from tests.support.releases import LAST_RELEASE, Release
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]
 
@@ -77,9 +77,9 @@ def test_two_pairs_and_one_witness(hosts: ContainerHosts, tmp_path: Path) -> Non
 
     before = on_the_witness(hosts, "billing")
     hosts.inventory.write_text(billing.inventory.read_text() + orders.inventory.read_text())
-    results = json.loads(hosts.raftctl("bootstrap", "-c", "*", "--yes", "-o", "json", timeout=900))
+    results = json.loads(hosts.raftctl("bootstrap", "-c", "*", "--yes", "--keep-way-back", "-o", "json", timeout=900))
     assert [(one["cluster"], bool(one["changed"])) for one in results] == [("billing", False), ("orders", True)]
-    earlier.bootstrap(orders.inventory)
+    Release(LAST_RELEASE, tmp_path).bootstrap(orders.inventory)
     assert on_the_witness(hosts, "billing") == before
 
     for one in (orders, billing):

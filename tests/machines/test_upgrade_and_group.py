@@ -6,15 +6,15 @@ import pytest
 
 import raftctl
 from raftctl.bootstrap.install.units import NICE
+from raftctl.cluster.state import CLUSTER_VERSION
 from tests.machines import stages
 from tests.machines.life import label_the_work_directory, repository, write_inventory, writing
 from tests.support.hosts.machine_hosts import COMMAND_SECONDS, MACHINE, MEMBERS, machine_hosts
 from tests.support.hosts.virtual_machine import SECURITY
-from tests.support.releases import Release
+from tests.support.releases import LAST_RELEASE, Release
 
 pytestmark = [pytest.mark.docker, pytest.mark.long, pytest.mark.timeout(3600)]
 
-LAST_RELEASE = "1.4.0"
 EXPEL_SECONDS = 20  # while another member joins, the machine can be silent in its group for over 10 s
 
 
@@ -52,6 +52,7 @@ def upgrade(life):
     assert versions == {LAST_RELEASE}
     life.run("bootstrap --yes")
     assert look() == ({raftctl.__version__}, undisturbed)
+    assert life.healthy().cluster_version == CLUSTER_VERSION
 
 
 def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):

@@ -14,7 +14,7 @@ from raftctl.bootstrap.checks.updates import check_updates
 from raftctl.bootstrap.install import system
 from raftctl.bootstrap.primary import find_group
 from raftctl.cluster.clocks import CLOCK_FIX, ClockOffset
-from raftctl.cluster.state import ClusterState, Engine, MemberRole
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.relations import even_number
@@ -23,7 +23,6 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
-from raftctl.mysql.requirements.replication import own_filters
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
 from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.planner.engines import rules_for
@@ -372,34 +371,3 @@ def _passes(server: Server) -> Iterator[Finding]:
 
 def _values(server: Server, names: Iterable[str]) -> str:
     return ", ".join(f"{name} {server.value(name, '?')}" for name in names)
-
-
-def check_upgrade(cluster: ClusterInventory, facts: Mapping[str, HostFacts], state: ClusterState) -> list[Finding]:
-    """Name the replicas that become unfit by an upgrade from a release that ignored filters.
-
-    Fail if writes would then wait."""
-    if state.engine.traits.vets_members:
-        return []
-    servers = [
-        server_of(cluster.host(name), mysql, state.engine, is_set_up=True)
-        for name in state.data_members
-        if name in facts and (mysql := facts[name].mysql)
-    ]
-    replicas = [server for server in servers if server.name != state.primary]
-    unfit = [f"{one.name} ({', '.join(found)})" for one in replicas if (found := _filters(one, Others(servers)))]
-    if not unfit:
-        return []
-    stops = state.settings.durability_policy == "strict" and len(replicas) - len(unfit) < state.required_acks
-    what = f"after the upgrade, these replicas neither acknowledge nor are promoted: {', '.join(unfit)}"
-    fix = "remove these settings first, and rebuild each replica that lacks rows: see docs/operate/replication.md"
-    if stops:
-        return [failure(cluster.name, "upgrade", f"{what}. So all writes would stop", fix)]
-    return [warning(cluster.name, "upgrade", what, fix)]
-
-
-def _filters(server: Server, others: Others) -> list[str]:
-    """`replica_skip_errors` counts even if all members have it: bootstrap removes it from one after the other."""
-    skipped = server.value("replica_skip_errors")
-    return sorted(own_filters(server, others)) + (
-        [f"replica_skip_errors = {skipped}"] if skipped not in ("", "OFF") else []
-    )

@@ -33,10 +33,17 @@ UpgradeTo = Annotated[
     str | None,
     typer.Option(metavar="VERSION", help="Check only what stands in the way of this version of MySQL, such as 8.4."),
 ]
+KeepWayBack = Annotated[
+    bool,
+    typer.Option(
+        "--keep-way-back",
+        help="In an upgrade, leave the rise of the cluster version to the next bootstrap, so that you can roll back.",
+    ),
+]
 
 
 @with_options
-def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
+def bootstrap(options: Options, keep_way_back: KeepWayBack = False, dry_run: DryRun = False, yes: Yes = False) -> None:
     """Set up a cluster on hosts that run MySQL.
 
     Checks the hosts of the inventory, shows a plan and asks for confirmation. Then it installs a controller on each
@@ -46,6 +53,8 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
     An existing primary stays the primary, and its replicas keep their data. Empty servers get a copy. If a step fails,
     the servers are put back. You can run the command again at any time: it does only what is missing.
 
+    On a running cluster, it installs this release. Its last step raises the cluster version, which ends the way back.
+
     With a list or pattern in `-c`, it updates those clusters in turn, and stops at the first failure. They must exist.
 
     Example: raftctl bootstrap --dry-run
@@ -54,46 +63,46 @@ def bootstrap(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
         from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
 
         change = Change(
-            _plan_update,
-            lambda one: _bootstrap(one, dry_run=False, yes=True, may_create=False),
+            lambda one: _plan_update(one, keep_way_back=keep_way_back),
+            lambda one: _bootstrap(one, dry_run=False, yes=True, may_create=False, keep_way_back=keep_way_back),
             f"Bootstrap {len(each)} clusters?",
             stops_at_failure=True,
             plan_seconds=GATHER_SECONDS,
         )
         change_in_turn(each, change, dry_run=dry_run, yes=yes)
     else:
-        _bootstrap(options, dry_run=dry_run, yes=yes, may_create=True)
+        _bootstrap(options, dry_run=dry_run, yes=yes, may_create=True, keep_way_back=keep_way_back)
 
 
-def _plan_update(options: Options) -> Plan:
+def _plan_update(options: Options, *, keep_way_back: bool) -> Plan:
     from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.lookup import managed_cluster
-    from raftctl.migrations.run import migrate
+    from raftctl.migrations import run as migrations
 
     cluster = managed_cluster(options)
     try:
-        plan = run(cluster, dry_run=True, migrate=migrate, may_create=False)
+        plan = run(cluster, dry_run=True, migrations=migrations, keep_way_back=keep_way_back, may_create=False)
     except PreflightError as error:
         require_any_host(cluster, error.findings)
         raise
     return Plan(plan.changed, [_text_of(finding) for finding in plan.warnings])
 
 
-def _bootstrap(options: Options, *, dry_run: bool, yes: bool, may_create: bool) -> None:
+def _bootstrap(options: Options, *, dry_run: bool, yes: bool, may_create: bool, keep_way_back: bool) -> None:
     from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin
     from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.cluster import open_cluster, requester
     from raftctl.client.lookup import managed_cluster
-    from raftctl.migrations.run import migrate
+    from raftctl.migrations import run as migrations
 
     cluster = managed_cluster(options)
     timeout = options.timeout or TIMEOUT_SECONDS
     try:
         with begin(cluster, dry_run=dry_run) as runner:
             if dry_run or not yes:
-                plan = run(cluster, dry_run=True, runner=runner, migrate=migrate)
+                plan = run(cluster, dry_run=True, runner=runner, migrations=migrations, keep_way_back=keep_way_back)
                 if dry_run:
                     show_findings(plan.warnings)
                     show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
@@ -108,7 +117,8 @@ def _bootstrap(options: Options, *, dry_run: bool, yes: bool, may_create: bool) 
                     by=requester(),
                     timeout=timeout,
                     runner=runner,
-                    migrate=migrate,
+                    migrations=migrations,
+                    keep_way_back=keep_way_back,
                     may_create=may_create,
                 )
     except PreflightError as error:

@@ -22,7 +22,7 @@ class Hosts:
     def __init__(self, answers, becomes=lambda facts: facts):
         self.members = answers["db1"].state.members
         self.new = {name: becomes(replace(facts, version=__version__)) for name, facts in answers.items()}
-        self.answers = {name: replace(facts, version="1.0.0") for name, facts in answers.items()}
+        self.answers = {name: replace(facts, version="1.5.0") for name, facts in answers.items()}
         self.changed = []
 
     def fetch_all(self, *_):
@@ -70,7 +70,7 @@ def test_no_controller_stops_while_another_one_is_missing(monkeypatch):
     "becomes",
     [
         lambda _: "connection refused",
-        lambda facts: replace(facts, version="1.0.0"),
+        lambda facts: replace(facts, version="1.5.0"),
         lambda facts: with_mysql_state(facts, MySQLState.UNRESPONSIVE),
     ],
     ids=["does not start", "is still the old program", "cannot reach its mysqld"],

@@ -14,9 +14,9 @@ from raftctl.bootstrap.run import bootstrap
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
-from raftctl.migrations.format1_cluster import retire_sandbox
+from raftctl.migrations import run as migrations
 from raftctl.migrations.format1_files import migrate_credentials
-from raftctl.migrations.run import migrate
+from raftctl.migrations.sandboxes import retire_sandbox
 from tests.support.builders.format1_members import migrate_members
 
 NAMES = ("db1", "db2", "w1")
@@ -62,7 +62,7 @@ def refusal(cluster: ClusterInventory) -> str:
 
     before = content()
     with pytest.raises(RefusedError) as refused:
-        bootstrap(cluster, migrate=migrate)
+        bootstrap(cluster, migrations=migrations)
     assert content() == before
     return refused.value.reason
 
@@ -107,6 +107,7 @@ def test_sandbox_is_powered_off_before_its_files_change_and_only_if_it_is_old(ol
 
 def test_a_refusal_of_a_new_cluster_starts_no_migration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftctl.bootstrap.run.MYSQLD_START_SECONDS", 0.0)
+    monkeypatch.setattr(migrations, "convert", lambda *_, **__: pytest.fail("there is nothing to migrate"))
     with pytest.raises(RefusedError) as refused:
-        bootstrap(inventory(tmp_path), migrate=lambda *_, **__: pytest.fail("there is nothing to migrate"))
+        bootstrap(inventory(tmp_path), migrations=migrations)
     assert refused.value.reason == "preflight"

@@ -8,8 +8,8 @@ import pytest
 
 from raftctl.bootstrap.checks.finding import Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.preflight import check_upgrade
 from raftctl.inventory.load import parse_inventory
+from raftctl.migrations.ignored_filters import check_filters
 from raftctl.mysql.requirements.row import Others
 from raftctl.mysql.requirements.table import violations
 from tests.support.builders.planner_builders import a_state
@@ -46,7 +46,7 @@ def test_an_upgrade_is_refused_if_writes_would_stop(
 ) -> None:
     servers = [a_server(number, **(changes if number in numbers else {})) for number in (1, 2, 3)]
     facts = {server.name: HostFacts(name=server.name, mysql=server.facts) for server in servers}
-    found = check_upgrade(CLUSTER, facts, a_state(settings=some_settings(durability_policy=policy)))
+    found = check_filters(CLUSTER, facts, a_state(settings=some_settings(durability_policy=policy)))
     assert [finding.severity for finding in found] == severities
 
 
