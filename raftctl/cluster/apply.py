@@ -13,6 +13,7 @@ import msgspec
 
 from raftctl.cluster import (
     access,
+    bookmarks,
     changes,
     defaults,
     group,
@@ -75,7 +76,7 @@ def remember(state: ClusterState, command: c.AnyCommand, *, was_primary: str, in
     """Update the fields that several commands affect. `state`: the result of the command's own handler."""
     if isinstance(command, c.Record):
         return state
-    state = changes.remember(state, command, was_primary=was_primary)
+    state = bookmarks.remember(changes.remember(state, command, was_primary=was_primary), command)
     return stops.remember(rebuilds.remember(losses.remember(state, command), command), command, index)
 
 
@@ -104,7 +105,7 @@ def assert_invariants(state: ClusterState, *, before: ClusterState | None = None
     if state.phase is not Phase.UNINITIALIZED:
         assert bool(state.primary) != changing, "there is a primary unless a switchover or failover runs"
         _ENGINES[state.engine].assert_invariants(state)
-    for part in (changes, defaults, losses, rebuilds, stops):
+    for part in (bookmarks, changes, defaults, losses, rebuilds, sources, stops):
         part.assert_invariants(state)
     if before is not None and state.incarnation == before.incarnation:
         assert state.epoch - before.epoch in (0, 1), "epochs grow by one"
@@ -151,7 +152,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         return Rejection.INVALID_SET
     state = access.without(_with_forced_roles(state, command), command.revoked)
     if command.is_restore:
-        state = replace(state, sources={}, copied_gtids=GTIDSet())
+        state = replace(state, sources={}, findings={}, copied_gtids=GTIDSet())
     if command.settings is not None:
         if not are_valid_settings(command.settings, state.data_members, state.engine):
             return Rejection.INVALID_SETTINGS
@@ -267,6 +268,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.ForceMembers: _force_members,
     c.ChangeSettings: _change_settings,
     c.AdvanceTimers: timers.advance,
+    **bookmarks.HANDLERS,
     **changes.HANDLERS,
     **losses.HANDLERS,
     **membership.HANDLERS,

@@ -14,7 +14,9 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import (
+    Bookmark,
     ClusterState,
     Credential,
     Engine,
@@ -454,6 +456,32 @@ class RemoveSource(Command, frozen=True, kw_only=True, tag="remove-source"):
         )
 
 
+class LearnFindings(Command, frozen=True, kw_only=True, tag="learn-findings"):
+    """Add what `member` has found out about the source that has this `channel`."""
+
+    member: str
+    channel: str
+    found: SourceFindings
+
+    @property
+    def why(self) -> str:
+        found = self.found
+        parts = (
+            found.changed and f"its history has changed: {found.changed}",
+            found.copied and f"its copy ends with {found.copied.gtid}",
+            found.compared.serial and f"comparison {found.compared.serial} is stored",
+        )
+        return f"the source of the channel {self.channel}: {'; '.join(part for part in parts if part)}"
+
+
+class NoteDeliveries(Command, frozen=True, kw_only=True, tag="notified"):
+    """The leader `member` stores what each of its receivers has been told. The marks of other receivers end."""
+
+    member: str
+    marks: dict[str, Bookmark]
+    why: str = ""
+
+
 class Record(Command, frozen=True, kw_only=True, tag="record"):
     """Add an action of a member to the history, such as a fencing step. It changes nothing else."""
 
@@ -506,6 +534,8 @@ AnyCommand = (
     | RevokeAccess
     | SetSource
     | RemoveSource
+    | LearnFindings
+    | NoteDeliveries
     | Record
 )
 
@@ -537,6 +567,7 @@ class Rejection(enum.StrEnum):
     ALREADY_GRANTED = "already-granted"
     TOO_MANY_CREDENTIALS = "too-many-credentials"
     INVALID_SOURCE = "invalid-source"
+    SOURCES_TOO_LARGE = "sources-too-large"  # their certificates and names would not fit into a snapshot
 
 
 Handler = Callable[[ClusterState, Any], ClusterState | Rejection]  # applies one kind of command

@@ -70,6 +70,8 @@ class Event(enum.StrEnum):
     REVOKE_ACCESS = "revoke-access", Severity.INFO
     SET_SOURCE = "set-source", Severity.INFO
     REMOVE_SOURCE = "remove-source", Severity.INFO
+    LEARN_FINDINGS = "learn-findings", Severity.INFO
+    NOTIFIED = "notified", Severity.INFO
     ZONE_PREFERRED = "zone-preferred", Severity.INFO
     PLANNED_STOP = "planned-stop", Severity.INFO
     PLANNED_STOP_ENDED = "planned-stop-ended", Severity.INFO
@@ -132,5 +134,4 @@ class Event(enum.StrEnum):
     BINLOGS_RELEASED = "binlogs-released", Severity.INFO
     BINLOGS_NOT_HELD = "binlogs-not-held", Severity.WARNING
     RECOVER_ACCESS = "recover-access", Severity.WARNING, "the administrator's directory is new, and the old one void"
-    NOTIFIED = "notified", Severity.INFO
     NOTIFY_FAILED = "notify-failed", Severity.WARNING

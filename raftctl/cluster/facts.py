@@ -13,7 +13,6 @@ from raftctl.cluster.hook_facts import HookFacts
 from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
 from raftctl.cluster.publishing import Publication
 from raftctl.cluster.router_metadata import Trouble
-from raftctl.cluster.source_findings import SourceHistory
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
 from raftctl.cluster.variables import ClientUsage, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
@@ -312,7 +311,6 @@ class MemberReport(msgspec.Struct, frozen=True):
     relaxed: bool | None = None
     variables: VariablesReport | None = None
     clientele: ClientUsage | None = None
-    source_histories: dict[str, SourceHistory] = {}  # by channel
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one

@@ -151,13 +151,13 @@ class TrySourceRequest(_Body, frozen=True):
 
 
 class SourceRecordRequest(_Body, frozen=True):
-    """POST /v1/sources/record. This member tells what it keeps about the source, with the password."""
+    """POST /v1/sources/record. This member tells what it knows about the source, with the password."""
 
     channel: str
 
 
 class ComparedRequest(_Body, frozen=True):
-    """POST /v1/sources/compared. This member keeps what the comparisons with the source have found."""
+    """POST /v1/sources/compared. This member has the cluster store what the comparisons have found."""
 
     channel: str
     compared: Compared

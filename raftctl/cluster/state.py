@@ -15,6 +15,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX, join_address
+from raftctl.cluster.source_findings import SourceFindings
 
 
 class MemberRole(enum.StrEnum):
@@ -329,6 +330,25 @@ class PlannedStop(msgspec.Struct, frozen=True):
     is_restart: bool
 
 
+class ToldIssue(msgspec.Struct, frozen=True, array_like=True):
+    """An issue of `status` that has been told, and has not ended. `member` is "" for the whole cluster."""
+
+    code: str
+    member: str
+    since_ms: int
+
+
+class Bookmark(msgspec.Struct, frozen=True, kw_only=True):
+    """What a receiver of notifications has been told.
+
+    `index`: of the last history entry that is dealt with. `serial`: grows with each message. `at_ms`: of the last."""
+
+    index: int
+    serial: int
+    at_ms: int
+    problems: tuple[ToldIssue, ...] = ()
+
+
 class HistoryEntry(msgspec.Struct, frozen=True):
     """One line of `raftctl history`. It is for people: what decides anything is a field of `ClusterState`.
 
@@ -397,6 +417,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     # The sources' transactions whose rows came by a copy. Each member adds them to its gtid_purged, however late.
     copied_gtids: GTIDSet = GTIDSet()
     followed: dict[str, tuple[str, ...]] = {}  # the last `databases` of each source ever, by its server UUID
+    findings: dict[str, SourceFindings] = {}  # about some of `sources`, by name; each is `bounded`
 
     # Changes of primary (`raftctl.cluster.changes`)
     founded_ms: int = 0  # when the cluster began, 0 if that is unknown
@@ -420,6 +441,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     last_rebuild: CompletedRebuild = CompletedRebuild()  # the last request that replaced a member's data
 
     stops: dict[str, PlannedStop] = {}  # by member, until it works again (`raftctl.cluster.stops`)
+    notified: dict[str, Bookmark] = {}  # by receiver (`raftctl.cluster.bookmarks`)
 
     @property
     def accounts(self) -> int:

@@ -54,6 +54,7 @@ from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
+from raftctl.controller.watchers.source_findings import SourceFindingsWatch
 from raftctl.controller.watchers.source_history import SourceHistoryWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.durable_file import sync_directory
@@ -125,6 +126,9 @@ class Node:
             missed=self._poke,  # check whether this replica still hears the primary's mysqld
             clock=clock.now,
             wall=self.log.wall,
+            sending=lambda body: (
+                self.reconciler.watcher(SourceFindingsWatch).sending(body) if self.reconciler else body
+            ),
         )
         self._dispatcher: Dispatcher = Dispatcher(
             me=self.name,
@@ -133,7 +137,7 @@ class Node:
             reporter=self._reporter,
             requests=self.requests,
             questions=self.questions,
-            heard=lambda report: self.reconciler.heard(report) if self.reconciler else None,
+            heard=self._heard,
         )
         hooks = Hooks.of(config)
         self._publisher = self._make_publisher(hooks)
@@ -478,6 +482,11 @@ class Node:
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` as the leader. A failure is returned in the result, not raised."""
         return await result_of(self.leader.commit(command))
+
+    def _heard(self, report: MemberReport, body: bytes) -> None:
+        if self.reconciler is not None:
+            self.reconciler.heard(report)
+            self.reconciler.watcher(SourceFindingsWatch).received(body)
 
     async def _serve(self, member: str, request: messages.MemberRequest) -> OperationResult:
         return await result_of(self.leader.serve(member, request))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Final
 
 from raftctl.checksum.run import log_in_as_dba
@@ -10,7 +11,8 @@ from raftctl.client.cluster import Cluster
 from raftctl.client.mysql_login import admin_secret
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.request_bodies import ComparedRequest, SourceRecordRequest
-from raftctl.cluster.source_findings import Compared, SourceRecord
+from raftctl.cluster.source_findings import Compared, SourceFindings
+from raftctl.cluster.sources import SourceRecord
 from raftctl.cluster.state import Member, OutsideSource
 from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach
@@ -23,7 +25,7 @@ _CALL_SECONDS: Final = 30.0
 
 
 class SourceAccess:
-    """Asks all members that answer, because one that was away has missed something. The methods raise RaftctlError."""
+    """Asks all members that answer: one may know what the log has yet to store. The methods raise RaftctlError."""
 
     def __init__(self, cluster: Cluster, now: ClusterStatus, source: OutsideSource) -> None:
         self._cluster = cluster
@@ -33,13 +35,13 @@ class SourceAccess:
         self._records: list[SourceRecord] = [from_json(answer, SourceRecord) for answer in answers]
 
     @property
-    def compared(self) -> Compared:
-        return max((one.compared for one in self._records), key=lambda one: one.serial, default=Compared())
-
-    @property
-    def changed(self) -> str:
-        """Why the source is never followed again, or ""."""
-        return next((one.changed for one in self._records if one.changed), "")
+    def findings(self) -> SourceFindings:
+        """Without any answer this raises, because silence must not count as "unchanged"."""
+        if not self._records:
+            text = "no member tells what has been found out about the source"
+            raise RaftctlError(text, causes=self._errors, hint="see `raftctl status`")
+        found = (SourceFindings(one.changed, compared=one.compared) for one in self._records)
+        return functools.reduce(SourceFindings.merged, found)
 
     def keep(self, source: OutsideSource, compared: Compared) -> None:
         answers, errors = self._ask_all("compared", ComparedRequest(channel=source.channel, compared=compared))

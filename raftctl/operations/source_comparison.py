@@ -1,4 +1,4 @@
-"""Compare the cluster's rows with those of a source, and let the controllers keep the result for the cutover."""
+"""Compare the cluster's rows with those of a source, and let the cluster keep the result for the cutover."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def compare_source(
         sides = WithSource(names, log_in, ask, limits, _readable(conn, source))
     report = sides.explained(compare(sides, patterns, progress, skipped, sides.choose))
     latest = SourceAccess(cluster, cluster.status(), source)  # another comparison may have ended meanwhile
-    latest.keep(source, sides.added_to(latest.compared, report, primary))
+    latest.keep(source, sides.added_to(latest.findings.compared, report, primary))
     members = tuple(name for name in report.members if name != side)
     return replace(
         report, primary=primary, members=members, source=source.name, cure=_cure(report, source.name, primary)

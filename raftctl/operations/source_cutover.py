@@ -98,15 +98,19 @@ class Cutover(SourceChange):
     def _check(self, facts: SourceFacts, *, has_caught_up: bool) -> Findings:
         """Refuse if the rows are known to differ, or if the applications would fail."""
         access = SourceAccess(self._cluster, self._now, self.source)
-        self._refuse_changed_history(access.changed)
-        compared, found = access.compared, self._programs(access)
+        self._refuse_changed_history(access.findings.changed)
+        compared, found = access.findings.compared, self._programs(access)
         compare = f"`raftctl checksum --source {self._name}`"
-        if compared.unproven is None:
+        if not compared.serial:
             found.warnings.append(f"no rows were compared with the source. Run {compare} before the cutover")
+        elif compared.unproven is None:
+            found.warnings.append(f"many tables may not have been compared with the source. Run {compare}")
         elif compared.unproven:
             found.warnings.append(f"{listed(compared.unproven)} was not compared with the source. Run {compare}")
         if compared.differing:
             found.broken.append(f"a comparison has found differences in {listed(compared.differing)}. See {compare}")
+        if compared.more_differ:
+            found.broken.append(f"more tables have differed than the cluster can name. Run {compare} for all tables")
         for name, exists in facts.own_databases.items():
             if exists is False and facts.databases.get(name) is not False:
                 found.missing.append(f"the followed database {name!r} does not exist here. Check its spelling")

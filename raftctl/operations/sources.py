@@ -19,7 +19,13 @@ from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
-from raftctl.cluster.sources import SOURCES_MAX, SourceFacts, has_one_writer
+from raftctl.cluster.sources import (
+    SOURCES_MAX,
+    SourceFacts,
+    findings_of,
+    has_one_writer,
+    is_too_large,
+)
 from raftctl.cluster.state import Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.connection.variables import gtid_executed
@@ -146,6 +152,7 @@ class Addition(SourceChange):
         self._replaces = old.uid if old else ""
         facts = self._check(new, password, primary)
         new = replace(new, server_id=int(facts.variables["server_id"]), server_uuid=facts.variables["server_uuid"])
+        self._require_room(new)
         what = ", ".join(new.databases) or "all databases"
         plan = [f"follow {what} of {new.address} on the primary, now {primary}. Accounts are not replicated"]
         steps = [Step(lambda: self._set(new))]
@@ -167,6 +174,15 @@ class Addition(SourceChange):
         self._weigh([], judge.surroundings(new), accepts=accept_differences)
         return [*steps, follow]
 
+    def _require_room(self, new: OutsideSource) -> None:
+        """`_state` has the sources without their authorities, so the members tell those."""
+        sources = {
+            name: replace(one, login=SourceAccess(self._cluster, self._now, one).login)
+            for name, one in self._state.sources.items()
+        }
+        if is_too_large(replace(self._state, sources=sources), new):
+            self._refuse([TOO_LARGE], "give ssl-ca only the source's own authority, or cut over from another source")
+
     def _weigh(self, problems: list[str], judged: Findings, *, accepts: bool) -> None:
         """Refuse with all findings at once. No flag lifts `problems`."""
         self.warnings += [*(judged.broken if accepts else ()), *judged.warnings]
@@ -174,11 +190,14 @@ class Addition(SourceChange):
         self._refuse([*problems, *(() if accepts else judged.broken)], hint)
 
     def _keep_findings(self, old: OutsideSource, new: OutsideSource) -> Step:
-        """A new login makes a new channel, but neither other rows nor another history."""
+        """A new login makes a new channel, but neither other rows nor another history.
+
+        The log hands its own findings on. This step is for a comparison that only members have so far."""
         access = SourceAccess(self._cluster, self._now, old)
         if new.server_uuid == old.server_uuid:
-            self._refuse_changed_history(access.changed)
-        return Step(lambda: access.keep(new, access.compared), is_done=lambda: not access.compared.serial)
+            self._refuse_changed_history(access.findings.changed)
+        compared, stored = access.findings.compared, findings_of(self._state, old.channel).compared
+        return Step(lambda: access.keep(new, compared), is_done=lambda: compared.serial <= stored.serial)
 
     def _wanted(self, login: SourceLogin, copy: Sequence[str], only: Sequence[str]) -> OutsideSource:
         state, databases = self._state, tuple(sorted({*copy, *only}))

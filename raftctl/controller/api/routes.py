@@ -48,6 +48,7 @@ from raftctl.cluster.request_bodies import (
     UndrainRequest,
     VariablesRequest,
 )
+from raftctl.cluster.sources import SourceRecord, source_with
 from raftctl.cluster.state import ClusterState, Member, Settings
 from raftctl.cluster.timers import asked_for
 from raftctl.cluster.zones import by_zone
@@ -70,6 +71,7 @@ from raftctl.controller.coordination.messages import (
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.source_findings import SourceFindingsWatch
 from raftctl.controller.watchers.source_history import SourceHistoryWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.controller.watchers.variables import VariablesWatch
@@ -364,18 +366,20 @@ class Api:
     async def source_record(self, request: web.Request) -> web.Response:
         _refuse_parameters(request)
         body: SourceRecordRequest = await read_body(request, SourceRecordRequest)
-        source = next((one for one in self._node.state.sources.values() if one.channel == body.channel), None)
+        source = source_with(self._node.state, body.channel)
         if (mysqld := self._node.reconciler) is None or source is None:
             return _answer(409, reason="source", text="this member does not know this source")
-        changed = await mysqld.watcher(SourceHistoryWatch).why_changed(source)
-        return _json(mysqld.watcher(SourceWatch).record(source, changed))
+        found = await mysqld.watcher(SourceHistoryWatch).findings_now(source)
+        password = mysqld.watcher(SourceWatch).password(source.channel) or Secret("")
+        return _json(SourceRecord(source.login, password.reveal(), found.compared, found.changed))
 
     async def source_compared(self, request: web.Request) -> web.Response:
         _refuse_parameters(request)
         body: ComparedRequest = await read_body(request, ComparedRequest)
         mysqld = self._node.reconciler
-        if mysqld is None or not await mysqld.watcher(SourceWatch).keep_compared(body.channel, body.compared):
-            return _answer(409, reason="source", text="this member does not know this source, or cannot write its file")
+        if mysqld is None or not await mysqld.watcher(SourceFindingsWatch).keep_compared(body.channel, body.compared):
+            text = "this member does not know this source, has a later comparison, or cannot have this one stored"
+            return _answer(409, reason="source", text=text)
         return _json({})
 
     async def pre_stop(self, request: web.Request) -> web.Response:

@@ -8,7 +8,7 @@ import msgspec
 
 from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.commands import CancelRebuild, Record, Rejection
+from raftctl.cluster.commands import CancelRebuild, LearnFindings, Record, Rejection
 from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventList
@@ -98,9 +98,9 @@ class WriteHistory(msgspec.Struct, frozen=True, tag="write-history"):
 
 
 class Propose(msgspec.Struct, frozen=True, tag="propose"):
-    """Commit a command about this member. Send `request_for(state, command)`."""
+    """Commit a command in this member's name. For a CancelRebuild, send `request_for(state, command)`."""
 
-    command: CancelRebuild
+    command: CancelRebuild | LearnFindings
 
 
 class PreStop(msgspec.Struct, frozen=True, tag="pre-stop"):

@@ -57,6 +57,7 @@ from raftctl.controller.watchers.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.server_certificates import CertificateWatch
 from raftctl.controller.watchers.session_drain import SessionDrain
+from raftctl.controller.watchers.source_findings import SourceFindingsWatch
 from raftctl.controller.watchers.source_history import SourceHistoryWatch
 from raftctl.controller.watchers.sources import SourceWatch
 from raftctl.controller.watchers.unsynced import RelayLogWatch
@@ -113,6 +114,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     high_water.HighWaterWatch,
     KeptDataWatch,
     SourceWatch,
+    SourceFindingsWatch,
     SourceHistoryWatch,
     VariablesWatch,
     ClientUsageWatch,
@@ -219,7 +221,6 @@ class MysqldReconciler:
             schema_change=self.watcher(GaugeWatch).schema_change,
             variables=self.watcher(VariablesWatch).report,
             clientele=self.watcher(ClientUsageWatch).report,
-            source_histories=self.watcher(SourceHistoryWatch).histories,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),

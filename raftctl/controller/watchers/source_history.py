@@ -2,7 +2,7 @@
 
 A source that has lost transactions gives their GTIDs to new ones. MySQL notices that only while the source still has
 fewer than the cluster. So before each start of a receiver, the primary checks that the last transaction that it has got
-is still the same one there. A change is final: it goes into a file, and with the reports to all other members."""
+is still the same one there. A change is final: the log keeps it."""
 
 from __future__ import annotations
 
@@ -10,19 +10,17 @@ import asyncio
 from functools import partial
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation, ReceiverState
-from raftctl.cluster.source_findings import SourceHistory
+from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.controller.watchers.source_findings import SourceFindingsWatch
 from raftctl.controller.watchers.sources import TROUBLE_SECONDS, SourceWatch
 from raftctl.errors import MySQLError
-from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.sources import history
 from raftctl.mysql.sources.login import connect_to_source
@@ -35,21 +33,12 @@ from raftctl.secret import Secret
 VALID_SECONDS: Final = 10.0  # a receiver that starts later needs a new check
 
 
-class _Histories(msgspec.Struct, frozen=True):
-    by_channel: dict[str, SourceHistory] = {}
-
-
-FILE: Final = StateFile("source-histories.json", _Histories)
-
-
 class SourceHistoryWatch(Watcher):
-    """`histories`: by channel, for this member's report. In `WATCHERS`, this comes after `SourceWatch`."""
+    """In `WATCHERS`, this comes after `SourceWatch`."""
 
     what = "checking the histories of the sources"
 
     def set_up(self) -> None:
-        self._saved = FILE.load(self._context.directory) or _Histories()
-        self.histories = self._saved.by_channel
         self._waiting: dict[str, OutsideSource] = {}  # the channels whose receiver this member would start
         self._valid_until: dict[str, float] = {}
         self._obstacles: dict[str, str] = {}  # why the last check has failed; a later one may pass
@@ -58,7 +47,7 @@ class SourceHistoryWatch(Watcher):
     def errors(self) -> dict[str, str]:
         """By channel, why this member could not follow that source, "" if it could."""
         final = "its history does not continue the cluster's, so the channel stays stopped"
-        changed = {name: f"{final}: {one.changed}" for name, one in self.histories.items() if one.changed}
+        changed = {name: f"{final}: {why}" for name in self._channels if (why := self._findings.known(name).changed)}
         return self._mysqld.watcher(SourceWatch).errors | self._obstacles | changed
 
     def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
@@ -66,7 +55,7 @@ class SourceHistoryWatch(Watcher):
             return known
         for channel in probe.observation.sources if probe.observation else ():
             if channel.receiver_error_code in READING_ERRORS:
-                self._learn(channel.name, SourceHistory(changed=channel.receiver_error))
+                self._findings.learn(channel.name, SourceFindings(changed=channel.receiver_error))
         waiting = self._stopped(probe.observation, known.answering_sources)
         if waiting.keys() - self._waiting.keys():
             self.poke()
@@ -77,32 +66,25 @@ class SourceHistoryWatch(Watcher):
         unchecked = answering & (waiting.keys() - self._valid_until.keys())
         return replace(known, answering_sources=answering, unchecked_sources=unchecked)
 
-    def heard(self, report: MemberReport) -> None:
-        for channel, found in report.source_histories.items():
-            self._learn(channel, found)
-
     async def check(self) -> None:
         await asyncio.gather(
             *(self._check(one) for name, one in self._waiting.items() if name not in self._valid_until)
         )
-        if self._mysqld.confirmed:  # an old state may lack a source
-            self.histories = {name: one for name, one in self.histories.items() if name in self._channels}
-        if (wanted := _Histories(self.histories)) != self._saved and await self._save(FILE, wanted):
-            self._saved = wanted
-        self.pause_seconds = TROUBLE_SECONDS if self._waiting or self._saved.by_channel or self.histories else None
+        self.pause_seconds = TROUBLE_SECONDS if self._waiting else None
 
-    async def why_changed(self, source: OutsideSource) -> str:
+    async def findings_now(self, source: OutsideSource) -> SourceFindings:
         """Answer the administrator. A source that has only just come back is checked first."""
         if self._stopped(self._report.observation, frozenset({source.channel})):
             await self._check(source)
-        return self._history(source.channel).changed
+        return self._findings.known(source.channel)
 
     @property
     def _channels(self) -> dict[str, OutsideSource]:
         return {one.channel: one for one in self._context.log.state.sources.values()}
 
-    def _history(self, channel: str) -> SourceHistory:
-        return self.histories.get(channel, SourceHistory())
+    @property
+    def _findings(self) -> SourceFindingsWatch:
+        return self._mysqld.watcher(SourceFindingsWatch)
 
     def _stopped(self, seen: MySQLObservation | None, among: frozenset[str]) -> dict[str, OutsideSource]:
         state = self._context.log.state
@@ -112,31 +94,24 @@ class SourceHistoryWatch(Watcher):
         return {
             name: one
             for name, one in self._channels.items()
-            if name in stopped and one.is_loaded_in(seen.gtid_executed) and not self._history(name).changed
+            if name in stopped and one.is_loaded_in(seen.gtid_executed) and not self._findings.known(name).changed
         }
-
-    def _learn(self, channel: str, found: SourceHistory) -> None:
-        before = self._history(channel)
-        if (after := before.merged(found)) != before and channel in self._channels:
-            self.histories = self.histories | {channel: after}
-            self._context.report_now()
-            self.poke()
 
     async def _check(self, source: OutsideSource) -> None:
         channel = source.channel
         if not (password := self._mysqld.watcher(SourceWatch).password(channel)):
             return
         try:
-            found = await in_own_thread(partial(self._examine, source, password, self._history(channel)))
+            found = await in_own_thread(partial(self._examine, source, password, self._findings.known(channel)))
         except MySQLError as error:
             self._obstacles[channel] = str(error)
         else:
-            self._learn(channel, found)
+            self._findings.learn(channel, found)
             self._obstacles.pop(channel, None)
             self._valid_until[channel] = self._context.clock() + VALID_SECONDS
         self._mysqld.poke()
 
-    def _examine(self, source: OutsideSource, password: Secret, known: SourceHistory) -> SourceHistory:
+    def _examine(self, source: OutsideSource, password: Secret, known: SourceFindings) -> SourceFindings:
         """Blocks. Raises MySQLError if the source must not be followed for now."""
         with (
             Session(self._context, CALL_SECONDS, CALL_SECONDS).another() as here,
@@ -145,7 +120,7 @@ class SourceHistoryWatch(Watcher):
             ours, has = history.last_received(here, source.channel), gtid_executed(here)
             uuid, server_id, logged = read(there, "server_uuid"), read(there, "server_id"), history.logged(there)
             if lost := why_behind(uuid, logged, has):
-                return SourceHistory(changed=lost)
+                return SourceFindings(changed=lost)
             if lacking := why_behind(source.server_uuid, logged, has):  # a successor may still catch up
                 raise MySQLError(lacking)
             last = GTIDSet.parse(ours.gtid) if ours else last_of(uuid, has)
@@ -156,7 +131,7 @@ class SourceHistoryWatch(Watcher):
             elif ours is None and not (source.loaded and last <= source.loaded):  # else a copy has replaced its rows
                 ours = history.stamp(here, last, server_id=server_id)
         if ours is None:
-            return SourceHistory(copied=theirs)
+            return SourceFindings(copied=theirs)
         if ours.microseconds != theirs.microseconds:
-            return SourceHistory(changed=f"it has lost transactions, and has given the GTID {last} to another one")
+            return SourceFindings(changed=f"it has lost transactions, and has given the GTID {last} to another one")
         return known

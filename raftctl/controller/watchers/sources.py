@@ -1,4 +1,4 @@
-"""Keep the passwords and comparisons of the outside sources, and try each source from this host (rules R17, R22).
+"""Keep the passwords of the outside sources, and try each source from this host (rules R17, R22).
 
 A password is not in the Raft log. `source add` hands it to each member that answers, and the others ask their peers."""
 
@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventStatus
-from raftctl.cluster.source_findings import Compared, SourceRecord
 from raftctl.cluster.sources import SourceFacts
 from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
@@ -35,11 +34,6 @@ class _Passwords(msgspec.Struct, frozen=True):
     by_channel: dict[str, str] = {}
 
 
-class _Comparisons(msgspec.Struct, frozen=True):
-    by_channel: dict[str, Compared] = {}
-
-
-COMPARISONS: Final = StateFile("source-comparisons.json", _Comparisons)
 FILE: Final = StateFile("source-passwords.json", _Passwords, mode=0o600)
 
 
@@ -52,27 +46,12 @@ class SourceWatch(Watcher):
         self._saved = FILE.load(self._context.directory) or _Passwords()
         self._passwords = {channel: Secret(text) for channel, text in self._saved.by_channel.items()}
         self._offered: dict[str, Secret] = {}  # for a source that the log does not have yet
-        self._compared = (COMPARISONS.load(self._context.directory) or _Comparisons()).by_channel
-        self._saving = asyncio.Lock()
         self._uuids: set[str] = set()
         self._situation: object = None
         self.errors: dict[str, str] = {}
 
     def password(self, channel: str) -> Secret | None:
         return self._passwords.get(channel) or self._offered.get(channel)
-
-    def record(self, source: OutsideSource, changed: str) -> SourceRecord:
-        password = self.password(source.channel) or Secret("")
-        return SourceRecord(source.login, password.reveal(), self._compared.get(source.channel, Compared()), changed)
-
-    async def keep_compared(self, channel: str, compared: Compared) -> bool:
-        """Return whether it is on disk. This also forgets the comparisons of removed sources."""
-        if not self.password(channel):
-            return False
-        async with self._saving:
-            kept = {name: one for name, one in self._compared.items() if self.password(name)}
-            self._compared = kept | {channel: compared}
-            return await self._save(COMPARISONS, _Comparisons(self._compared))
 
     def without_theirs(self, gtids: GTIDSet) -> GTIDSet:
         """Leave out the transactions that have come from a source. Thread-safe."""

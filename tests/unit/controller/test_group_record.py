@@ -9,7 +9,6 @@ from typing import Any, cast
 import msgspec
 import pytest
 from msgspec.structs import replace
-from tests.support.builders.settings import some_settings
 
 from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState
@@ -21,6 +20,7 @@ from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapp
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.stalls import CLOSED_SECONDS
+from tests.support.builders.settings import some_settings
 from tests.unit.planner.group.test_group_habits import ALONE, CLOSED, PAUSED, STATE, Controller, a_group, seen_in
 
 RECORD = GroupRecord("one", 100, 200, Entry.JOIN, Foreign("uuid", 200, ""), whole_in="")

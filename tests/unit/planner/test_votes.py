@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from tests.support.builders.settings import some_settings
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
@@ -18,6 +17,7 @@ from raftctl.planner.requests import plan_request
 from tests.support.builders.apply_builders import rejection
 from tests.support.builders.leader_views import reasons
 from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view, applied
+from tests.support.builders.settings import some_settings
 
 DATA, ASYNC, WITNESS = MemberRole.DATA, MemberRole.ASYNC, MemberRole.WITNESS
 THREE = ("db1", "db2", "db3")

@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.support.builders.settings import some_settings
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import InitCluster
@@ -18,6 +17,7 @@ from raftctl.controller.node import Node
 from tests.support.builders.api_server import api
 from tests.support.builders.bootstrap_builders import configuration
 from tests.support.builders.planner_builders import a_member, an_init
+from tests.support.builders.settings import some_settings
 
 CONFIG = configuration()
 BIG = b'{"by": "' + b"x" * (2 << 20) + b'"}'

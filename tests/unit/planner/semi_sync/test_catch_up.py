@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from raftctl.cluster.accepted_loss import failover_acceptance
-from tests.support.builders.settings import some_settings
 
 from raftctl.cluster.facts import Fitness, MySQLState, Shared
 from raftctl.cluster.names import RELAXED
@@ -30,6 +29,7 @@ from tests.support.builders.planner_builders import (
     applied,
     gtids,
 )
+from tests.support.builders.settings import some_settings
 
 ALL = "A:1-5000"
 SETTINGS = some_settings(acknowledge_from="memory")
