@@ -13,7 +13,8 @@ from raftctl.client.rehearsed import require_proof
 from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.state import ClusterState, Member
-from raftctl.cluster.variables import UNSET, VariablesReport
+from raftctl.cluster.variable_reports import VariablesReport
+from raftctl.cluster.variables import UNSET
 from raftctl.errors import RaftctlError, RefusedError, of_member
 from raftctl.waiting import Deadline, wait_until
 

@@ -13,7 +13,6 @@ import msgspec
 YOUNG_SECONDS: Final = 1.0  # a session of this age may serve a single request, and end by itself
 DRAIN_SECONDS_MAX: Final = 4.0
 HOLD_SECONDS_MAX: Final = 8.0  # HAProxy lets a connection wait for 10 s
-GRACE_SECONDS_MAX: Final = 600.0
 _NAMED_MAX: Final = 10
 
 

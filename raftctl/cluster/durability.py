@@ -7,11 +7,11 @@ import re
 from collections.abc import Collection, Iterable
 
 from raftctl.cluster import vip
-from raftctl.cluster.clients import GRACE_SECONDS_MAX
 from raftctl.cluster.membership import ZONE_LENGTH_MAX
 from raftctl.cluster.state import (
     BANDWIDTH_MAX,
     DEFAULT_ENGINE,
+    GRACE_SECONDS_MAX,
     ZONE_DURABILITY,
     ClusterState,
     Engine,

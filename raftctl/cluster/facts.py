@@ -14,7 +14,7 @@ from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservati
 from raftctl.cluster.publishing import Publication
 from raftctl.cluster.router_metadata import Trouble
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
-from raftctl.cluster.variables import ClientUsage, VariablesReport
+from raftctl.cluster.variable_reports import ClientUsage, VariablesReport
 from raftctl.cluster.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0

@@ -20,7 +20,6 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.membership import with_primary
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
@@ -84,32 +83,6 @@ def needed_reporters(state: ClusterState) -> tuple[str, ...]:
 def members_needed(state: ClusterState) -> int:
     """Return how many members the setting `durability` asks for: a majority of the data members."""
     return len(state.lasting_data_members) // 2 + 1
-
-
-def present_members(group: GroupView) -> int:
-    """Count the members that have caught up. An unreachable one counts until it is expelled: commits may need it."""
-    return sum(member.state in (GroupState.ONLINE, GroupState.UNREACHABLE) for member in group.members)
-
-
-def needs_others(state: ClusterState, group: GroupView) -> bool:
-    """Whether the policy `strict` forbids writes in a group that is too small.
-
-    It does so only after the group has had enough members: a new or forced cluster begins with fewer."""
-    return state.settings.durability_policy == "strict" and group.was_whole and members_needed(state) > 1
-
-
-def shows_invalid_certificate(state: ClusterState, name: str, group: GroupView | None) -> bool:
-    """Whether a data member is outside its group with a certificate that the others cannot verify.
-
-    MySQL reads `group_replication_ssl_mode` only when a member joins. So those that are inside may reject it."""
-    shown = state.certificates.get(name)
-    is_outside = group is not None and not group.members and name in state.data_members and name != state.primary
-    return is_outside and shown is not None and not shown.authority
-
-
-def lacks_members(state: ClusterState, group: GroupView) -> bool:
-    """Whether the group could commit, but must not. MySQL's majority shrinks with each member that leaves."""
-    return needs_others(state, group) and group.has_majority and present_members(group) < members_needed(state)
 
 
 def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterState | Rejection:

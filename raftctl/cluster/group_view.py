@@ -1,4 +1,4 @@
-"""Data classes for what one member knows about its MySQL group."""
+"""What one member knows about its MySQL group, and whether that group has enough members."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import enum
 
 import msgspec
 
+from raftctl.cluster.group import members_needed
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.state import ClusterState
 
 
 class GroupState(enum.StrEnum):
@@ -112,3 +114,29 @@ class GroupView(msgspec.Struct, frozen=True):
 
     def _is_own(self, member: GroupMember) -> bool:
         return member.server_uuid == self.server_uuid
+
+
+def present_members(group: GroupView) -> int:
+    """Count the members that have caught up. An unreachable one counts until it is expelled: commits may need it."""
+    return sum(member.state in (GroupState.ONLINE, GroupState.UNREACHABLE) for member in group.members)
+
+
+def needs_others(state: ClusterState, group: GroupView) -> bool:
+    """Whether the policy `strict` forbids writes in a group that is too small.
+
+    It does so only after the group has had enough members: a new or forced cluster begins with fewer."""
+    return state.settings.durability_policy == "strict" and group.was_whole and members_needed(state) > 1
+
+
+def shows_invalid_certificate(state: ClusterState, name: str, group: GroupView | None) -> bool:
+    """Whether a data member is outside its group with a certificate that the others cannot verify.
+
+    MySQL reads `group_replication_ssl_mode` only when a member joins. So those that are inside may reject it."""
+    shown = state.certificates.get(name)
+    is_outside = group is not None and not group.members and name in state.data_members and name != state.primary
+    return is_outside and shown is not None and not shown.authority
+
+
+def lacks_members(state: ClusterState, group: GroupView) -> bool:
+    """Whether the group could commit, but must not. MySQL's majority shrinks with each member that leaves."""
+    return needs_others(state, group) and group.has_majority and present_members(group) < members_needed(state)

@@ -1,4 +1,4 @@
-"""The outside servers that the cluster follows: the log's rules, and what a controller finds out about them."""
+"""Apply the commands about the outside servers that the cluster follows."""
 
 from __future__ import annotations
 
@@ -6,57 +6,19 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.source_findings import Compared, SourceFindings
-from raftctl.cluster.state import ClusterState, OutsideSource, Phase, Settings, SourceLogin
+from raftctl.cluster.source_findings import SourceFindings
+from raftctl.cluster.state import ClusterState, OutsideSource, Phase, Settings
 
 SOURCES_MAX: Final = 8
-SOURCES_BYTES_MAX: Final = (
-    1 << 20
-)  # see `is_too_large`. A cloud's bundle of authorities for all regions has about 200 kB
+SOURCES_BYTES_MAX: Final = 1 << 20  # a cloud's bundle of authorities for all regions has about 200 kB
 NAME_RULE: Final = "1 to 40 letters, digits, '-' and '_'"
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,39}")  # it becomes part of the relay logs' names
 _UID: Final = re.compile(r"[0-9a-f]{8}")
-
-
-class SourceFacts(msgspec.Struct, frozen=True):
-    """An outside server, as one member sees it.
-
-    `error`: why it cannot log in or read the binary log. `own_variables`: the same variables of the member's mysqld.
-    `own_events`: the scheduled events that replication has disabled on the member, as (schema, name, definer).
-    `upstreams`: the servers that the source replicates from, with their server ids, if its account may see that.
-    `databases`, `own_databases`: whether each followed one exists; None if the account may not know.
-    `logs_only`, `logs_not`: the source's binlog_do_db and binlog_ignore_db."""
-
-    error: str = ""
-    variables: dict[str, str] = {}
-    executed: GTIDSet = GTIDSet()
-    purged: GTIDSet = GTIDSet()
-    own_variables: dict[str, str] = {}
-    own_events: tuple[tuple[str, ...], ...] = ()
-    upstreams: dict[str, str] = {}
-    databases: dict[str, bool | None] = {}
-    own_databases: dict[str, bool | None] = {}
-    logs_only: tuple[str, ...] = ()
-    logs_not: tuple[str, ...] = ()
-
-
-class SourceRecord(msgspec.Struct, frozen=True):
-    """What one member knows about a source, for the administrator. `password` is "" if this member lacks it."""
-
-    login: SourceLogin
-    password: str
-    compared: Compared
-    changed: str
-
-    def __repr__(self) -> str:
-        return f"<SourceRecord of {self.login.host}>"
 
 
 def is_name(text: str) -> bool:

@@ -110,6 +110,7 @@ class ServerCertificate(msgspec.Struct, frozen=True):
 
 CLUSTER_VERSION: Final = 6  # what this program writes, see `raftctl.cluster.versions`
 ZONE_DURABILITY: Final = "zone"
+GRACE_SECONDS_MAX: Final = 600.0
 BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_network_bandwidth takes
 
 

@@ -1,4 +1,4 @@
-"""The MySQL variables that all members share (`mysqld.NAME`): which are allowed, and what members tell of them.
+"""The MySQL variables that all members share (`mysqld.NAME`), and which are allowed.
 
 The log has each value as the administrator wrote it. Only a server knows its type, and what MySQL makes of it."""
 
@@ -7,8 +7,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from typing import Final
-
-import msgspec
 
 PREFIX: Final = "mysqld."
 UNSET: Final = "unset"  # `none` and `default` are values of some variables
@@ -23,7 +21,7 @@ _RENAMED: Final = {
     "sync_master_info": "sync_source_info",
 }
 _CONFIDENTIAL: Final = r".*((?<!_expired)_password|_pwd|_token|_auth|_headers|_role_id)|.*secret.*"
-_OF_ONE_HOST: Final = (
+OF_ONE_HOST: Final = (
     r"server_(id|uuid)|hostname|report_.*|(mysqlx_|admin_)?(port|socket|(bind_)?address)|gtid_(executed|owned|purged)"
 )
 _GROUP_TUNING: Final = r"flow_control_(?!mode)|transaction_size_limit|message_cache_size|compression_threshold|poll_"
@@ -31,7 +29,7 @@ _REFUSED: Final = {
     r"mysql_native_password": "is an option, which only an option file can set",
     r"log_raw": "would write the passwords of replication into the general log",
     _CONFIDENTIAL: "is a secret, and every viewer can read the cluster's settings",
-    _OF_ONE_HOST: "differs from member to member",
+    OF_ONE_HOST: "differs from member to member",
     r"(super_|transaction_)?read_only|offline_mode|rpl_semi_sync_.*|gtid_mode|enforce_gtid_consistency"
     r"|sync_(binlog|relay_log)|innodb_flush_log_at_trx_commit|log_(bin|replica_updates)|relay_log(_recovery)?"
     r"|binlog_(format|error_action|order_commits|skip_flush_commands|expire_logs_auto_purge)|skip_replica_start"
@@ -62,41 +60,6 @@ _HARMFUL: Final = {
     "replica_type_conversions": r"all_lossy",
     "protocol_compression_algorithms": r"^(?!.*uncompressed)",
 }
-_MUST_DIFFER: Final = re.compile(
-    rf"{_OF_ONE_HOST}|.*(dir|_directory|(?<!core)_file|_basename|(?<!file)_path)|(log_bin|relay_log)_index|relay_log"
-    r"|log_error|secure_file_priv|.*ssl_(ca|capath|cert|key)|(super_)?read_only|offline_mode|sync_relay_log"
-    r"|rpl_semi_sync_.*_(enabled|count)|clone_valid_donor_list|binlog_expire_logs_auto_purge"
-    r"|group_replication_(local_address|group_seeds|member_weight|clone_threshold)"
-)
-
-
-class Variable(msgspec.Struct, frozen=True):
-    """A running value. `source`: an option file, `default`, `SET GLOBAL` or the like."""
-
-    value: str
-    source: str = ""
-
-
-class VariablesReport(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Where a mysqld deviates from the settings with this `number`. All other shared variables are in force there.
-
-    `pending` wait for a restart. Each has the log's value with which mysqld runs, None if the log had none.
-    `fatal`: those of them with which it did not start. `differing`: why a variable has another value."""
-
-    number: int
-    pending: dict[str, str | None] = {}
-    fatal: tuple[str, ...] = ()
-    differing: dict[str, str] = {}
-
-
-class ClientUsage(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What applications use on the primary, and what a replica could give them. Accounts are (user, host)."""
-
-    max_allowed_packet: int
-    max_user_connections: int = 0
-    most_of_one_user: int = 0  # sessions
-    in_use: tuple[tuple[str, ...], ...] = ()
-    lacking: tuple[tuple[str, ...], ...] = ()
 
 
 def canonical(name: str) -> str:
@@ -138,10 +101,3 @@ def changes(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, st
     """Return {`mysqld.NAME`: `OLD -> NEW`}."""
     names = sorted(name for name in {*before, *after} if before.get(name) != after.get(name))
     return {PREFIX + name: " -> ".join(one.get(name, UNSET) or "''" for one in (before, after)) for name in names}
-
-
-def differences(members: Mapping[str, Mapping[str, Variable]]) -> dict[str, dict[str, Variable]]:
-    """Return {name: {member: its value}} where members differ, but need not. Only those that have a variable count."""
-    names = sorted({name for found in members.values() for name in found if not _MUST_DIFFER.fullmatch(name)})
-    table = {name: {member: found[name] for member, found in members.items() if name in found} for name in names}
-    return {name: row for name, row in table.items() if len({one.value for one in row.values()}) > 1}

@@ -16,11 +16,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raftctl.cluster.clients import GRACE_SECONDS_MAX
 from raftctl.cluster.defaults import USUAL, default_heartbeat, default_settings
 from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
-from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, GRACE_SECONDS_MAX, Engine, Member, MemberRole, Settings
 from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, times_of, with_times
 from raftctl.cluster.variables import PREFIX
 from raftctl.cluster.vip import INTERFACE_NAME, parse_address

@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.variables import Variable, canonical, is_name, is_secret, whole_number, why_refused
+from raftctl.cluster.variable_reports import Variable
+from raftctl.cluster.variables import canonical, is_name, is_secret, whole_number, why_refused
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection.client import Connection

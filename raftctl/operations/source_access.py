@@ -12,7 +12,7 @@ from raftctl.client.mysql_login import admin_secret
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.request_bodies import ComparedRequest, SourceRecordRequest
 from raftctl.cluster.source_findings import Compared, SourceFindings
-from raftctl.cluster.sources import SourceRecord
+from raftctl.cluster.source_reports import SourceRecord
 from raftctl.cluster.state import Member, OutsideSource
 from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach

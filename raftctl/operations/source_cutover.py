@@ -12,7 +12,7 @@ from raftctl.client.api import split_address
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.sources import SourceFacts
+from raftctl.cluster.source_reports import SourceFacts
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql.binlog.row_changes import prove

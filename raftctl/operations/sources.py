@@ -19,13 +19,8 @@ from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
-from raftctl.cluster.sources import (
-    SOURCES_MAX,
-    SourceFacts,
-    findings_of,
-    has_one_writer,
-    is_too_large,
-)
+from raftctl.cluster.source_reports import SourceFacts
+from raftctl.cluster.sources import SOURCES_MAX, findings_of, has_one_writer, is_too_large
 from raftctl.cluster.state import Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.connection.variables import gtid_executed

@@ -30,7 +30,7 @@ from raftctl.cluster.commands import (
     SetMember,
 )
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import shows_invalid_certificate
+from raftctl.cluster.group_view import shows_invalid_certificate
 from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase

@@ -8,8 +8,7 @@ from itertools import islice
 from typing import Final
 
 from raftctl.cluster.facts import STALLED_SECONDS, MySQLFacts, MySQLState
-from raftctl.cluster.group import shows_invalid_certificate
-from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.group_view import GroupState, shows_invalid_certificate
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
 from raftctl.cluster.state import ClusterState, Phase

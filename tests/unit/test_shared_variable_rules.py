@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cluster.commands import ChangeSettings
-from raftctl.cluster.variables import ClientUsage, Variable, VariablesReport, canonical, differences, why_refused
+from raftctl.cluster.variable_reports import ClientUsage, Variable, VariablesReport, differences
+from raftctl.cluster.variables import canonical, why_refused
 from raftctl.errors import UsageError
 from raftctl.inventory.load import changed_settings, parse_inventory
 from raftctl.mysql.kept_settings import NEVER_PERSISTED

@@ -17,7 +17,8 @@ from raftctl.client.cluster import Cluster
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.variables import PREFIX, Variable, canonical, changes, differences, whole_number
+from raftctl.cluster.variable_reports import Variable, differences
+from raftctl.cluster.variables import PREFIX, canonical, changes, whole_number
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.status.model import ClusterStatus, IssueCode
 

@@ -48,7 +48,8 @@ from raftctl.cluster.request_bodies import (
     UndrainRequest,
     VariablesRequest,
 )
-from raftctl.cluster.sources import SourceRecord, source_with
+from raftctl.cluster.source_reports import SourceRecord
+from raftctl.cluster.sources import source_with
 from raftctl.cluster.state import ClusterState, Member, Settings
 from raftctl.cluster.timers import asked_for
 from raftctl.cluster.zones import by_zone

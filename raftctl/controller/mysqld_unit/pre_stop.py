@@ -21,8 +21,8 @@ from typing import Final
 from raftctl import tls
 from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.group import members_needed, present_members
-from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.group import members_needed
+from raftctl.cluster.group_view import GroupState, GroupView, present_members
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint

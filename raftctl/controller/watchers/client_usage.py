@@ -6,7 +6,7 @@ import collections
 import logging
 from typing import Final
 
-from raftctl.cluster.variables import ClientUsage
+from raftctl.cluster.variable_reports import ClientUsage
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.observe import client_usage

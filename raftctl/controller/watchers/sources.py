@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.scheduled_events import EventStatus
-from raftctl.cluster.sources import SourceFacts
+from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher

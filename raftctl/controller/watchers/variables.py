@@ -8,7 +8,7 @@ from typing import Final
 from raftctl.cluster.events import Event
 from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
-from raftctl.cluster.variables import Variable, VariablesReport
+from raftctl.cluster.variable_reports import Variable, VariablesReport
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.controller.watchers.client_usage import ClientUsageWatch

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import join_address
-from raftctl.cluster.sources import SourceFacts
+from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import SourceLogin
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection

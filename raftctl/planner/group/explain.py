@@ -12,8 +12,8 @@ import msgspec
 
 from raftctl.cluster.commands import BeginFailover
 from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.group import members_needed, needs_others
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
+from raftctl.cluster.group import members_needed
+from raftctl.cluster.group_view import GroupMember, GroupState, GroupView, needs_others
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.explanation import (
     Candidate,

@@ -23,8 +23,8 @@ from raftctl.cluster.commands import (
     Proof,
 )
 from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needed_reporters, needs_others
-from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.group import founds_alone, members_needed, needed_reporters
+from raftctl.cluster.group_view import GroupState, GroupView, lacks_members, needs_others
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.cluster.zones import rank

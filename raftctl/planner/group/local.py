@@ -11,8 +11,8 @@ import msgspec
 
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import founds_alone, lacks_members, members_needed, needs_others, present_members
-from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.group import founds_alone, members_needed
+from raftctl.cluster.group_view import GroupState, GroupView, lacks_members, needs_others, present_members
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import DIVERGED, MySQLObservation, failed_gtid
 from raftctl.cluster.state import ClusterState, MemberRole, Phase

@@ -10,8 +10,7 @@ import msgspec
 
 from raftctl.backoff import Backoff, doubled
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.group import lacks_members
-from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.group_view import GroupState, GroupView, lacks_members
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase

@@ -10,8 +10,8 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.group import lacks_members, members_needed
-from raftctl.cluster.group_view import GroupState, GroupView
+from raftctl.cluster.group import members_needed
+from raftctl.cluster.group_view import GroupState, GroupView, lacks_members
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 

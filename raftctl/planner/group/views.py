@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import lacks_members
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
+from raftctl.cluster.group_view import GroupMember, GroupState, GroupView, lacks_members
 from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.group.local import view_of

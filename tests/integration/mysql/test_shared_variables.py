@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.variables import VariablesReport, why_refused
+from raftctl.cluster.variable_reports import VariablesReport
+from raftctl.cluster.variables import why_refused
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.controller.mysqld_unit.new_values import withhold
 from raftctl.mysql import shared_variables as sql

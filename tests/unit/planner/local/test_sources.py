@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.observation import ReceiverState, SourceChannel
-from raftctl.cluster.sources import SourceFacts
+from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
