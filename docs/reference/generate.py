@@ -13,12 +13,8 @@ import typer
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftctl.cli.main import app
-from raftctl.cluster.facts import FaultTolerance, VipReport
-from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.observation import SemiSync
 from raftctl.cluster.request_bodies import PauseRequest, RevokeRequest, SettingsRequest
 from raftctl.cluster.state import Engine, Member, MemberRole
-from raftctl.cluster.vitals import Gauge, Part
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.routes import PLANNED, Api
 from raftctl.inventory.load import GROUP_SETTINGS, SETTINGS
@@ -26,6 +22,10 @@ from raftctl.monitoring.prometheus import alert_of
 from raftctl.mysql.requirements.row import Requirement
 from raftctl.mysql.requirements.table import sections
 from raftctl.mysql.server_config import member_settings, render
+from raftctl.reports.facts import FaultTolerance, VipReport
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.observation import SemiSync
+from raftctl.reports.vitals import Gauge, Part
 from raftctl.status.build import build_status
 from raftctl.status.catalogue import IssueCode
 from raftctl.status.history import Failover

@@ -26,13 +26,13 @@ from raftctl.backup.programs import require_room
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.site import Site
 from raftctl.backup.stored import BackupHistory, Segment
-from raftctl.cluster.backups import Duty, Order
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.binlog.search import Position
 from raftctl.mysql.binlog.segments import Copied, copy_from_server
 from raftctl.mysql.connection import variables
+from raftctl.reports.backups import Duty, Order
 from raftctl.waiting import Deadline
 
 logger = logging.getLogger(__name__)

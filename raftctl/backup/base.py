@@ -24,13 +24,13 @@ from raftctl.backup.restic import RepositoryError
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Copy, Verification
-from raftctl.cluster.backups import Order, Outcome
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.watching import work_done
 from raftctl.mysql.observe.files import innodb_bytes
+from raftctl.reports.backups import Order, Outcome
 from raftctl.waiting import Deadline, Patience, wait_until
 
 logger = logging.getLogger(__name__)

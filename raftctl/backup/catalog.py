@@ -23,9 +23,9 @@ from raftctl.backup.stored import (
     ServerSettings,
     Verification,
 )
-from raftctl.cluster.backups import Lineage, Order, Outcome, Schedule, Summary, Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
+from raftctl.reports.backups import Lineage, Order, Outcome, Schedule, Summary, Verified
 
 _ABANDONED_SECONDS: Final = 600.0
 _FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wrong clock

@@ -31,7 +31,6 @@ from raftctl.backup.scratch_server import SERVER_STALL_SECONDS, Progress, Scratc
 from raftctl.backup.side_server import installed_version
 from raftctl.backup.site import Site
 from raftctl.backup.stored import BackupHistory
-from raftctl.cluster.backups import Lineage, Order
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
@@ -49,6 +48,7 @@ from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.replica import Source
+from raftctl.reports.backups import Lineage, Order
 from raftctl.untrusted_files import acting_as
 from raftctl.waiting import WATCHED_SECONDS, Deadline, retry
 

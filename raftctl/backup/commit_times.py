@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from raftctl.backup.catalog import Catalog, timestamp
 from raftctl.backup.stored import Segment
-from raftctl.cluster.clocks import CLOCKS_APART_SECONDS
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.segments import GTIDCollector, Logged
+from raftctl.reports.clocks import CLOCKS_APART_SECONDS
 
 NOTICE_SECONDS: Final = 2.0  # the ends of a period and of a segment are known this exactly
 

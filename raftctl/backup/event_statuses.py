@@ -17,13 +17,13 @@ from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.site import Site
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.mysql import scheduled_events as sql
 from raftctl.mysql.binlog.events import EventType, parse_query
 from raftctl.mysql.binlog.reader import has
 from raftctl.mysql.binlog.segments import HEADER, has_checksums, transactions
 from raftctl.mysql.connection.client import Connection
 from raftctl.planner.local.scheduled_events import statuses
+from raftctl.reports.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.waiting import Deadline
 
 FILE: Final = "scheduled-events.json"  # in the controller's directory, and in a base backup

@@ -24,12 +24,12 @@ from raftctl.backup.link import Link
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Verification
 from raftctl.backup.verification import publish, reason_of
-from raftctl.cluster.backups import Duty, Outcome
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.member_files.backup import load_settings, parse_settings
 from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
+from raftctl.reports.backups import Duty, Outcome
 
 logger = logging.getLogger(__name__)
 

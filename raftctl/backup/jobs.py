@@ -14,10 +14,10 @@ from raftctl.backup.restore_point import Plan, Target, plan_restore
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Verification
-from raftctl.cluster.backups import Duty
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.copies import LONG_SECONDS
+from raftctl.reports.backups import Duty
 
 R = TypeVar("R")
 

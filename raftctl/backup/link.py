@@ -11,9 +11,9 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.backup.job_clock import cluster_time
-from raftctl.cluster.backups import Duty, JobStatus, Order, Summary
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.reports.backups import Duty, JobStatus, Order, Summary
 from raftctl.waiting import Deadline
 
 SOCKET: Final = "backup.sock"

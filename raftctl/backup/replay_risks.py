@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftctl.backup.catalog import Catalog, Route, timestamp
 from raftctl.backup.stored import Base
-from raftctl.cluster.backups import Outcome
+from raftctl.reports.backups import Outcome
 
 
 class ReplayRisk(NamedTuple):

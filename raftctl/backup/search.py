@@ -16,7 +16,6 @@ from raftctl.backup.restic import Restic
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Segment
-from raftctl.cluster.backups import Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has
@@ -24,6 +23,7 @@ from raftctl.mysql.binlog.segments import GTIDCollector, Logged, transactions
 from raftctl.mysql.binlog.statement_effects import EVERY_TABLE, Change, Effect
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.transaction_effects import effect_of_transaction
+from raftctl.reports.backups import Verified
 
 _OPEN_SECONDS: Final = 20.0
 _MICROSECOND: Final = 1e-6

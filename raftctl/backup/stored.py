@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.backups import BaseOrigin, Lineage, Outcome
-from raftctl.cluster.clocks import ClockError
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.reports.backups import BaseOrigin, Lineage, Outcome
+from raftctl.reports.clocks import ClockError
 
 USUAL_KEEP_SECONDS: Final = 14 * 86400.0
 

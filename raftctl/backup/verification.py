@@ -19,7 +19,6 @@ from raftctl.backup.repository import Repository
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
 from raftctl.backup.stored import Base, Verification
-from raftctl.cluster.backups import Outcome
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.binlog.events import MalformedEvent
@@ -28,6 +27,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, definition
 from raftctl.planner.backup_duties import series_of
+from raftctl.reports.backups import Outcome
 from raftctl.waiting import Deadline, Patience, wait_until
 
 Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash

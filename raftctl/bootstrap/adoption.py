@@ -21,7 +21,6 @@ from raftctl.bootstrap.set_up import HostPlan, install, remove_old_controller, s
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, own_endpoint
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import MemberRole, Phase
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.hosts.reach import installed
@@ -32,6 +31,7 @@ from raftctl.mysql.connection.errors import LockWaitTimeout
 from raftctl.mysql.group.plugin import GroupAccount, take_over
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication.replica import Source
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import Secret
 from raftctl.waiting import poll

@@ -12,7 +12,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.bootstrap.install.system import HostFile
-from raftctl.cluster.backups import Duty
 from raftctl.errors import UsageError
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.reach import reach
@@ -21,6 +20,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.inventory.secret_files import read_password, read_variables
 from raftctl.member_files.backup import WORK_DIR, BackupSettings, dump_settings
 from raftctl.member_files.layout import HostLayout
+from raftctl.reports.backups import Duty
 from raftctl.secret import Secret, url_password
 from raftctl.waiting import COMMAND_SECONDS
 

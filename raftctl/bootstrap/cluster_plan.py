@@ -20,8 +20,8 @@ from raftctl.bootstrap.seed import find_empty_errant, without_row_changes
 from raftctl.bootstrap.server_plan import RESTARTS, Server, ServerPlan, plan_server, server_ids
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Engine
-from raftctl.cluster.zones import is_too_near
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory

@@ -16,12 +16,12 @@ from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import CALL_SECONDS, FIRST_CALL_SECONDS
 from raftctl.cluster.codec import from_json
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Member, Phase
 from raftctl.cluster.versions import Versioned, require_known
 from raftctl.errors import HostError, NoQuorumError, RefusedError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, dump_secrets
+from raftctl.reports.facts import MemberFacts
 from raftctl.secret import fingerprint
 
 

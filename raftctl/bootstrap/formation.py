@@ -17,12 +17,11 @@ from raftctl.client.catching_up import CatchUp
 from raftctl.client.mysql_login import CALL_SECONDS, despite_brief_locks, log_in, own_endpoint
 from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.commands import InitCluster
-from raftctl.cluster.defaults import differing
-from raftctl.cluster.durability import required_acks
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings.defaults import differing
+from raftctl.cluster.settings.durability import required_acks
+from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import Member
-from raftctl.cluster.zones import is_zoned
 from raftctl.controller.mysqld.executor import accounts_marks, login_mark
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.hosts.reach import reach
@@ -37,6 +36,7 @@ from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
 from raftctl.planner.fault_tolerance import tolerance_of_answers
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.waiting import ANSWER_SECONDS, Deadline, wait_until

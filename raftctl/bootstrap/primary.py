@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member, MemberRole, Settings
 from raftctl.errors import RefusedError
@@ -22,6 +21,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.planner.group.settings import WEIGHT
+from raftctl.reports.group_view import GroupState
 
 
 class GroupRefusal(enum.StrEnum):

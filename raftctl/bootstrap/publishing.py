@@ -16,9 +16,7 @@ from raftctl.bootstrap.install.system import HostFile
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import is_address
-from raftctl.cluster.publishing import PROGRAM, Outcome, Primary, Stamp, Standing, owner_of, standing_of
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import HostError, RaftctlError, UsageError
 from raftctl.hosts.base import python_command
@@ -31,6 +29,8 @@ from raftctl.member_files.publish import dump_publishing
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.publish.base import Found, PublishError, Record
 from raftctl.publish.records import records_of
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.publishing import PROGRAM, Outcome, Primary, Stamp, Standing, owner_of, standing_of
 from raftctl.runner.steps import Step
 from raftctl.waiting import ANSWER_SECONDS
 

@@ -15,12 +15,12 @@ from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failure
 from raftctl.bootstrap.checks.script import ask_hosts
 from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.waiting import on_all
-from raftctl.cluster.backups import Lineage
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.migrations.files import default_work_dir_moves
 from raftctl.mysql.observe.server_facts import ServerFacts
+from raftctl.reports.backups import Lineage
 from raftctl.runner.steps import Step
 from raftctl.secret import masked_url
 from raftctl.waiting import COMMAND_SECONDS, wait_until

@@ -14,9 +14,9 @@ from raftctl.bootstrap import formation
 from raftctl.bootstrap.set_up import HostPlan, start_units
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import wait_for_member
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Member, Phase
 from raftctl.errors import RaftctlError
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Step
 from raftctl.status.model import ClusterStatus, Health, IssueCode
 from raftctl.waiting import wait_until

@@ -53,9 +53,8 @@ from raftctl.client import waiting
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, own_endpoint
 from raftctl.client.variables import wait_for_reports
-from raftctl.cluster import durability
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings import durability
 from raftctl.cluster.state import CLUSTER_VERSION, ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.hosts.activity import MysqldActivity
@@ -65,6 +64,7 @@ from raftctl.inventory.relations import require_layout
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Runner, Step, operation, plan_of
 from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience
 

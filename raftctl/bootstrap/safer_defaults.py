@@ -15,10 +15,10 @@ from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import Finding, warning
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import FIRST_CALL_SECONDS
-from raftctl.cluster.defaults import default_settings
 from raftctl.cluster.request_bodies import SettingsRequest
+from raftctl.cluster.settings.defaults import default_settings
+from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member
-from raftctl.cluster.timers import asked_for
 from raftctl.errors import NoQuorumError
 from raftctl.inventory.load import changeable
 from raftctl.inventory.model import ClusterInventory
@@ -31,7 +31,7 @@ from raftctl.status.model import ClusterStatus
 class Ranking(msgspec.Struct, frozen=True):
     """A setting whose default has become safer. `key`: as in the inventory. `values`: from the weakest to the safest.
 
-    The default itself, and the layouts that get it, stand in `raftctl.cluster.defaults`.
+    The default itself, and the layouts that get it, stand in `raftctl.cluster.settings.defaults`.
     `lacks`: what the cluster still needs for the safer value, "" if nothing."""
 
     key: str

@@ -16,7 +16,6 @@ from raftctl.bootstrap.primary import accepts_writes
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import ReceiverState
 from raftctl.controller.watchers.errant import SEARCH_SECONDS, proof_mark
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.activity import MysqldActivity
@@ -47,6 +46,7 @@ from raftctl.mysql.replication.clone import (
 )
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
+from raftctl.reports.observation import ReceiverState
 from raftctl.waiting import ANSWER_SECONDS, WATCHED_SECONDS, Deadline, Patience
 
 CLONE_SECONDS: Final = Patience(3600.0)  # MySQL shows no progress while it deletes the old data and syncs the new

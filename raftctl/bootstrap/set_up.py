@@ -21,8 +21,8 @@ from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import interface_files
 from raftctl.client.mysql_login import admin_endpoint, despite_brief_locks
 from raftctl.cluster.names import ADMIN_USER, is_address
+from raftctl.cluster.settings.timers import with_times
 from raftctl.cluster.state import Member, Settings
-from raftctl.cluster.timers import with_times
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of

@@ -10,11 +10,11 @@ from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import Finding, warning
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import wait_for_member
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import RaiseRequest
 from raftctl.cluster.state import CLUSTER_VERSION, Member
 from raftctl.errors import RefusedError
 from raftctl.planner.refusal import Reason
+from raftctl.reports.facts import MemberFacts
 from raftctl.waiting import ANSWER_SECONDS, Deadline
 
 CHECK: Final = "cluster-version"

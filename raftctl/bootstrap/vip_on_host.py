@@ -16,8 +16,8 @@ import raftctl
 from raftctl import hosts
 from raftctl.bootstrap.install.system import HostFile, recent_python
 from raftctl.bootstrap.on_host import run_on_host
-from raftctl.cluster import vip as rules
 from raftctl.cluster.codec import from_json
+from raftctl.cluster.settings import vip as rules
 from raftctl.cluster.state import Settings
 from raftctl.controller.vip.files import INTERFACE_FILE, NOTE_FILE, parse_note
 from raftctl.errors import HostError

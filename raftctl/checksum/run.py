@@ -19,12 +19,12 @@ from raftctl.client.cluster import Cluster
 from raftctl.client.lookup import require_administrator
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
 from raftctl.client.wording import count
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import MySQLError, RaftctlError, UsageError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, databases, quoted, tables
+from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 

@@ -14,10 +14,10 @@ from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.client.cluster import open_cluster, requester
 from raftctl.client.selection import Selection
-from raftctl.cluster.access import NOT_ALLOWED
-from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.rules.access import NOT_ALLOWED
 from raftctl.cluster.state import HistoryEntry
 from raftctl.errors import RaftctlError, RefusedError, UsageError
+from raftctl.reports.facts import MemberFacts
 from raftctl.status import mishaps
 from raftctl.status.clocks import best_informed
 from raftctl.status.mishaps import Mishap

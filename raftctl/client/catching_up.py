@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Collection
 from typing import Final
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.reports.facts import MySQLState
 from raftctl.status.model import ClusterStatus, MySQLRow
 from raftctl.waiting import Deadline
 

@@ -28,12 +28,12 @@ from raftctl.client.lookup import (
     require_administrator,
 )
 from raftctl.client.selection import Selection, Via
-from raftctl.cluster.clocks import CLOCK_FIX, FAR_OFF_SECONDS
-from raftctl.cluster.facts import MemberFacts, MySQLFacts
 from raftctl.cluster.state import AccessRole, HistoryEntry, Member, MemberRole, ServerCertificate
 from raftctl.errors import NoQuorumError, RaftctlError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, ConnectionType, usable
 from raftctl.migrations.log.phrases import marked
+from raftctl.reports.clocks import CLOCK_FIX, FAR_OFF_SECONDS
+from raftctl.reports.facts import MemberFacts, MySQLFacts
 from raftctl.status.build import build_status
 from raftctl.status.clocks import best_informed
 from raftctl.status.evidence import RESTORING, Answer, DirectAnswer

@@ -19,9 +19,9 @@ from typing import Final
 import msgspec
 
 from raftctl.client.selection import CREDENTIALS_VARIABLE
-from raftctl.cluster.access import NOT_ALLOWED
-from raftctl.cluster.maintenance import utc
-from raftctl.cluster.membership import what_is_wrong
+from raftctl.cluster.rules.access import NOT_ALLOWED
+from raftctl.cluster.rules.maintenance import utc
+from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.cluster.state import AccessRole, Credential, Member
 from raftctl.errors import RefusedError, UsageError
 from raftctl.formats import from_stored

@@ -10,9 +10,7 @@ import msgspec
 
 from raftctl.client.api import split_address
 from raftctl.client.mysql_login import own_endpoint
-from raftctl.cluster.facts import MySQLFacts, MySQLState
 from raftctl.cluster.names import READER_USER
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import Member, ServerCertificate
 from raftctl.errors import HostError, MySQLError, UsageError
 from raftctl.inventory.model import ClusterInventory
@@ -22,6 +20,8 @@ from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.connection.errors import OfflineMode, UnknownServer
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.readers import identify
+from raftctl.reports.facts import MySQLFacts, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 _OTHER_WAY: Final = "To query MySQL, use --via ssh"
 

@@ -14,11 +14,11 @@ import msgspec
 
 from raftctl.client.credential import MEMBERS_FILE, are_usable
 from raftctl.cluster.codec import from_json, to_json
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member, ServerCertificate
 from raftctl.errors import HostError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.model import MYSQL_PORT, ClusterInventory, mysql_ports
+from raftctl.reports.facts import MemberFacts
 
 T = TypeVar("T")
 

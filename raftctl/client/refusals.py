@@ -7,9 +7,9 @@ from pathlib import Path
 
 from raftctl import tls
 from raftctl.client.api import HUNG_UP, UNTRUSTED, ApiClient, CallError, in_parallel
-from raftctl.cluster.access import EXPIRED, REVOKED, Position
-from raftctl.cluster.facts import MemberFacts
+from raftctl.cluster.rules.access import EXPIRED, REVOKED, Position
 from raftctl.cluster.state import Member
+from raftctl.reports.facts import MemberFacts
 
 _OTHER_CA = "it has another CA: the credential is another cluster's, or a recovery of access has voided it"
 _REJECTS = "it rejects the certificate, which has expired by its clock, or is not from its present CA"

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import CALL_SECONDS
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RefusedError, UsageError
 from raftctl.planner.rehearsal import describe_path
+from raftctl.reports.facts import MemberFacts
 from raftctl.waiting import Deadline
 
 NOT_PROVEN: Final = "not-proven"

@@ -10,12 +10,12 @@ from typing import Any, Final
 from raftctl.client.api import ApiClient, in_parallel
 from raftctl.client.cluster import SLOW_MEMBER_SECONDS
 from raftctl.client.rehearsed import require_proof
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
+from raftctl.cluster.settings.variables import UNSET
 from raftctl.cluster.state import ClusterState, Member
-from raftctl.cluster.variable_reports import VariablesReport
-from raftctl.cluster.variables import UNSET
 from raftctl.errors import RaftctlError, RefusedError, of_member
+from raftctl.reports.facts import MemberFacts, MySQLState
+from raftctl.reports.variables import VariablesReport
 from raftctl.waiting import Deadline, wait_until
 
 PATH: Final = "/v1/variables"

@@ -11,13 +11,15 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster import (
+from raftctl.cluster import commands as c
+from raftctl.cluster import history
+from raftctl.cluster.commands import Handler, Rejection
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules import (
     access,
     bookmarks,
     changes,
-    defaults,
     group,
-    history,
     losses,
     maintenance,
     membership,
@@ -25,12 +27,9 @@ from raftctl.cluster import (
     semi_sync,
     sources,
     stops,
-    timers,
 )
-from raftctl.cluster import commands as c
-from raftctl.cluster.commands import Handler, Rejection
-from raftctl.cluster.durability import are_valid_settings
-from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings import defaults, timers
+from raftctl.cluster.settings.durability import are_valid_settings
 from raftctl.cluster.state import (
     CLUSTER_VERSION,
     ChosenSettings,

@@ -10,10 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster import maintenance, timers, variables
 from raftctl.cluster.codec import pack
-from raftctl.cluster.defaults import CHOOSABLE
 from raftctl.cluster.events import Event
+from raftctl.cluster.rules import maintenance
+from raftctl.cluster.settings import timers, variables
+from raftctl.cluster.settings.defaults import CHOOSABLE
 from raftctl.cluster.state import ClusterState, HistoryEntry, Settings
 
 HISTORY_LIMIT: Final = 1000

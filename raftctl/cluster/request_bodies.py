@@ -9,8 +9,8 @@ from typing import Annotated, Literal
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.maintenance import SECONDS_MAX
-from raftctl.cluster.membership import PRIORITY_MAX
+from raftctl.cluster.rules.maintenance import SECONDS_MAX
+from raftctl.cluster.rules.membership import PRIORITY_MAX
 from raftctl.cluster.source_findings import Compared
 from raftctl.cluster.state import Credential, Member, MemberRole, OutsideSource, Settings
 

@@ -1,4 +1,4 @@
-"""What has been found out about an outside source (rule R22). `raftctl.cluster.sources` has the log's rules for it."""
+"""What has been found out about an outside source (rule R22). `raftctl.cluster.rules.sources` has the log's rules for it."""
 
 from __future__ import annotations
 

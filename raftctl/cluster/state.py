@@ -117,7 +117,7 @@ BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_
 class Settings(msgspec.Struct, frozen=True):
     """The cluster's settings for durability, failover and timing. Times are in seconds.
 
-    The defaults are those of a new cluster. `raftctl.cluster.defaults` adapts some to its layout and engine."""
+    The defaults are those of a new cluster. `raftctl.cluster.settings.defaults` adapts some to its layout and engine."""
 
     durability: str = "majority"  # majority | zone | all | async | a number of replica acknowledgements
     durability_policy: str = "strict"  # strict | available
@@ -135,17 +135,17 @@ class Settings(msgspec.Struct, frozen=True):
     group_exit_state_action: str = "READ_ONLY"
     group_consistency: str = "BEFORE_ON_PRIMARY_FAILOVER"
 
-    vip_address: str = ""  # with its prefix length (`raftctl.cluster.vip`); "" if there is no virtual IP
+    vip_address: str = ""  # with its prefix length (`raftctl.cluster.settings.vip`); "" if there is no virtual IP
     vip_interface: str = ""  # "" means: the one in that subnet
 
     failover_prefer_zone: str = ""  # where the primary should be; "" if anywhere
-    switchover_grace: float = 3.0  # for open transactions (`raftctl.cluster.clients`); 0: no sessions are drained
+    switchover_grace: float = 3.0  # for open transactions (`raftctl.reports.clients`); 0: no sessions are drained
 
     max_outage: float = 0.0  # `check` warns if a failover would take longer; 0: not set
     fast_catch_up: bool = True  # a member may apply a backlog without fsyncs (rule R21)
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
     when_slow: str = "switchover"  # switchover | warn, for a slow primary
-    mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.variables`)
+    mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.settings.variables`)
 
     @property
     def lease_ttl(self) -> float:
@@ -183,7 +183,7 @@ class ChosenSettings(msgspec.Struct, frozen=True):
 
 
 class Timers(msgspec.Struct, frozen=True, kw_only=True):
-    """The last change of the Raft timers (`raftctl.cluster.timers`). Times are in seconds.
+    """The last change of the Raft timers (`raftctl.cluster.settings.timers`). Times are in seconds.
 
     `serial`: grows with each step of a change.
     `election_timeout`, `heartbeat_interval`: what the administrator has asked for. `Settings` has those that hold now.
@@ -220,7 +220,7 @@ class AccessRole(enum.StrEnum):
 
 
 class Credential(msgspec.Struct, frozen=True):
-    """What the log knows of a client certificate (`raftctl.cluster.access`). `authority`: its CA's serial number."""
+    """What the log knows of a client certificate (`raftctl.cluster.rules.access`). `authority`: its CA's serial number."""
 
     name: str
     uid: str
@@ -405,7 +405,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     settings: Settings = Settings()
     settings_number: int = 0  # counts changes of the settings
     settings_before: Settings | None = None  # the previous settings, for `raftctl config undo`
-    chosen: ChosenSettings = ChosenSettings()  # see `raftctl.cluster.defaults`
+    chosen: ChosenSettings = ChosenSettings()  # see `raftctl.cluster.settings.defaults`
     timers: Timers | None = None  # None until the Raft timers are changed
     paused: Pause | None = None
     history: tuple[HistoryEntry, ...] = ()
@@ -420,7 +420,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     followed: dict[str, tuple[str, ...]] = {}  # the last `databases` of each source ever, by its server UUID
     findings: dict[str, SourceFindings] = {}  # about some of `sources`, by name; each is `bounded`
 
-    # Changes of primary (`raftctl.cluster.changes`)
+    # Changes of primary (`raftctl.cluster.rules.changes`)
     founded_ms: int = 0  # when the cluster began, 0 if that is unknown
     promoted_epoch: int = 0  # of the last `Promote`; at most `epoch`
     aborted_version: int = 0  # the `version` after an aborted switchover; 0 once a new primary is chosen
@@ -433,16 +433,16 @@ class ClusterState(msgspec.Struct, frozen=True):
     last_failover: Failover | None = None
     switch_back: SwitchBack = SwitchBack()
 
-    losses: tuple[Loss, ...] = ()  # in the order of their epochs (`raftctl.cluster.losses`)
+    losses: tuple[Loss, ...] = ()  # in the order of their epochs (`raftctl.cluster.rules.losses`)
 
-    # What people have said about rebuilds (`raftctl.cluster.rebuilds`)
+    # What people have said about rebuilds (`raftctl.cluster.rules.rebuilds`)
     accepted_rebuilds: tuple[str, ...] = ()  # of `rebuilds` and `joining`: the CLONE may erase the only copy (rule R15)
     rebuilds_from_primary: tuple[str, ...] = ()  # of `rebuilds`: no nearer replica may be the donor
     cancelled_rebuilds: tuple[str, ...] = ()  # members whose last request was cancelled; none of them is accepted
     last_rebuild: CompletedRebuild = CompletedRebuild()  # the last request that replaced a member's data
 
-    stops: dict[str, PlannedStop] = {}  # by member, until it works again (`raftctl.cluster.stops`)
-    notified: dict[str, Bookmark] = {}  # by receiver (`raftctl.cluster.bookmarks`)
+    stops: dict[str, PlannedStop] = {}  # by member, until it works again (`raftctl.cluster.rules.stops`)
+    notified: dict[str, Bookmark] = {}  # by receiver (`raftctl.cluster.rules.bookmarks`)
 
     @property
     def accounts(self) -> int:

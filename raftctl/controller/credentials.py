@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftctl import tls
-from raftctl.cluster.facts import CertificateFacts
 from raftctl.controller.process.tasks import Periodic
 from raftctl.errors import UsageError
 from raftctl.member_files.config import ApiConfig, Secrets, dump_secrets, load_secrets
 from raftctl.raftnode.transport import TLSContexts
+from raftctl.reports.facts import CertificateFacts
 from raftctl.secret import fingerprint
 
 logger = logging.getLogger(__name__)

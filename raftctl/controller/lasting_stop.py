@@ -11,7 +11,6 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.messages import MemberRequest, OperationResult, PreStop
 from raftctl.controller.process.tasks import notify, until
@@ -22,6 +21,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.planner.controller_stop import has_taken_its_role, is_switching, refuse_handover
 from raftctl.planner.refusal import Refusal
 from raftctl.raftnode.raft_node import RaftStatus
+from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.waiting import Deadline
 
 logger = logging.getLogger(__name__)

@@ -15,13 +15,11 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.client.api import split_address
-from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
+from raftctl.cluster.settings.timers import times_of, with_times
 from raftctl.cluster.state import ClusterState, Member, Phase
-from raftctl.cluster.timers import times_of, with_times
 from raftctl.consensus.types import Config, RaftEvent, Role
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import Dispatcher, LeaderRequests, MemberQuestions
@@ -71,6 +69,8 @@ from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.raftnode.transport import Address
+from raftctl.reports.clients import ClientSession
+from raftctl.reports.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 

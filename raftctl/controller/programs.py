@@ -32,7 +32,7 @@ def _pre_start(config: Path) -> None:
 
 def _backup_duty(duty: str, config: Path) -> None:
     from raftctl.backup.host_process import do_duty
-    from raftctl.cluster.backups import Duty
+    from raftctl.reports.backups import Duty
 
     do_duty(config, Duty(duty))
 

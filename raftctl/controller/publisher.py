@@ -17,8 +17,6 @@ from typing import Any, Final
 
 from raftctl.backoff import Backoff
 from raftctl.client.api import split_address
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.publishing import PROGRAM, Outcome, Primary, Publication, Stamp
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.hooks import Hooks, new_run_name
 from raftctl.controller.process import clock
@@ -30,6 +28,8 @@ from raftctl.member_files.publish import load_publishing
 from raftctl.publish.base import PublishError, Record, TakenError, WrongRecordError, dial_directly, keep
 from raftctl.publish.records import records_of
 from raftctl.raftnode.addresses import AddressBook
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.publishing import PROGRAM, Outcome, Primary, Publication, Stamp
 
 logger = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.names import is_valid, join_address
-from raftctl.cluster.zones import by_zone
+from raftctl.cluster.settings.zones import by_zone
 from raftctl.errors import UsageError
 from raftctl.inventory.model import ClusterInventory
 

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from raftctl.cluster.vip import Assigned, IPAddress, Prefixed, Vip, neighbours_of
+from raftctl.cluster.settings.vip import Assigned, IPAddress, Prefixed, Vip, neighbours_of
 from raftctl.hosts import netlink
 
 _ROUTE: Final = 0  # NETLINK_ROUTE

@@ -11,7 +11,7 @@ import struct
 import time
 from typing import Final
 
-from raftctl.cluster.vip import IPAddress
+from raftctl.cluster.settings.vip import IPAddress
 from raftctl.hosts.addresses import Link
 
 _ARP: Final = 0x0806

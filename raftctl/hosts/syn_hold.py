@@ -14,7 +14,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
-from raftctl.cluster.vip import IPAddress
+from raftctl.cluster.settings.vip import IPAddress
 
 _TCP_REPAIR: Final = 19  # such a socket may bind to a port that is in use
 _ATTACH_FILTER, _FORCE_RECEIVE_BUFFER = 26, 33

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from raftctl.cluster.vip import IPAddress
+from raftctl.cluster.settings.vip import IPAddress
 from raftctl.hosts import netlink
 
 _SOCK_DIAG, _BY_FAMILY, _DESTROY, _INFO = 4, 20, 21, 2

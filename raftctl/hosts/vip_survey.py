@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from raftctl.cluster.vip import Vip, parse_address
+from raftctl.cluster.settings.vip import Vip, parse_address
 from raftctl.hosts import addresses, neighbours, tcp_sockets
 
 INTERFACE, PRIVILEGES, LISTENING = "interface", "privileges", "listening"

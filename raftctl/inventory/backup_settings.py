@@ -7,10 +7,10 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.cluster.backups import Schedule
 from raftctl.inventory.fields import Fields, format_duration, is_unset, parse_duration
 from raftctl.inventory.model import Backup
 from raftctl.inventory.secret_files import secret_file
+from raftctl.reports.backups import Schedule
 from raftctl.secret import Secret, masked_url, url_password
 
 HINT: Final = "see docs/operate/backups.md"

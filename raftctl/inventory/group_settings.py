@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftctl.cluster.defaults import USUAL
+from raftctl.cluster.settings.defaults import USUAL
 from raftctl.cluster.state import Engine
 from raftctl.inventory.fields import Fields, fault
 

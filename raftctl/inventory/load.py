@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raftctl.cluster.defaults import USUAL, default_heartbeat, default_settings
-from raftctl.cluster.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
+from raftctl.cluster.rules.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
+from raftctl.cluster.settings.defaults import USUAL, default_heartbeat, default_settings
+from raftctl.cluster.settings.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, times_of, with_times
+from raftctl.cluster.settings.variables import PREFIX
+from raftctl.cluster.settings.vip import INTERFACE_NAME, parse_address
 from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, GRACE_SECONDS_MAX, Engine, Member, MemberRole, Settings
-from raftctl.cluster.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, times_of, with_times
-from raftctl.cluster.variables import PREFIX
-from raftctl.cluster.vip import INTERFACE_NAME, parse_address
 from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
 from raftctl.inventory.ansible import is_safe

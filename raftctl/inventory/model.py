@@ -11,12 +11,12 @@ from typing import Any
 
 import msgspec
 
-from raftctl.cluster.backups import WEEKLY, Schedule
 from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
 from raftctl.cluster.names import join_address as join_address  # noqa: PLC0414 (re-exported)
 from raftctl.cluster.state import DEFAULT_ENGINE, Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
+from raftctl.reports.backups import WEEKLY, Schedule
 from raftctl.secret import Secret
 
 SSH_PORT = 22

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raftctl.cluster.variables import COUNT_MAX, PREFIX, UNSET, canonical, why_refused
+from raftctl.cluster.settings.variables import COUNT_MAX, PREFIX, UNSET, canonical, why_refused
 from raftctl.inventory.fields import Fields, fault, mapping
 
 _HINT = "docs/reference/refusals.md says which variables the members can share"

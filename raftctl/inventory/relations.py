@@ -6,10 +6,10 @@ import ipaddress
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from raftctl.cluster.durability import required_acks, why_not_preferable
 from raftctl.cluster.names import in_account, is_address
+from raftctl.cluster.settings.durability import required_acks, why_not_preferable
+from raftctl.cluster.settings.zones import why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, Engine, MemberRole
-from raftctl.cluster.zones import why_unsuitable
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import SETTINGS_HINT, fault, format_duration
 from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost, data_names, is_nested, join_address

@@ -9,10 +9,10 @@ from typing import Final
 import msgspec
 
 from raftctl import __version__
-from raftctl.cluster.backups import WEEKLY, Schedule
 from raftctl.cluster.codec import first_look
 from raftctl.errors import UsageError
 from raftctl.formats import FORMAT, require_readable
+from raftctl.reports.backups import WEEKLY, Schedule
 from raftctl.secret import Secret
 
 # The packages' AppArmor profiles let mysqld keep InnoDB files in these two directories, and in its data directory,

@@ -21,7 +21,6 @@ from typing import Final
 
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX
 from raftctl.cluster.names import replication_user as replication_user  # noqa: PLC0414 (offered here, too)
-from raftctl.cluster.router_metadata import SCHEMA as ROUTER_SCHEMA
 from raftctl.errors import MySQLError
 from raftctl.mysql.account_hosts import ADMIN_HOSTS, ANYWHERE, Account, AccountHosts, listed
 from raftctl.mysql.connection.client import Connection, temporarily
@@ -30,6 +29,7 @@ from raftctl.mysql.connection.session_settings import LOCK_WAIT_SECONDS
 from raftctl.mysql.connection.sessions import end_sessions_of
 from raftctl.mysql.scheduled_events import scheduler_paused
 from raftctl.mysql.write_gate import CLOSE, WriteGate, plugin_gate, write_gate
+from raftctl.reports.router_metadata import SCHEMA as ROUTER_SCHEMA
 from raftctl.secret import Secret
 
 Changes = Connection | WriteGate  # runs account statements

@@ -6,12 +6,12 @@ import json
 from collections.abc import Sequence
 from typing import Final
 
-from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import NO_SUCH_THREAD
 from raftctl.mysql.connection.variables import column
+from raftctl.reports.clients import ClientSession
 
 # Joined here: performance_schema has no real indexes, so a join's time grows with the square of the sessions.
 # A DBA may have turned the recording of transactions off. The locks on its tables still show an open one.

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftctl import untrusted_files
-from raftctl.cluster.variables import canonical
+from raftctl.cluster.settings.variables import canonical
 from raftctl.durable_file import sync_directory, write_durably
 from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles

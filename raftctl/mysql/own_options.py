@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
-from raftctl.cluster.variables import is_secret
+from raftctl.cluster.settings.variables import is_secret
 from raftctl.mysql.option_files import Option, of_argument
 
 OF_THE_PROCESS: Final = re.compile(

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import Engine
 from raftctl.mysql import accounts, fencing, server_config
 from raftctl.mysql.connection import version
@@ -14,6 +13,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.group import plugin
 from raftctl.mysql.replication import semisync
 from raftctl.mysql.server_config import Setting, When
+from raftctl.reports.group_view import GroupView
 
 
 @dataclass(frozen=True, kw_only=True)

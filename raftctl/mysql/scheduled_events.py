@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, cast
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.search import newest_first
 from raftctl.mysql.binlog.statements import Statement
@@ -16,6 +15,7 @@ from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.session_settings import COLLATION
 from raftctl.mysql.connection.variables import gtid_purged
 from raftctl.mysql.write_gate import WriteGate
+from raftctl.reports.scheduled_events import EventChange, EventList, EventName, EventStatus
 
 _UNKNOWN_SCHEMA: Final = 1049
 _STATUSES: Final = {"ENABLED": EventStatus.ENABLED, "DISABLED": EventStatus.DISABLED}

@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.variable_reports import Variable
-from raftctl.cluster.variables import canonical, is_name, is_secret, whole_number, why_refused
+from raftctl.cluster.settings.variables import canonical, is_name, is_secret, whole_number, why_refused
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.variables import pairs
+from raftctl.reports.variables import Variable
 
 Value = int | float | str | None
 

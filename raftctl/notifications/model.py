@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.maintenance import utc
+from raftctl.cluster.rules.maintenance import utc
 from raftctl.status.advice import Problem
 
 # Kinds besides those of the history and the codes of the issues

@@ -13,7 +13,7 @@ import msgspec
 
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.history import HISTORY_LIMIT
-from raftctl.cluster.maintenance import utc
+from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import HistoryEntry
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
 from raftctl.status.catalogue import entry_of

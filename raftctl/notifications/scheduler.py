@@ -13,12 +13,12 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import STALLED_SECONDS
-from raftctl.cluster.maintenance import utc
+from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import HistoryEntry, MemberRole
 from raftctl.notifications import occurrences
 from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
 from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
+from raftctl.reports.facts import STALLED_SECONDS
 from raftctl.status.advice import problems
 from raftctl.status.catalogue import entry_of
 from raftctl.status.entry import Loss, Topic

@@ -25,17 +25,17 @@ from raftctl.client.credential import FILE, Grant
 from raftctl.client.dial import api_of
 from raftctl.client.known_servers import remember_revoked
 from raftctl.client.waiting import CALL_SECONDS
-from raftctl.cluster.access import CREDENTIALS_MAX, AccessList, what_is_wrong
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.maintenance import utc
 from raftctl.cluster.request_bodies import GrantRequest, RevokeRequest
+from raftctl.cluster.rules.access import CREDENTIALS_MAX, AccessList, what_is_wrong
+from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import AccessRole, Credential, Member
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import from_stored, to_stored
 from raftctl.inventory.model import ClusterInventory
 from raftctl.operations.certificate_rotation import is_unfinished, refuse_during_recovery
 from raftctl.operations.requests import DECISION_SECONDS
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import Deadline
 

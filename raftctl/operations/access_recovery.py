@@ -29,7 +29,6 @@ from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.client.selection import Via
 from raftctl.client.waiting import wait_for_member
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.request_bodies import RecoveredRequest, SwitchoverRequest
 from raftctl.errors import RaftctlError, RefusedError, of_member
@@ -42,6 +41,7 @@ from raftctl.operations.certificate_rotation import CertificateRotation, is_unfi
 from raftctl.operations.password_rotation import PasswordRecovery
 from raftctl.operations.requests import DECISION_SECONDS, PrimaryChange
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.runner.steps import Progress, Step
 from raftctl.waiting import Deadline, retry
 

@@ -19,7 +19,6 @@ from raftctl.bootstrap.existing_cluster import check_members, newest_state
 from raftctl.client.api import ApiClient, CallError, in_parallel
 from raftctl.client.dial import dial_either_way
 from raftctl.client.mysql_login import CALL_SECONDS
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.hosts.reach import reach
@@ -27,6 +26,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.planner.explanation import acknowledges
+from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.waiting import retry
 
 _HOST_SECONDS: Final = 30.0  # with the SSH login

@@ -23,13 +23,13 @@ from raftctl.bootstrap.backups import settings_for, with_own_access
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.lookup import managed_cluster
 from raftctl.client.selection import Selection
-from raftctl.cluster.backups import Outcome, Summary
-from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RaftctlError, RefusedError, UsageError, of_member
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.planner.backup_duties import Reports, base_candidates, base_member, committed, last_rebuild, newest_summary
+from raftctl.reports.backups import Outcome, Summary
+from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.waiting import Deadline
 
 R = TypeVar("R")

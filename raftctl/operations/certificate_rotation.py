@@ -28,11 +28,11 @@ from raftctl.bootstrap.set_up import write_pair
 from raftctl.client.api import ApiClient
 from raftctl.client.dial import dial_either_way
 from raftctl.client.waiting import on_all, wait_until_used
-from raftctl.cluster.facts import MemberFacts
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.hosts.reach import own_place, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.layout import HostLayout
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Step
 
 TIMEOUT_SECONDS: Final = 30.0  # for one controller to use its new files

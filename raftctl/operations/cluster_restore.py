@@ -37,14 +37,11 @@ from raftctl.client.dial import api_of
 from raftctl.client.known_servers import revoked_here, with_known_ports
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
 from raftctl.client.waiting import FIRST_CALL_SECONDS, on_all
-from raftctl.cluster.backups import Order
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_zoned
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import to_stored
@@ -64,6 +61,9 @@ from raftctl.operations.backup_jobs import run_on_member
 from raftctl.operations.force_members import choose_log_donor
 from raftctl.operations.restore_hosts import RestoredHost
 from raftctl.planner.backup_duties import lineage_of
+from raftctl.reports.backups import Order
+from raftctl.reports.facts import MemberFacts, MySQLState
+from raftctl.reports.observation import MySQLObservation
 from raftctl.runner.steps import Step
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience

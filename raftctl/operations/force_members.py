@@ -26,7 +26,6 @@ from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.waiting import on_all, wait_for_member
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -45,6 +44,7 @@ from raftctl.mysql.replication.replica import clear_delay, stop_receiving
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, judge_again
 from raftctl.planner.survivor_probe import SurvivorProbe
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.lock import FORCE_FILE, lock_this_machine
 from raftctl.runner.steps import Progress
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, POLL_SECONDS, Deadline, Patience

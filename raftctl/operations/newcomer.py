@@ -38,7 +38,6 @@ from raftctl.bootstrap.set_up import (
 from raftctl.client.known_servers import with_known_ports
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secret, log_in, own_endpoint
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.versions import require_known
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
@@ -53,6 +52,7 @@ from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.row import Others
 from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest
+from raftctl.reports.observation import MySQLObservation
 from raftctl.runner.steps import Progress, Step
 from raftctl.waiting import COMMAND_SECONDS, poll
 

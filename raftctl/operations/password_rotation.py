@@ -30,9 +30,7 @@ from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.client.rehearsed import require_proof
 from raftctl.client.waiting import on_all, wait_for_member, wait_until_used
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER, replication_user
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.hosts.reach import own_place, reach
@@ -44,6 +42,8 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, ReadOnly, StatementTimeout
 from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.planner.explanation import is_applying
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.observation import ReceiverState
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import fingerprint
 from raftctl.status.model import IssueCode

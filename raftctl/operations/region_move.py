@@ -10,14 +10,14 @@ from functools import partial
 from typing import Final, TypeVar
 
 from raftctl.client.cluster import Cluster, requester
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import SetRequest, SettingsRequest, SwitchoverRequest
+from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Settings
-from raftctl.cluster.zones import rank
 from raftctl.errors import RefusedError, UsageError
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest, PrimaryChange
 from raftctl.planner import region
 from raftctl.planner.refusal import Reason
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import Deadline, Patience

@@ -16,11 +16,11 @@ from raftctl.client.cluster import Cluster, open_cluster, requester
 from raftctl.client.selection import Selection
 from raftctl.client.waiting import wait_for_durability
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.request_bodies import AddRequest, RebuildRequest, SwitchoverRequest
+from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, Phase
-from raftctl.cluster.zones import is_zoned
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
+from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.status.model import ClusterStatus
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline, Patience
 

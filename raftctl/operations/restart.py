@@ -26,7 +26,6 @@ from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.client.rehearsed import NOT_PROVEN, require_proof
 from raftctl.client.variables import SET_SECONDS, wait_for_reports
 from raftctl.client.waiting import on_all
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import RestartRequest, SwitchoverRequest
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.hosts.logs import LogLine, parse_file, read_logs, shortened
@@ -41,6 +40,7 @@ from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart_plan import CATCHING_UP
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ANNOUNCED_SECONDS
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience, retry

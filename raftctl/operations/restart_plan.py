@@ -7,12 +7,12 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import DEFAULT_ENGINE, ZONE_DURABILITY, Engine, MemberRole
 from raftctl.errors import RefusedError, UsageError
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.planner.refusal import Reason
+from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 
 # A restart is as safe with these issues as without them. A single point of failure follows from other issues.

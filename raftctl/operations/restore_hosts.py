@@ -12,7 +12,6 @@ from raftctl.bootstrap.seed import RESTART_SECONDS
 from raftctl.bootstrap.set_up import units_of
 from raftctl.client.mysql_login import CALL_SECONDS, log_in, own_endpoint
 from raftctl.cluster.codec import from_json
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.controller import kept_files
 from raftctl.controller.mysqld import group_actions
@@ -34,6 +33,7 @@ from raftctl.mysql.connection.errors import ConnectFailed, ConnectionLost
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile
 from raftctl.mysql.replication.replica import reset_binary_logs
+from raftctl.reports.observation import MySQLObservation
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, retry
 
 # With these, the controller would take the restore for a loss of data (rules R13, R15, R16, R21).

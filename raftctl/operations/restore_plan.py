@@ -12,9 +12,8 @@ from msgspec.structs import replace
 from raftctl.backup.catalog import timestamp
 from raftctl.backup.cluster_jobs import ArchiveVerdict
 from raftctl.backup.restore_point import Plan, Target
-from raftctl.cluster.durability import wanted_acks
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import RestoreMark, RestorePhase
@@ -23,6 +22,7 @@ from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import described, violations
+from raftctl.reports.observation import MySQLObservation
 
 Seen = Mapping[str, MySQLObservation]  # only the mysqlds that answer
 

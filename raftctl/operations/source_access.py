@@ -12,12 +12,12 @@ from raftctl.client.mysql_login import admin_secret
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.request_bodies import ComparedRequest, SourceRecordRequest
 from raftctl.cluster.source_findings import Compared, SourceFindings
-from raftctl.cluster.source_reports import SourceRecord
 from raftctl.cluster.state import Member, OutsideSource
 from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.sources.login import connect_to_source
+from raftctl.reports.sources import SourceRecord
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 

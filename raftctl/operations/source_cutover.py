@@ -10,9 +10,7 @@ from typing import Final
 
 from raftctl.client.api import split_address
 from raftctl.client.mysql_login import log_in, own_endpoint
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.source_reports import SourceFacts
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql.binlog.row_changes import prove
@@ -33,6 +31,8 @@ from raftctl.operations.sources import (
     is_open,
 )
 from raftctl.planner.source_checks import why_behind, why_unusable
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.sources import SourceFacts
 from raftctl.runner.steps import Step
 from raftctl.status.model import MemberRow
 from raftctl.waiting import Deadline

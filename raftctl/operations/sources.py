@@ -16,11 +16,9 @@ from raftctl.client.api import in_parallel
 from raftctl.client.cluster import Cluster, requester
 from raftctl.client.wording import count
 from raftctl.cluster.codec import from_json, to_json
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
-from raftctl.cluster.source_reports import SourceFacts
-from raftctl.cluster.sources import SOURCES_MAX, findings_of, has_one_writer, is_too_large
+from raftctl.cluster.rules.sources import SOURCES_MAX, findings_of, has_one_writer, is_too_large
 from raftctl.cluster.state import Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.connection.variables import gtid_executed
@@ -38,6 +36,8 @@ from raftctl.planner.source_checks import (
     why_rows_stay_away,
     why_unusable,
 )
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.sources import SourceFacts
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus, SourceRow, SourceState

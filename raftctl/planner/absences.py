@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.cluster.commands import AnnounceStop, EndStop
-from raftctl.cluster.durability import can_commit
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import members_needed
-from raftctl.cluster.observation import ReceiverState
+from raftctl.cluster.rules.group import members_needed
+from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import ReceiverState
 
 _UPTIME_ERROR_SECONDS: Final = 1.0  # MySQL counts whole seconds
 

@@ -13,12 +13,12 @@ import functools
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.cluster import losses
-from raftctl.cluster.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.rules import losses
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.reports.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 Reports = Mapping[str, MemberReport]  # only of the members that answer
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftctl.cluster.clocks import ClockError, ClockOffset, ClockStamp
+from raftctl.reports.clocks import ClockError, ClockOffset, ClockStamp
 
 DRIFT: Final = 0.001  # NTP changes the rate of each of two clocks by up to 500 ppm
 ECHO_SECONDS: Final = 5.0  # an older arrival proves too little

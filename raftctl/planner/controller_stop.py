@@ -10,11 +10,11 @@ from collections.abc import Collection
 import msgspec
 
 from raftctl.cluster.commands import BeginSwitchover
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.requests import RequestPlan, plan_stop
 from raftctl.planner.view import ClusterView, Seen, receives
+from raftctl.reports.facts import MemberReport, MySQLState
 
 
 def refuse_handover(

@@ -8,12 +8,12 @@ A donor goes on receiving and acknowledging. Commits do not wait for its CLONE, 
 
 from __future__ import annotations
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.backup_duties import Reports, whole_replicas
 from raftctl.planner.view import version_of
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import CLIENT_ERRORS
 
 
 def neighbours(state: ClusterState, me: str) -> list[str]:

@@ -6,9 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, Protocol
 
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine
 from raftctl.planner import group, semi_sync
 from raftctl.planner.explanation import Explanation
@@ -17,6 +15,8 @@ from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Verdict, Wait
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 
 class MysqldRules(Protocol):

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Iterable
 import msgspec
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group_view import GroupState
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, receives
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.group_view import GroupState
+from raftctl.reports.observation import MySQLObservation
 
 
 class Candidate(msgspec.Struct, frozen=True):

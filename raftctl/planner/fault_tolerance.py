@@ -7,16 +7,16 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState, ZoneTolerance
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.zones import by_zone, is_zoned
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import by_zone, is_zoned
 from raftctl.planner.engines import rules_for
 from raftctl.planner.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
 from raftctl.planner.forecast import forecast
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView, Seen, receives
+from raftctl.reports.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState, ZoneTolerance
+from raftctl.reports.observation import MySQLObservation
 
 replace = msgspec.structs.replace
 

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner.region import GROUP_MEMBERS_MAX, Swap, plan_swap
 from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 
 class ForceReason(enum.StrEnum):

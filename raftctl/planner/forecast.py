@@ -6,13 +6,13 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import Forecast
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.engines import rules_for
 from raftctl.planner.estimates import about, backlog_text
 from raftctl.planner.explanation import Explanation, with_observations, work_seconds
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
+from raftctl.reports.facts import Forecast
+from raftctl.reports.observation import MySQLObservation
 
 OPEN_SECONDS: Final = 0.2  # to fence, to promote, and to attach the replicas
 

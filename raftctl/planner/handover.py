@@ -10,14 +10,14 @@ import msgspec
 
 from raftctl.backoff import doubled
 from raftctl.cluster.commands import BeginSwitchover, Motive
+from raftctl.cluster.settings.zones import is_too_near, rank
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.vitals import Part
-from raftctl.cluster.zones import is_too_near, rank
 from raftctl.planner.local.vitals import is_far_above
 from raftctl.planner.membership import Membership
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.verdict import HANDOVER_SECONDS, Slow, Well, hands_over, judge, replicas_needed
 from raftctl.planner.view import ClusterView
+from raftctl.reports.vitals import Part
 
 WHEN_SLOW: Final = "failover.when_slow"  # the author of such a switchover
 SETTLED_SECONDS: Final = 5.0  # since the last decision

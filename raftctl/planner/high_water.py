@@ -10,15 +10,15 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet, Interval
-from raftctl.cluster.losses import FLAG, kept_after
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.rules.losses import FLAG, kept_after
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.group_view import GroupState
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 
 replace = msgspec.structs.replace
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftctl.cluster.membership import lacks_its_vote
+from raftctl.cluster.rules.membership import lacks_its_vote
+from raftctl.cluster.settings.zones import LAYOUTS, why_no_majority, why_no_second_copy
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, MemberRole
-from raftctl.cluster.zones import LAYOUTS, why_no_majority, why_no_second_copy
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView

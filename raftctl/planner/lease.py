@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Verdict
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
 
 _REMEMBERED = 256
 _CHECK_SECONDS_MIN = 0.1

@@ -11,8 +11,8 @@ from collections.abc import Callable
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
+from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.cluster.zones import rank
 from raftctl.planner.handover import hand_over
 from raftctl.planner.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict

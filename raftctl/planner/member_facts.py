@@ -9,12 +9,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl import __version__
-from raftctl.cluster.facts import MemberFacts, MemberReport, RaftFacts, RecentFailover
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.sources import in_brief
+from raftctl.cluster.rules.sources import in_brief
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.reports import ReportBook
+from raftctl.reports.facts import MemberFacts, MemberReport, RaftFacts, RecentFailover
 
 RECENT_SECONDS: Final = 3600.0
 

@@ -1,7 +1,7 @@
 """Membership changes: check a request, then choose its steps. This module does no I/O.
 
 A request is one log entry (AddMember, BeginRemoval, BeginRebuild). The leader derives each next step from the log,
-Raft's configuration and the reports, so a new leader can continue after any step. `raftctl.cluster.membership` has the
+Raft's configuration and the reports, so a new leader can continue after any step. `raftctl.cluster.rules.membership` has the
 order of the steps.
 
 Semi-sync and Group Replication share these rules. Only the fields of `Membership` differ between the two."""
@@ -29,15 +29,21 @@ from raftctl.cluster.commands import (
     RemoveMember,
     SetMember,
 )
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group_view import shows_invalid_certificate
-from raftctl.cluster.membership import addresses, as_set, lacks_its_vote, what_is_wrong, what_is_wrong_about_its_place
 from raftctl.cluster.names import in_account
+from raftctl.cluster.rules.membership import (
+    addresses,
+    as_set,
+    lacks_its_vote,
+    what_is_wrong,
+    what_is_wrong_about_its_place,
+)
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner import donors, layout, rebuilds
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.group_view import shows_invalid_certificate
 
 Requested = AddMember | BeginRemoval | CancelRemoval | BeginRebuild | AcceptRebuild | CancelRebuild | Admit | SetMember
 Step = BeginSwitchover | RemoveMember | CompleteJoin | CompleteRebuild | CompleteRetirement

@@ -7,11 +7,11 @@ import enum
 import msgspec
 
 from raftctl.cluster.commands import AnyCommand
-from raftctl.cluster.facts import Stall
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.planner.local.actions import Action, Rebuild
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.refusal import Refusal
+from raftctl.reports.facts import Stall
 
 
 class Reshape(msgspec.Struct, frozen=True):

@@ -12,10 +12,10 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.apply import swapped
-from raftctl.cluster.durability import are_valid_settings, why_not_preferable
+from raftctl.cluster.settings.durability import are_valid_settings, why_not_preferable
+from raftctl.cluster.settings.timers import asked_for
+from raftctl.cluster.settings.zones import by_zone, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, MemberRole, Settings
-from raftctl.cluster.timers import asked_for
-from raftctl.cluster.zones import by_zone, why_unsuitable
 from raftctl.errors import UsageError
 
 GROUP_MEMBERS_MAX: Final = 9  # MySQL's limit

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.durability import can_commit
-from raftctl.cluster.facts import MemberReport, PathFailure
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.view import UP_STATES, ClusterView
+from raftctl.reports.facts import MemberReport, PathFailure
+from raftctl.reports.observation import MySQLObservation
 
 _LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
 

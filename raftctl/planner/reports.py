@@ -8,14 +8,14 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.cluster.clients import drain_seconds
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_zoned
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.switch_back import is_well
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, disk_stall, proof, receives
+from raftctl.reports.clients import drain_seconds
+from raftctl.reports.facts import MemberReport, MySQLState
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
 

@@ -30,8 +30,8 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
     UndrainRequest,
 )
+from raftctl.cluster.rules.stops import is_being_restarted
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, MemberRole, Phase
-from raftctl.cluster.stops import is_being_restarted
 from raftctl.planner import absences
 from raftctl.planner.engines import rules_for
 from raftctl.planner.high_water import accepting_loss, missing_text

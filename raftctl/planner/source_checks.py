@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import ClusterState, OutsideSource
+from raftctl.reports.sources import SourceFacts
 
 _SERIES: Final = ((5, 7), (8, 0), (8, 4))  # MySQL supports replication from one of these to the next
 _NEEDED: Final = {

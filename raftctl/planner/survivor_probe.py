@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.reports.facts import MemberFacts, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 
 class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):

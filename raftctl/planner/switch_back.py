@@ -11,12 +11,12 @@ import msgspec
 
 from raftctl.backoff import doubled
 from raftctl.cluster.commands import BeginSwitchover, PreferZone
-from raftctl.cluster.facts import MemberReport, MySQLState
+from raftctl.cluster.settings.zones import is_in_preferred_zone, rank
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.cluster.zones import is_in_preferred_zone, rank
 from raftctl.planner.membership import Membership
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
 
 WELL_SECONDS_MIN: Final = 10.0
 WELL_SECONDS_MAX: Final = 6 * 3600.0  # the wait doubles up to this

@@ -1,12 +1,12 @@
-"""The steps by which the leader changes the Raft timers of a running cluster (`cluster/timers.py`)."""
+"""The steps by which the leader changes the Raft timers of a running cluster (`cluster/settings/timers.py`)."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from raftctl.cluster.commands import AdvanceTimers
+from raftctl.cluster.settings.timers import is_settled, timers_of, times_of, what_is_wrong
 from raftctl.cluster.state import ClusterState, Settings
-from raftctl.cluster.timers import is_settled, timers_of, times_of, what_is_wrong
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 

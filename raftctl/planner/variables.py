@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ChangeSettings
+from raftctl.cluster.settings.timers import asked_for
+from raftctl.cluster.settings.variables import COUNT_MAX, PREFIX, why_refused
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.cluster.timers import asked_for
-from raftctl.cluster.variables import COUNT_MAX, PREFIX, why_refused
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 

@@ -10,14 +10,14 @@ from typing import ClassVar, Final
 import msgspec
 
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.durability import can_commit
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.observation import Channel, ReceiverState
+from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner.local.stalls import STALL_SECONDS, has_stalled
 from raftctl.planner.local.vitals import is_far_above
 from raftctl.planner.view import ClusterView, disk_stall
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import Channel, ReceiverState
+from raftctl.reports.vitals import Gauge, Part, Pulse
 
 BUSY_SECONDS: Final = 1.0  # a probe is usually answered in milliseconds
 FROZEN_SECONDS_MIN: Final = 2.0  # without corroboration, however short the election timeout is

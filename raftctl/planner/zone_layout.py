@@ -11,15 +11,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState, ZoneTolerance
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
+from raftctl.cluster.settings.durability import wanted_acks
+from raftctl.cluster.settings.zones import passive_under, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Phase
-from raftctl.cluster.zones import passive_under, why_unsuitable
 from raftctl.planner.fault_tolerance import predict_zones
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState, ZoneTolerance
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 
 _REMEDIES: Final[tuple[tuple[str, str | bool], ...]] = (
     ("failover_automatic", True),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.defaults import default_settings
-from raftctl.cluster.durability import wanted_acks, why_not_preferable
-from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.settings.defaults import default_settings
+from raftctl.cluster.settings.durability import wanted_acks, why_not_preferable
+from raftctl.cluster.settings.zones import commits_leave_zone, is_too_near, is_zoned, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
-from raftctl.cluster.zones import commits_leave_zone, is_too_near, is_zoned, why_unsuitable
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import MemberReport
 
 
 def refuse_zones(state: ClusterState, wanted: Settings) -> list[Refusal]:

@@ -7,8 +7,8 @@ import socket
 from collections.abc import Callable
 from typing import Final, Generic, Protocol, TypeVar
 
-from raftctl.cluster.publishing import Primary, Stamp, owner_of, standing_of
 from raftctl.errors import RaftctlError
+from raftctl.reports.publishing import Primary, Stamp, owner_of, standing_of
 
 CALL_SECONDS: Final = 5.0
 _ATTEMPTS: Final = 3  # a predecessor's last write may come between a read and a write

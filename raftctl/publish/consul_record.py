@@ -16,11 +16,11 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from raftctl.client.api import read_body
-from raftctl.cluster.publishing import CONSUL, Primary, Stamp
 from raftctl.errors import HostError
 from raftctl.inventory.model import join_address
 from raftctl.inventory.publish_settings import ConsulAccess
 from raftctl.publish.base import CALL_SECONDS, Dial, Found, PublishError, reason_of
+from raftctl.reports.publishing import CONSUL, Primary, Stamp
 from raftctl.waiting import Deadline
 
 T = TypeVar("T")

@@ -24,10 +24,10 @@ from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SOA, TXT, A, RdataType
 from dns.rdtypes.ANY.TXT import TXT as Text  # noqa: N811 (a class)
 
-from raftctl.cluster.publishing import DNS, STAMP_PREFIX, Primary, Stamp
 from raftctl.errors import HostError
 from raftctl.inventory.publish_settings import DnsAccess
 from raftctl.publish.base import CALL_SECONDS, Dial, Found, PublishError, reason_of
+from raftctl.reports.publishing import DNS, STAMP_PREFIX, Primary, Stamp
 from raftctl.waiting import Deadline
 
 _STAMP_HAS_CHANGED: Final = (dns.rcode.NXRRSET, dns.rcode.YXRRSET)

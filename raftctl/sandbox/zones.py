@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 
 from raftctl.client.api import ApiClient
-from raftctl.cluster.facts import MemberFacts
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.state_file import StateFile
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.base import AnySandbox
 from raftctl.sandbox.layout import CLUSTER
 

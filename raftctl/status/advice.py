@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole, Phase
+from raftctl.reports.facts import MySQLState
 from raftctl.status.entry import Attention, Depth, Loss, Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow, RaftRow
 from raftctl.status.steps import (

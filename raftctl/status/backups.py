@@ -11,8 +11,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.backups import Outcome, Summary, Verified
-from raftctl.cluster.maintenance import utc
+from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.backup_duties import (
     Unrestorable,
@@ -23,6 +22,7 @@ from raftctl.planner.backup_duties import (
     series_of,
     why_unrestorable,
 )
+from raftctl.reports.backups import Outcome, Summary, Verified
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import BackupRow, Issue, IssueCode
 

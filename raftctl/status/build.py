@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import FaultTolerance, MemberFacts, MySQLFacts, MySQLState, ZoneTolerance
-from raftctl.cluster.group_view import GroupState, GroupView
-from raftctl.cluster.maintenance import NO_END, utc
-from raftctl.cluster.observation import MySQLObservation, ReceiverState, outsiders
+from raftctl.cluster.rules.maintenance import NO_END, utc
+from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
-from raftctl.cluster.zones import by_zone
+from raftctl.reports.facts import FaultTolerance, MemberFacts, MySQLFacts, MySQLState, ZoneTolerance
+from raftctl.reports.group_view import GroupState, GroupView
+from raftctl.reports.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.status.advice import with_next_steps
 from raftctl.status.backups import judge_backups
 from raftctl.status.clocks import clock_issues

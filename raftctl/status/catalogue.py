@@ -10,9 +10,9 @@ import enum
 from collections.abc import Sequence
 from typing import Final
 
-from raftctl.cluster.clocks import CLOCK_FIX, CLOCKS_APART_SECONDS
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import STUCK_SECONDS
+from raftctl.reports.clocks import CLOCK_FIX, CLOCKS_APART_SECONDS
+from raftctl.reports.facts import STUCK_SECONDS
 from raftctl.status.entry import Attention, Case, Depth, Entry, Form, Loss, Topic, Urgency, WaitsFor
 
 

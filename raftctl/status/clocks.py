@@ -9,8 +9,8 @@ import statistics
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from raftctl.cluster.clocks import FAR_OFF_SECONDS, ClockFacts
-from raftctl.cluster.facts import CertificateFacts, MemberFacts
+from raftctl.reports.clocks import FAR_OFF_SECONDS, ClockFacts
+from raftctl.reports.facts import CertificateFacts, MemberFacts
 from raftctl.status.entry import Case
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.model import Issue, IssueCode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from raftctl.cluster.facts import MemberFacts
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import Issue, IssueCode
 
 MYSQLD_CERTIFICATE_DAYS: Final = 30.0  # automatic renewals of short certificates are due by then

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raftctl.cluster.facts import MemberFacts, MySQLFacts, MySQLState
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Member
+from raftctl.reports.facts import MemberFacts, MySQLFacts, MySQLState
+from raftctl.reports.observation import MySQLObservation
 from raftctl.status.model import Quorum
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.maintenance import utc
+from raftctl.cluster.rules.maintenance import utc
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import Issue, IssueCode
 
 

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftctl.cluster.durability import can_commit, wanted_acks
-from raftctl.cluster.facts import (
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules.maintenance import utc
+from raftctl.cluster.settings.durability import can_commit, wanted_acks
+from raftctl.cluster.settings.zones import commits_leave_zone, is_zoned
+from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
+from raftctl.planner.estimates import about
+from raftctl.planner.rehearsal import describe_path
+from raftctl.reports.facts import (
     NO_BINARY_LOG,
     STALLED_SECONDS,
     Forecast,
@@ -16,12 +22,6 @@ from raftctl.cluster.facts import (
     VipReport,
     ZoneTolerance,
 )
-from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.maintenance import utc
-from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
-from raftctl.cluster.zones import commits_leave_zone, is_zoned
-from raftctl.planner.estimates import about
-from raftctl.planner.rehearsal import describe_path
 from raftctl.status.dependencies import dependency_issues
 from raftctl.status.entry import Case
 from raftctl.status.evidence import DirectAnswer, Evidence

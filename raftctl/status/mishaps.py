@@ -10,10 +10,10 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.publishing import Publication
 from raftctl.cluster.state import ClusterState, HistoryEntry
 from raftctl.planner.local.role_hooks import AFTER_DEMOTE, AFTER_PROMOTE
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.publishing import Publication
 from raftctl.status.history import ChangeKind, changes_in, entry_why, is_failed_role_hook, severities
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.status.publishing import publish_issues

@@ -9,8 +9,8 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.facts import Kept, RecentFailover, Wait, ZoneTolerance
-from raftctl.cluster.observation import reader_text
+from raftctl.reports.facts import Kept, RecentFailover, Wait, ZoneTolerance
+from raftctl.reports.observation import reader_text
 from raftctl.status.catalogue import IssueCode as IssueCode  # noqa: PLC0414 (part of this format)
 from raftctl.status.entry import Case, Depth, Form
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.publishing import Outcome
 from raftctl.cluster.state import ClusterState
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.publishing import Outcome
 from raftctl.status.entry import Case
 from raftctl.status.model import Issue, IssueCode
 

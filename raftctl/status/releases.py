@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from raftctl import __version__
-from raftctl.cluster.facts import MemberFacts
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import Issue, IssueCode
 
 

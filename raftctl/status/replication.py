@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from raftctl.cluster.facts import STALLED_SECONDS, MySQLFacts, MySQLState
-from raftctl.cluster.group_view import GroupState, shows_invalid_certificate
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import version_of
+from raftctl.reports.facts import STALLED_SECONDS, MySQLFacts, MySQLState
+from raftctl.reports.group_view import GroupState, shows_invalid_certificate
+from raftctl.reports.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
 from raftctl.status.catalogue import sql_on, without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case
 from raftctl.status.model import Issue, IssueCode

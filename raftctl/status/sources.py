@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, OutsideSource
+from raftctl.reports.observation import ReceiverState
 from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, SourceRow, SourceState

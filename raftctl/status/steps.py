@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.planner.estimates import backlog_text
+from raftctl.reports.facts import MySQLState
 from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case, WaitsFor
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Issue, IssueCode, MemberRow

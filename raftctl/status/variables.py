@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
-from raftctl.cluster.facts import MemberReport
+from raftctl.reports.facts import MemberReport
 from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftctl.cluster.facts import Wait
 from raftctl.cluster.state import MemberRole, Phase
+from raftctl.reports.facts import Wait
 from raftctl.status.entry import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 

@@ -18,9 +18,9 @@ from raftctl.client.wording import (
     member_state,
     quorum_text,
 )
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.estimates import about
+from raftctl.reports.facts import MySQLState
 from raftctl.status.headline import cluster_activity
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider
 

@@ -17,10 +17,10 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.backup.catalog import timestamp
-from raftctl.cluster.backups import Duty
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.held_process import HeldProcess
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
+from raftctl.reports.backups import Duty
 from raftctl.secret import Secret
 from tests.chaos import checker, outcome
 from tests.chaos.journal import Journal, read_operations

@@ -14,13 +14,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.request_bodies import SettingsRequest
+from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.zones import by_zone
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.mysql.connection.client import connect
 from raftctl.operations.newcomer import retire
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.chaos import backups

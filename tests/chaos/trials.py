@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import from_json
-from raftctl.cluster.zones import is_zoned
+from raftctl.cluster.settings.zones import is_zoned
 from raftctl.errors import RaftctlError
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus, IssueCode

@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftctl.cluster.facts import MemberFacts
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.sessions import WATCHER
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.support.sandboxes import mysqld_pid

@@ -465,7 +465,7 @@ MUTANTS += [
     Mutant("R20: go on without any replica", SYNC_SET, " if is_alone else", " if False else", ZONE_LOSS),
     Mutant(
         "R20: claim two zones too early",
-        "cluster/zones.py",
+        "cluster/settings/zones.py",
         "< state.required_acks",
         "<= state.required_acks",
         START.format("db2 becomes passive"),
@@ -537,7 +537,7 @@ MUTANTS += [
     Mutant("R22: follow without the whole copy", FOLLOWING, " if source.is_loaded_in(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: follow an unchecked history", FOLLOWING, " and name not in context.unchecked_sources", "", SOURCES),
     Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
-    Mutant("R22: count as fenced beside an applier", "cluster/observation.py", "any(one.applies ", "any(0 ", SOURCES),
+    Mutant("R22: count as fenced beside an applier", "reports/observation.py", "any(one.applies ", "any(0 ", SOURCES),
 ]
 HARMLESS, STATEMENTS = "mysql/binlog/row_changes.py", "tests/unit/mysql/test_row_changes.py"
 MUTANTS += [
@@ -727,12 +727,12 @@ STATUS = "tests/simulation/test_status_model.py::test_status_is_true_during_each
 MUTANTS += [
     Mutant(
         "status: OK without the writes on their way",
-        "cluster/facts.py",
+        "reports/facts.py",
         "max(applying, self.behind_seconds)",
         "applying",
         STATUS,
     ),
-    Mutant("status: wait for ever", "cluster/facts.py", "return self.stands_still or (", "return False and (", STATUS),
+    Mutant("status: wait for ever", "reports/facts.py", "return self.stands_still or (", "return False and (", STATUS),
     Mutant(
         "status: warn of a copy that advances",
         "planner/local/waiting.py",
@@ -752,18 +752,18 @@ MUTANTS += [
 RECORDS = "tests/unit/cluster/test_publishing.py"
 MUTANTS += [
     Mutant(
-        "publish: let a late writer win", "cluster/publishing.py", "found.position > own.position", "False", RECORDS
+        "publish: let a late writer win", "reports/publishing.py", "found.position > own.position", "False", RECORDS
     ),
     Mutant(
         "publish: order by the epoch alone",
-        "cluster/publishing.py",
+        "reports/publishing.py",
         "return self.incarnation, self.epoch",
         "return 1, self.epoch",
         RECORDS,
     ),
     Mutant(
         "publish: take the name of another cluster",
-        "cluster/publishing.py",
+        "reports/publishing.py",
         "if found.cluster_id != own.cluster_id or is_rival:",
         "if is_rival:",
         RECORDS,

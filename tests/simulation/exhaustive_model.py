@@ -22,11 +22,9 @@ import msgspec
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import AnyCommand, BeginSwitchover
-from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet, Interval
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
+from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.zones import by_zone
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.proofs import Proofs
@@ -35,6 +33,8 @@ from raftctl.planner.semi_sync import local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView, Seen, proof, receives
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from tests.simulation.cluster.mysqld import REFUSED, Violation
 from tests.simulation.cluster.world import Rules
 from tests.simulation.cluster.zone_checks import acknowledgers, check_kept, check_not_passive, check_two_zones

@@ -22,11 +22,8 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, RaftFacts
-from raftctl.cluster.group import name_of_group
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.request_bodies import FailoverRequest
+from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner import group
 from raftctl.planner.forced import ForcePlan, judge_force
@@ -39,6 +36,9 @@ from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import plan_request
 from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.facts import MemberFacts, MemberReport, MySQLFacts, RaftFacts
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.observation import MySQLObservation
 from tests.simulation.cluster.mysqld import Violation
 from tests.simulation.exhaustive_model import NAMES, UUIDS, gtids, mask_of
 from tests.support.builders.planner_builders import a_member, a_replica, a_semi_sync, a_state

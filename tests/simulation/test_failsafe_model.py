@@ -20,13 +20,13 @@ import pytest
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Receiver, needs_members, permitted_until
 from raftctl.cluster.state import ClusterState, MemberRole
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.primary import terms_for
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_channel, a_member, a_replica, a_report, a_state, a_view
 from tests.support.builders.settings import some_settings
 

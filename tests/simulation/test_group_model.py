@@ -19,13 +19,13 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import Admit, Lockout, Promote
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.leader import Verdict
 from raftctl.planner.local.actions import ForceGroup, FoundGroup
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation
 from tests.simulation.exhaustive_model import gtids
 from tests.simulation.group_model import GroupRules, Log, explore, live, replayed, start
 

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.clients import HOLD_SECONDS_MAX
 from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
+from raftctl.reports.clients import HOLD_SECONDS_MAX
 from tests.simulation.cluster.faults import STEADY_POWER
 from tests.simulation.cluster.world import TICK, World
 

@@ -16,10 +16,10 @@ from raftctl.backup import base, restore
 from raftctl.backup.archiver import Archiver
 from raftctl.backup.restore_point import Plan, Target, plan_restore
 from raftctl.backup.site import Site
-from raftctl.cluster.backups import Lineage, Order, Summary, Verified
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.member_files.backup import BackupSettings
 from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.reports.backups import Lineage, Order, Summary, Verified
 from raftctl.sandbox.restic import find_or_fetch_restic
 from raftctl.secret import Secret
 from tests.support.mysql_members import MySQLMember, executed

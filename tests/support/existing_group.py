@@ -11,9 +11,9 @@ from pathlib import Path
 
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
-from raftctl.cluster.group_view import GroupState
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.group.plugin import read_view
+from raftctl.reports.group_view import GroupState
 from raftctl.sandbox.cluster import AnySandbox, exclusive, open_or_plan
 from raftctl.sandbox.layout import Shape
 from raftctl.secret import Secret

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import dns.exception
 
-from raftctl.cluster.publishing import Stamp
+from raftctl.reports.publishing import Stamp
 from raftctl.sandbox.layout import CLUSTER
 from raftctl.sandbox.up import bring_up
 from tests.support.programs.consul import Consul, consul

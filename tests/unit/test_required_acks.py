@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.cluster.durability import describe, required_acks
+from raftctl.cluster.settings.durability import describe, required_acks
 from raftctl.cluster.state import Settings
 from raftctl.errors import UsageError
 from tests.support.builders.settings import some_settings

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from raftctl.cli.confirmation import parse_settings
 from raftctl.cluster.commands import ChangeSettings
-from raftctl.cluster.variable_reports import ClientUsage, Variable, VariablesReport, differences
-from raftctl.cluster.variables import canonical, why_refused
+from raftctl.cluster.settings.variables import canonical, why_refused
 from raftctl.errors import UsageError
 from raftctl.inventory.load import changed_settings, parse_inventory
 from raftctl.mysql.kept_settings import NEVER_PERSISTED
 from raftctl.mysql.observe.client_usage import used_by
 from raftctl.mysql.server_config import member_settings
 from raftctl.planner.variables import take_back
+from raftctl.reports.variables import ClientUsage, Variable, VariablesReport, differences
 from raftctl.status.build import build_status
 from tests.support.builders.lone_leader import lone_leader
 from tests.support.builders.member_facts import healthy, with_mysql

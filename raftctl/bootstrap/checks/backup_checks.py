@@ -13,10 +13,10 @@ from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.backup_facts import BackupFacts
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.preflight import size
-from raftctl.cluster.backups import Lineage, Order
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.requirements.data import encrypts
+from raftctl.reports.backups import Lineage, Order
 from raftctl.secret import masked_url
 
 BACKUP_CHECKS: Final = (

@@ -21,7 +21,6 @@ from raftctl.bootstrap.install.mysqld_options import bound_address
 from raftctl.bootstrap.install.runtime import PREPARE_SECONDS
 from raftctl.bootstrap.install.system import Platform, read_platform, try_runtime
 from raftctl.client.mysql_login import admin_endpoint, log_in, own_endpoint
-from raftctl.cluster.clocks import ClockOffset
 from raftctl.cluster.names import is_address
 from raftctl.errors import HostError, LaterFormatError, MySQLError, UsageError
 from raftctl.hosts.base import Host
@@ -47,6 +46,7 @@ from raftctl.mysql.observe.server_facts import (
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.existing_setup import RunState, read_state
 from raftctl.mysql.requirements.access import is_loopback_only
+from raftctl.reports.clocks import ClockOffset
 from raftctl.secret import Secret
 from raftctl.waiting import COMMAND_SECONDS, Deadline, Patience
 

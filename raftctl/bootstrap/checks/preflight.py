@@ -13,7 +13,6 @@ from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.checks.updates import check_updates
 from raftctl.bootstrap.install import system
 from raftctl.bootstrap.primary import find_group
-from raftctl.cluster.clocks import CLOCK_FIX, ClockOffset
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.inventory.model import ClusterInventory, InventoryHost
@@ -26,6 +25,7 @@ from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
 from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.planner.engines import rules_for
+from raftctl.reports.clocks import CLOCK_FIX, ClockOffset
 from raftctl.status.issues import CERTIFICATE_WARNING_DAYS
 
 CLOCK_BEHIND_SECONDS_MAX: Final = 12 * 3600.0

@@ -17,13 +17,13 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.script import ask_hosts, error_text, run_python
 from raftctl.client.dial import api_of
 from raftctl.client.mysql_login import CALL_SECONDS
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import ClusterState, MemberRole
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import Host
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.reports.facts import MemberFacts
 from raftctl.waiting import COMMAND_SECONDS
 
 CHECK: Final = "fsync"

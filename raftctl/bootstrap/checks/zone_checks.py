@@ -10,8 +10,8 @@ from raftctl.bootstrap.checks.finding import Finding, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.reachability import RoundTrips, measure_round_trips
 from raftctl.bootstrap.checks.write_rate import running_state
+from raftctl.cluster.settings.zones import LAYOUTS, by_zone
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.zones import LAYOUTS, by_zone
 from raftctl.inventory.load import SETTINGS
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.zone_layout import helpful_settings, judge_layout, settled

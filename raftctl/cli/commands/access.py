@@ -111,7 +111,7 @@ def _grant(options: Options, granting: Granting, out: Path, *, dry_run: bool, ye
 
 
 def _seconds_of(duration: str) -> float:
-    from raftctl.cluster.access import SECONDS_MAX
+    from raftctl.cluster.rules.access import SECONDS_MAX
     from raftctl.inventory.fields import parse_duration
 
     hint = "give a number with s, m, h or d, such as --expires 90d"
@@ -133,7 +133,7 @@ def list_(options: Options) -> None:
 
     Example: raftctl access list
     """
-    from raftctl.cluster.maintenance import utc
+    from raftctl.cluster.rules.maintenance import utc
     from raftctl.operations.access import listed
 
     cluster = _open(options)
@@ -283,6 +283,6 @@ def _open(options: Options) -> Cluster:
 
 
 def _described(credential: Credential) -> dict[str, str]:
-    from raftctl.cluster.maintenance import utc
+    from raftctl.cluster.rules.maintenance import utc
 
     return {"name": credential.name, "role": credential.role, "expires": utc(credential.expires_ms)}

@@ -258,8 +258,8 @@ def verify(
     from raftctl.backup.verification import outcome_of, reason_of
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
-    from raftctl.cluster.backups import Outcome
     from raftctl.operations.backup_places import name_of
+    from raftctl.reports.backups import Outcome
 
     places, began = places_for(options, on), time.monotonic()
     with shown(lines=False) as progress:

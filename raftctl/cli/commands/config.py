@@ -209,7 +209,7 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
 def _without_variables(state: ClusterState, but: Collection[object] = ()) -> dict[str, Any]:
     """Return the changes that unset the MySQL variables."""
-    from raftctl.cluster.variables import PREFIX, canonical
+    from raftctl.cluster.settings.variables import PREFIX, canonical
 
     return dict.fromkeys({PREFIX + name for name in state.settings.mysqld} - {canonical(str(key)) for key in but})
 
@@ -240,7 +240,7 @@ def _change(
     from raftctl.client.lookup import require_administrator
     from raftctl.client.waiting import wait_until_synced
     from raftctl.cluster.request_bodies import SettingsRequest
-    from raftctl.cluster.timers import asked_for
+    from raftctl.cluster.settings.timers import asked_for
     from raftctl.inventory.load import as_written
 
     cluster = open_cluster(options)
@@ -297,7 +297,7 @@ def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, A
     """Return the settings after `changes`, and what the plan says about durability. Raises RaftctlError."""
     from msgspec.structs import replace
 
-    from raftctl.cluster.durability import describe
+    from raftctl.cluster.settings.durability import describe
     from raftctl.inventory.load import changed_settings
     from raftctl.planner.zone_settings import policy_for, refuse_zones, turns_zone
 
@@ -324,7 +324,7 @@ def _chosen(
     """Return the fields that the person has named or changed, without those that only follow another setting.
 
     None until the cluster version has risen: the log cannot hold them, and the leader may refuse the key."""
-    from raftctl.cluster.defaults import differing
+    from raftctl.cluster.settings.defaults import differing
     from raftctl.inventory.load import changeable
     from raftctl.migrations.log.edge import has_risen
 
@@ -341,7 +341,7 @@ def _wait_for_zones(
     from msgspec.structs import replace
 
     from raftctl.client.waiting import wait_for_durability
-    from raftctl.cluster.zones import is_zoned
+    from raftctl.cluster.settings.zones import is_zoned
     from raftctl.planner.zone_settings import turns_zone
 
     if not turns_zone(state, wanted.durability) and not (is_named and (is_zoned(state) or state.passive)):
@@ -381,7 +381,7 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
     """Let the primary return to the preferred zone. The leader takes unchanged settings as that request."""
     from raftctl.client.cluster import requester
     from raftctl.cluster.request_bodies import SettingsRequest
-    from raftctl.cluster.timers import asked_for
+    from raftctl.cluster.settings.timers import asked_for
     from raftctl.planner.switch_back import renewal
 
     if renewal(state := _state(cluster, options), by=""):
@@ -392,7 +392,7 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
 def _consequences(state: ClusterState, wanted: Settings) -> list[str]:
     """Return what the administrator must know before the change. Raises RefusedError, also in a dry run."""
     from raftctl.cluster.commands import ChangeSettings, Rejection
-    from raftctl.cluster.durability import describe_storage
+    from raftctl.cluster.settings.durability import describe_storage
     from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
     from raftctl.migrations.log.edge import needs_upgrade
 
@@ -417,8 +417,8 @@ def _state(cluster: Cluster, options: Options) -> ClusterState:
     It has the history only if there are zones, whose settings depend on it."""
     from msgspec.structs import replace
 
-    from raftctl.cluster.facts import MemberFacts
     from raftctl.cluster.state import HistoryEntry
+    from raftctl.reports.facts import MemberFacts
 
     members, seconds = cluster.in_order(cluster.status(options.timeout)), options.timeout or DECISION_SECONDS
     state = cluster.api.fetch(members, "/v1/member", seconds, MemberFacts).state
@@ -429,8 +429,8 @@ def _state(cluster: Cluster, options: Options) -> ClusterState:
 
 def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:
     """Return each reachable member's Group Replication settings. Empty with semi-sync."""
-    from raftctl.cluster.facts import MemberFacts
     from raftctl.cluster.state import Engine
+    from raftctl.reports.facts import MemberFacts
 
     if state.engine is not Engine.GROUP:
         return {}

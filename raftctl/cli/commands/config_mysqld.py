@@ -14,12 +14,12 @@ from raftctl.cli.options import Options
 from raftctl.cli.views.render import Cell, Column, console, emit, line, table
 from raftctl.client import variables
 from raftctl.client.cluster import Cluster
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
+from raftctl.cluster.settings.variables import PREFIX, canonical, changes, whole_number
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.variable_reports import Variable, differences
-from raftctl.cluster.variables import PREFIX, canonical, changes, whole_number
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.variables import Variable, differences
 from raftctl.status.model import ClusterStatus, IssueCode
 
 READ_SECONDS = 6.0

@@ -12,8 +12,8 @@ from raftctl.bootstrap.checks.vip_checks import Situation, check_vip
 from raftctl.cli.commands.bootstrap import show_findings
 from raftctl.client.cluster import Cluster
 from raftctl.client.waiting import on_all
+from raftctl.cluster.settings.vip import parse_address
 from raftctl.cluster.state import ClusterState, Settings
-from raftctl.cluster.vip import parse_address
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.reach import own_place, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports

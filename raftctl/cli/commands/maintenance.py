@@ -30,7 +30,7 @@ Name = Annotated[str, typer.Argument(metavar="NAME", autocompletion=members, hel
 
 def _seconds_of(duration: str | None) -> float:
     """Return the seconds of `--for`, 0 without it. Raises UsageError."""
-    from raftctl.cluster.maintenance import SECONDS_MAX
+    from raftctl.cluster.rules.maintenance import SECONDS_MAX
     from raftctl.inventory.fields import parse_duration
 
     if duration is None:

@@ -324,7 +324,7 @@ def _vote(text: str) -> bool:
 
 
 def _priority(text: str) -> int:
-    from raftctl.cluster.membership import PRIORITY_MAX
+    from raftctl.cluster.rules.membership import PRIORITY_MAX
 
     number = int(text) if re.fullmatch("-?[0-9]{1,9}", text) else PRIORITY_MAX + 1
     if abs(number) > PRIORITY_MAX:

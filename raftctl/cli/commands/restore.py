@@ -180,7 +180,7 @@ def _beside(
 
 
 def _report_damage(places: Places, plan: Plan) -> None:
-    from raftctl.cluster.backups import Outcome
+    from raftctl.reports.backups import Outcome
 
     with contextlib.suppress(RaftctlError):  # the result of the restore matters more
         why = f"`raftctl restore` could not read the base backup {plan.route.base.copy[:8]}, or the archive after it"

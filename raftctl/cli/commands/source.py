@@ -78,7 +78,7 @@ def add(
     Example: raftctl source add rds --defaults-file rds.cnf --copy shop
     """
     from raftctl.client.wording import source_text
-    from raftctl.cluster.sources import NAME_RULE, is_name
+    from raftctl.cluster.rules.sources import NAME_RULE, is_name
     from raftctl.mysql.sources.login import read_login
     from raftctl.operations.sources import Addition
     from raftctl.runner.steps import operation

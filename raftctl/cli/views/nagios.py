@@ -10,9 +10,9 @@ import math
 from collections.abc import Iterable, Sequence
 
 from raftctl.client.wording import backup_text, source_text, zones_text
-from raftctl.cluster.facts import MySQLState
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import UsageError
+from raftctl.reports.facts import MySQLState
 from raftctl.status import advice
 from raftctl.status.entry import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow

@@ -14,8 +14,8 @@ from raftctl.cli.views.advised import has_command, with_selection, wrapped
 from raftctl.cli.views.render import Cell, Column, table
 from raftctl.client import wording
 from raftctl.client.wording import count
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine
+from raftctl.reports.facts import MySQLState
 from raftctl.status.advice import problems
 from raftctl.status.model import MULTI_PRIMARY, ClusterStatus, Health, IssueCode, MemberRow, MySQLRow
 

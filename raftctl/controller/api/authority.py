@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.access import author
+from raftctl.cluster.rules.access import author
 from raftctl.cluster.state import Credential, Member
 from raftctl.controller.process.log_lines import printable
 from raftctl.status.catalogue import without_commands

@@ -15,15 +15,15 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Metric, ge
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, SummaryMetricFamily
 from prometheus_client.registry import Collector
 
-from raftctl.cluster.facts import CertificateFacts, FaultTolerance, MySQLState, VipReport
-from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.observation import MySQLObservation, SemiSync
 from raftctl.cluster.state import HistoryEntry
-from raftctl.cluster.vitals import Gauge, Part
 from raftctl.controller.credentials import DAY_SECONDS
 from raftctl.controller.node import Node
 from raftctl.controller.process import clock
 from raftctl.controller.watchers.gauges import GaugeWatch
+from raftctl.reports.facts import CertificateFacts, FaultTolerance, MySQLState, VipReport
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.observation import MySQLObservation, SemiSync
+from raftctl.reports.vitals import Gauge, Part
 from raftctl.status.history import Failover, failovers_in
 from raftctl.status.model import ClusterStatus, Health
 

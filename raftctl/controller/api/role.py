@@ -13,13 +13,13 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.facts import MySQLFacts, MySQLState
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.api.http_server import web
 from raftctl.controller.node import Node
 from raftctl.inventory.fields import parse_duration
 from raftctl.listener import PLACES, PLACES_RESERVED, network
 from raftctl.planner.engines import rules_for
+from raftctl.reports.facts import MySQLFacts, MySQLState
 
 WAIT_SECONDS_MAX: Final = 30.0
 HELD_MAX: Final = PLACES // 2  # the others stay free. Further requests are answered at once

@@ -16,13 +16,10 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict
 
-from raftctl.cluster import access
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import AnyCommand, ChangeSettings, InitCluster
-from raftctl.cluster.defaults import CHOOSABLE, differing
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import FaultTolerance, MemberFacts
 from raftctl.cluster.request_bodies import (
     AddRequest,
     ComparedRequest,
@@ -48,11 +45,12 @@ from raftctl.cluster.request_bodies import (
     UndrainRequest,
     VariablesRequest,
 )
-from raftctl.cluster.source_reports import SourceRecord
-from raftctl.cluster.sources import source_with
+from raftctl.cluster.rules import access
+from raftctl.cluster.rules.sources import source_with
+from raftctl.cluster.settings.defaults import CHOOSABLE, differing
+from raftctl.cluster.settings.timers import asked_for
+from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState, Member, Settings
-from raftctl.cluster.timers import asked_for
-from raftctl.cluster.zones import by_zone
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.authority import Caller
 from raftctl.controller.api.http_server import web
@@ -84,6 +82,8 @@ from raftctl.planner.fault_tolerance import explain_zone, tolerance_of_answers
 from raftctl.planner.forecast import with_forecast
 from raftctl.planner.refusal import not_now
 from raftctl.planner.reports import news
+from raftctl.reports.facts import FaultTolerance, MemberFacts
+from raftctl.reports.sources import SourceRecord
 from raftctl.secret import Secret
 from raftctl.status.build import build_status
 from raftctl.status.evidence import RESTORING, Answer

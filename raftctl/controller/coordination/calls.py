@@ -15,10 +15,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 
 from raftctl import waiting
-from raftctl.cluster.clients import ClientSession
-from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventList
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
 from raftctl.controller.coordination.messages import (
@@ -42,6 +39,9 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.process.tasks import start_task
 from raftctl.errors import MySQLError
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.reports.clients import ClientSession
+from raftctl.reports.facts import MemberFacts, MemberReport
+from raftctl.reports.scheduled_events import EventList
 from raftctl.secret import Secret
 
 Result = TypeVar("Result")

@@ -6,9 +6,9 @@ import time
 from collections.abc import Callable, Collection
 from typing import Final
 
-from raftctl.cluster.clocks import ClockFacts, ClockOffset, ClockStamp
 from raftctl.controller.process import clock
 from raftctl.planner.cluster_time import Comparison, PeerClocks
+from raftctl.reports.clocks import ClockFacts, ClockOffset, ClockStamp
 
 _TOGETHER_SECONDS: Final = 0.01
 

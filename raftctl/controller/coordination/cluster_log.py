@@ -8,11 +8,11 @@ from collections.abc import Callable
 
 import msgspec
 
-from raftctl.cluster import maintenance
 from raftctl.cluster.apply import Outcome
 from raftctl.cluster.commands import AnyCommand, DrainMember, PauseFailover, Rejection
+from raftctl.cluster.rules import maintenance
+from raftctl.cluster.settings.timers import timers_of
 from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Phase, Timers
-from raftctl.cluster.timers import timers_of
 from raftctl.consensus.types import Entry
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.process.tasks import until

@@ -11,9 +11,9 @@ from functools import partial
 from typing import Final
 
 from raftctl.client.api import read_clock
-from raftctl.cluster.clocks import FAR_OFF_SECONDS
 from raftctl.cluster.state import Member
 from raftctl.controller.process.tasks import Periodic, in_own_thread
+from raftctl.reports.clocks import FAR_OFF_SECONDS
 
 CHECK_SECONDS: Final = 5.0
 READ_SECONDS: Final = 2.0

@@ -12,14 +12,14 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster import clients
-from raftctl.cluster.clients import YOUNG_SECONDS, ClientSession
 from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult, refused
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.reports import may_drain
+from raftctl.reports import clients
+from raftctl.reports.clients import YOUNG_SECONDS, ClientSession
 from raftctl.waiting import Deadline
 
 _POLL_SECONDS: Final = 0.1

@@ -19,7 +19,6 @@ import msgspec
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 from raftctl.cluster.request_bodies import PlannedRequest, RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.history import History
@@ -33,6 +32,7 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.planner.local import role_hooks as rules
 from raftctl.planner.local.role_hooks import AFTER_DEMOTE, AFTER_PROMOTE, RoleRecord, Standing
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.reports.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 
 logger = logging.getLogger(__name__)
 

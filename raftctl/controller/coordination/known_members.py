@@ -27,7 +27,7 @@ import msgspec
 
 from raftctl.client.api import ApiClient, CallError, split_address
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.membership import what_is_wrong
+from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.process.tasks import rest

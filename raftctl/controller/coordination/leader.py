@@ -21,11 +21,10 @@ from raftctl.cluster.commands import (
     Rejection,
 )
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import FaultTolerance, MemberReport, MySQLState
 from raftctl.cluster.request_bodies import FailoverRequest, PlannedRequest, RestartRequest
+from raftctl.cluster.settings.timers import asked_for, with_times
+from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.cluster.timers import asked_for, with_times
-from raftctl.cluster.zones import is_too_near
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import (
@@ -64,6 +63,7 @@ from raftctl.planner.variables import refuse_variables, take_back
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView
 from raftctl.planner.zone_settings import refuse_zones
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
+from raftctl.reports.facts import FaultTolerance, MemberReport, MySQLState
 
 logger = logging.getLogger(__name__)
 

@@ -6,16 +6,16 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import CancelRebuild, LearnFindings, Record, Rejection
-from raftctl.cluster.facts import MemberFacts, MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventList
 from raftctl.cluster.state import ClusterState, Member, ServerCertificate
 from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
 from raftctl.migrations.log import edge, previous_release
 from raftctl.planner.refusal import Refusal
+from raftctl.reports.clients import ClientSession
+from raftctl.reports.facts import MemberFacts, MemberReport
+from raftctl.reports.scheduled_events import EventList
 
 NOT_LEADER: Final = "not-leader"  # nothing was done: another controller is the leader
 NO_QUORUM: Final = "no-quorum"  # nothing was done: there is no leader

@@ -10,7 +10,6 @@ from collections.abc import Callable
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLFacts
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.known_members import KnownMembers
@@ -18,6 +17,7 @@ from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.process.tasks import wait_for
 from raftctl.planner.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.reports.facts import MemberReport, MySQLFacts
 
 logger = logging.getLogger(__name__)
 

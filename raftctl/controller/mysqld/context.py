@@ -7,9 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventList
 from raftctl.cluster.state import Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -17,6 +15,8 @@ from raftctl.controller.coordination.messages import MemberRequest
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.raftnode.addresses import AddressBook
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.scheduled_events import EventList
 from raftctl.secret import Secret
 
 

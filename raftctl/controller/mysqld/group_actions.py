@@ -13,9 +13,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.group import name_of_group
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FENCER_USER, join_address
+from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol

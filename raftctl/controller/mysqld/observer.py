@@ -10,8 +10,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import Channel, MySQLObservation, Reader, ReceiverState
 from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import is_dying
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, connect_aside, listener_of
@@ -26,6 +24,8 @@ from raftctl.mysql.replication.clone import CloneProgress, clone_progress
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.silence import SilenceMeter
 from raftctl.planner.verdict import FROZEN_SECONDS_MIN
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import Channel, MySQLObservation, Reader, ReceiverState
 
 PROBE_SECONDS: Final = 1.0
 # Longer in a MySQL group: a timeout forces a new login, which fails while a CREATE USER waits for a lost majority.

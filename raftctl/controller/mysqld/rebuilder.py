@@ -21,9 +21,8 @@ from typing import Final, TypeVar
 
 from raftctl.cluster.commands import CancelRebuild
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import needed_reporters
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules.group import needed_reporters
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.messages import request_for
 from raftctl.controller.mysqld.context import MysqldContext
@@ -54,6 +53,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.rebuilds import may_cancel_itself
+from raftctl.reports.facts import MySQLState
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)

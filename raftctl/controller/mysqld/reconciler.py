@@ -15,9 +15,7 @@ import msgspec
 
 from raftctl import waiting
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination.history import entry_for
 from raftctl.controller.fencing import FencingEscalation
@@ -81,6 +79,8 @@ from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 logger = logging.getLogger(__name__)
 

@@ -1,6 +1,6 @@
 """Close sessions between two transactions.
 
-In a switchover these are the ones that came through HAProxy or the VIP, as `cluster/clients.py` decides. With
+In a switchover these are the ones that came through HAProxy or the VIP, as `reports/clients.py` decides. With
 `publish`, they are the ones that a former primary has refused a write."""
 
 from __future__ import annotations
@@ -15,9 +15,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
-from raftctl.cluster import clients
-from raftctl.cluster.clients import YOUNG_SECONDS, ClientSession
-from raftctl.cluster.vip import IPAddress
+from raftctl.cluster.settings.vip import IPAddress
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.watchers.base import Session
 from raftctl.hosts import tcp_sockets
@@ -32,6 +30,8 @@ from raftctl.mysql.client_sessions import (
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.observe.serving import Peer, Peers
+from raftctl.reports import clients
+from raftctl.reports.clients import YOUNG_SECONDS, ClientSession
 from raftctl.waiting import Deadline
 
 logger = logging.getLogger(__name__)

@@ -10,10 +10,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from raftctl.cluster.variable_reports import VariablesReport
 from raftctl.member_files.variables import LEDGER, STARTS, Ledger, Managed, Stage, Starts
 from raftctl.mysql import shared_variables as sql
 from raftctl.mysql.connection.client import Connection
+from raftctl.reports.variables import VariablesReport
 
 
 class VariableKeeper:

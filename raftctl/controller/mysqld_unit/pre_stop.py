@@ -20,10 +20,8 @@ from typing import Final
 
 from raftctl import tls
 from raftctl.client.api import ApiClient, CallError
-from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.group import members_needed
-from raftctl.cluster.group_view import GroupState, GroupView, present_members
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
+from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
@@ -42,6 +40,8 @@ from raftctl.mysql.group import plugin
 from raftctl.mysql.observe.probe import observe
 from raftctl.planner.refusal import Reason
 from raftctl.raftnode.addresses import AddressBook
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.group_view import GroupState, GroupView, present_members
 from raftctl.waiting import Deadline, Patience, retry, wait_until
 
 CALL_SECONDS: Final = 2.0

@@ -14,7 +14,6 @@ from typing import Final
 
 from raftctl.cluster.commands import Record
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.node import Node
@@ -27,6 +26,7 @@ from raftctl.notifications.model import Message
 from raftctl.notifications.occurrences import BRIEF_SECONDS
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.planner.reports import ReportBook, news
+from raftctl.reports.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MySQLState
 from raftctl.status.build import build_status
 from raftctl.status.evidence import Answer
 

@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftctl.cluster.vip import INTERFACE_NAME, Vip, parse_address
+from raftctl.cluster.settings.vip import INTERFACE_NAME, Vip, parse_address
 from raftctl.controller.process import clock
 
 NOTE_FILE: Final = "vip.json"

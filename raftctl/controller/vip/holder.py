@@ -1,4 +1,4 @@
-"""Put the virtual IP on this host, and take it off, as `cluster/vip.py` decides. No heavy imports."""
+"""Put the virtual IP on this host, and take it off, as `cluster/settings/vip.py` decides. No heavy imports."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from raftctl.cluster import vip as rules
-from raftctl.cluster.vip import Assigned, Claim, Step, Vip
+from raftctl.cluster.settings import vip as rules
+from raftctl.cluster.settings.vip import Assigned, Claim, Step, Vip
 from raftctl.controller.process import clock
 from raftctl.controller.vip.files import VipFiles
 from raftctl.errors import HostError, MySQLError

@@ -9,9 +9,8 @@ import math
 from typing import Final
 
 from raftctl.client.api import split_address
-from raftctl.cluster.facts import MemberReport, MySQLState, VipReport
+from raftctl.cluster.settings.vip import Claim, Vip, parse_address
 from raftctl.cluster.state import Engine, MemberRole, Phase
-from raftctl.cluster.vip import Claim, Vip, parse_address
 from raftctl.controller.process.tasks import in_own_thread, wait_for
 from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder
@@ -20,6 +19,7 @@ from raftctl.controller.watchers.failsafe import FailsafeWatch
 from raftctl.hosts.syn_hold import SynHold
 from raftctl.hosts.vip_survey import obstacles
 from raftctl.planner.local.vip import OwnPlace, claim_of
+from raftctl.reports.facts import MemberReport, MySQLState, VipReport
 
 logger = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ import threading
 import time
 from typing import Final, Protocol
 
-from raftctl.cluster.vip import GROUP_SECONDS, LIFETIME_SECONDS_MIN, Claim
+from raftctl.cluster.settings.vip import GROUP_SECONDS, LIFETIME_SECONDS_MIN, Claim
 from raftctl.controller.process import clock
 from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import CALL_SECONDS, TEND_SECONDS, Holder

@@ -21,10 +21,8 @@ from msgspec.structs import replace
 from raftctl.backoff import Backoff
 from raftctl.backup.job_clock import BOOTED, Booted
 from raftctl.backup.link import LINE_BYTES_MAX, SOCKET, Message
-from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Order, Schedule, Summary
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.boot import kernel_boot_id
@@ -35,6 +33,8 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.migrations.files import former_copies
 from raftctl.planner.backup_duties import last_rebuild, lineage_of, order_for
 from raftctl.planner.cluster_time import SAME_ERROR_SECONDS, PrimaryClockLog
+from raftctl.reports.backups import BackupReport, Duty, JobStatus, Order, Schedule, Summary
+from raftctl.reports.facts import MemberReport
 
 logger = logging.getLogger(__name__)
 

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.observer import Observer
@@ -25,6 +24,7 @@ from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.step import LocalStep
+from raftctl.reports.facts import MemberReport
 
 T = TypeVar("T")
 W = TypeVar("W", bound="Watcher")

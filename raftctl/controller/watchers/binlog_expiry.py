@@ -10,7 +10,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.backups import BackupReport
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import Phase
 from raftctl.controller.watchers.backups import BackupWatch
@@ -23,6 +22,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.local.binlog_expiry import HoldDecision, Means, is_near, verdict_when_near
+from raftctl.reports.backups import BackupReport
 
 CHECK_SECONDS: Final = 2.0
 NEXT_FILE_SECONDS: Final = 0.1

@@ -7,7 +7,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import Blocker
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
@@ -15,6 +14,7 @@ from raftctl.mysql import blockers
 from raftctl.mysql.connection.client import connect_aside
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import APPLIER_SECONDS
+from raftctl.reports.facts import Blocker
 
 SESSIONS_MAX: Final = 3  # they are in each report
 

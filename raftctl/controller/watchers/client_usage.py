@@ -6,11 +6,11 @@ import collections
 import logging
 from typing import Final
 
-from raftctl.cluster.variable_reports import ClientUsage
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.observe import client_usage
 from raftctl.mysql.observe.client_usage import Account
+from raftctl.reports.variables import ClientUsage
 
 CHECK_SECONDS: Final = 3.0
 IN_USE_SECONDS: Final = 3600.0  # after its last session was seen

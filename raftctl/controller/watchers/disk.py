@@ -28,10 +28,10 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import STALLED_SECONDS
 from raftctl.controller.watchers.base import Watcher
 from raftctl.mysql.observe.files import directories_of
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.reports.facts import STALLED_SECONDS
 
 logger = logging.getLogger(__name__)
 

@@ -16,9 +16,7 @@ import msgspec
 
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import Phase
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
@@ -29,6 +27,8 @@ from raftctl.mysql.binlog.search import Position, end_of_log
 from raftctl.planner.local import errant_repair as rules
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 logger = logging.getLogger(__name__)
 

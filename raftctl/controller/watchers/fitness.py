@@ -14,8 +14,6 @@ from typing import Final, NamedTuple
 import msgspec
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import Fitness, PathFailure, Shared, Violated
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
@@ -35,6 +33,8 @@ from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, sk
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import COMPARED, UNFIT, judge_running
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.reports.facts import Fitness, PathFailure, Shared, Violated
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 
 replace = msgspec.structs.replace
 

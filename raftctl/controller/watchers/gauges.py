@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings.vip import IPAddress
 from raftctl.cluster.state import Member
-from raftctl.cluster.vip import IPAddress
-from raftctl.cluster.vitals import Gauge, Part
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
@@ -26,6 +25,7 @@ from raftctl.mysql.connection.client import connect_aside
 from raftctl.mysql.group.plugin import schema_change
 from raftctl.mysql.observe import file_waits
 from raftctl.planner.local.vitals import FLOORS, WINDOW_SECONDS, Meter, Sample
+from raftctl.reports.vitals import Gauge, Part
 
 SAMPLE_SECONDS: Final = 3.0
 _NAMES_SECONDS: Final = 300.0  # then host names are resolved again

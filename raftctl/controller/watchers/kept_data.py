@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import Kept, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.maintenance import utc
+from raftctl.cluster.rules.maintenance import utc
 from raftctl.controller import kept_files
 from raftctl.controller.kept_files import COVERED, REQUEST, Covered, KeptCopy, Request
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -23,6 +22,7 @@ from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.files import ServerFiles, innodb_paths
 from raftctl.mysql.replication import relay_log
+from raftctl.reports.facts import Kept, MySQLState
 
 KEEP_SECONDS: Final = 7 * 24 * 3600  # for a copy that is only a precaution
 CHECK_SECONDS: Final = 2.0

@@ -9,7 +9,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLState, Stall
 from raftctl.cluster.names import READER_USER
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
@@ -20,6 +19,7 @@ from raftctl.mysql.connection.errors import ConnectTimeout, TooManyConnections
 from raftctl.mysql.observe.progress import in_init_connect
 from raftctl.planner.local.logins import HangingLogins, are_suspect
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.reports.facts import MemberReport, MySQLState, Stall
 
 LOOK_SECONDS: Final = 2.0
 LOGIN_SECONDS: Final = 10.0

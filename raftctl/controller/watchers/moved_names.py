@@ -13,7 +13,6 @@ from typing import Final
 
 from raftctl.backoff import Backoff
 from raftctl.client.api import split_address
-from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
@@ -21,6 +20,7 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.certificates import trusting
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.connection.errors import ServerGone, UnknownServer
+from raftctl.reports.observation import CLIENT_ERRORS
 
 logger = logging.getLogger(__name__)
 

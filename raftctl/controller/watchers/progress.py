@@ -15,9 +15,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import STALLED_SECONDS, PathFailure, Violated
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread
@@ -36,6 +34,8 @@ from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.verdict import BUSY_SECONDS
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import STALLED_SECONDS, PathFailure, Violated
+from raftctl.reports.observation import MySQLObservation
 
 LOOK_SECONDS: Final = 1.0
 IDLE_LOOK_SECONDS: Final = 2.0

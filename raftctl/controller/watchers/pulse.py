@@ -13,7 +13,6 @@ from typing import Final
 import msgspec
 
 from raftctl.client.api import split_address
-from raftctl.cluster.vitals import Pulse
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
@@ -27,6 +26,7 @@ from raftctl.mysql.observe.files import redo_files
 from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
 from raftctl.planner.verdict import BUSY_SECONDS, has_successor, is_worth_waiting
+from raftctl.reports.vitals import Pulse
 
 LOOK_SECONDS: Final = 0.1
 _SIGNS_SECONDS: Final = 0.5

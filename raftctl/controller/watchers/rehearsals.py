@@ -14,10 +14,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MySQLState, PathFailure
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER
-from raftctl.cluster.observation import CLIENT_ERRORS
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread
@@ -40,6 +38,8 @@ from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.verdict import BUSY_SECONDS
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MySQLState, PathFailure
+from raftctl.reports.observation import CLIENT_ERRORS
 
 ROUND_SECONDS: Final = 15.0
 ASKED_SECONDS: Final = 3.0  # while somebody asks for the status

@@ -8,14 +8,14 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.router_metadata import SCHEMA, Changes, Trouble
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.group import router_metadata as sql
 from raftctl.planner.group.router_metadata import Group, group_of, plan
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.router_metadata import SCHEMA, Changes, Trouble
 
 logger = logging.getLogger(__name__)
 

@@ -19,9 +19,7 @@ import msgspec
 
 from raftctl.backoff import Backoff
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
@@ -33,6 +31,8 @@ from raftctl.mysql.accounts import changing_accounts
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, NotVerified, StatementTimeout
 from raftctl.planner.local.scheduled_events import came_after, lacking, may_have_run, statuses
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.scheduled_events import EventChange, EventList, EventName, EventStatus
 
 FILE: Final = StateFile("scheduled-events.json", EventList, if_damaged=EventList(), names_format=False)
 ROUND_SECONDS: Final = 2.0

@@ -17,7 +17,6 @@ from typing import Final
 from raftctl import untrusted_files
 from raftctl.client.api import split_address
 from raftctl.cluster.authorities import usable_authorities
-from raftctl.cluster.clocks import FAR_OFF_SECONDS
 from raftctl.cluster.names import ADMIN_USER, shortened
 from raftctl.cluster.state import ClusterState, OutsideSource, ServerCertificate
 from raftctl.controller.coordination.messages import ShowCertificate
@@ -30,6 +29,7 @@ from raftctl.mysql.connection.certificates import authority_file, expect, read_c
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.observe.files import ServerFiles, server_files
 from raftctl.planner.group.settings import AUTHORITIES
+from raftctl.reports.clocks import FAR_OFF_SECONDS
 
 logger = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""Before a switchover stops writes: hold new connections, and close the routed sessions (`cluster/clients.py`).
+"""Before a switchover stops writes: hold new connections, and close the routed sessions (`reports/clients.py`).
 
 It all happens on the old primary in the phase SWITCHOVER, and ends with that phase, with this process, or at a
 deadline. It only delays the steps of a switchover. If it fails, they go on."""
@@ -11,18 +11,18 @@ import logging
 from typing import Final, NamedTuple
 
 from raftctl.client.api import split_address
-from raftctl.cluster import clients
-from raftctl.cluster.clients import ClientSession
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport
+from raftctl.cluster.settings.vip import IPAddress, parse_address
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.vip import IPAddress, parse_address
 from raftctl.controller.mysqld.session_closer import Routes, SessionCloser
 from raftctl.controller.process.tasks import wait_for
 from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
+from raftctl.reports import clients
+from raftctl.reports.clients import ClientSession
+from raftctl.reports.facts import MemberReport
 
 logger = logging.getLogger(__name__)
 

@@ -6,8 +6,8 @@ import asyncio
 from typing import Final
 
 from raftctl.cluster.commands import LearnFindings
+from raftctl.cluster.rules.sources import findings_of, source_with
 from raftctl.cluster.source_findings import Compared, SourceFindings
-from raftctl.cluster.sources import findings_of, source_with
 from raftctl.controller.coordination.messages import Propose
 from raftctl.controller.process.tasks import until
 from raftctl.controller.watchers.base import Watcher

@@ -13,7 +13,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
@@ -28,6 +27,7 @@ from raftctl.mysql.sources.survey import CALL_SECONDS
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.semi_sync.replica import READING_ERRORS
 from raftctl.planner.source_checks import last_of, why_behind
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 from raftctl.secret import Secret
 
 VALID_SECONDS: Final = 10.0  # a receiver that starts later needs a new check

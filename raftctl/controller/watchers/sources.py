@@ -12,8 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventStatus
-from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
@@ -23,6 +21,8 @@ from raftctl.mysql.scheduled_events import read_events
 from raftctl.mysql.sources.survey import find_databases, read_variables, survey
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.source_checks import why_purged, why_unusable
+from raftctl.reports.scheduled_events import EventStatus
+from raftctl.reports.sources import SourceFacts
 from raftctl.secret import Secret
 
 CHECK_SECONDS: Final = 30.0

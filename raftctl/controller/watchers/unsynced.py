@@ -15,7 +15,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import boot_id
@@ -24,6 +23,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.relay_log import RelayLogs
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.reports.observation import MySQLObservation
 
 SYNC_SECONDS: Final = 1.0  # this bounds what a loss of power can take
 

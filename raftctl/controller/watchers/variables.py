@@ -6,9 +6,7 @@ import dataclasses
 from typing import Final
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import VariablesRequest
-from raftctl.cluster.variable_reports import Variable, VariablesReport
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.controller.watchers.client_usage import ClientUsageWatch
@@ -19,6 +17,8 @@ from raftctl.mysql.observe.running_facts import read_settings
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Server
 from raftctl.mysql.requirements.table import caused_by, is_proven_harm
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.variables import Variable, VariablesReport
 
 CHECK_SECONDS: Final = 5.0
 TRIAL_SECONDS: Final = 60.0  # a trial ends if the command has not asked about it for so long

@@ -15,13 +15,13 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster import losses
 from raftctl.cluster.apply import remember
 from raftctl.cluster.codec import enc_hook
 from raftctl.cluster.commands import Cause, Motive, Proof
-from raftctl.cluster.defaults import with_chosen
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules import losses
+from raftctl.cluster.settings.defaults import with_chosen
 from raftctl.cluster.state import (
     DEFAULT_ENGINE,
     ChosenSettings,

@@ -9,13 +9,13 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import MAGIC, binlog_files, open_binlog
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import without_passwords
 from raftctl.mysql.observe.files import ServerFiles
+from raftctl.reports.group_view import GroupView
 
 ORIGINS_PER_SECOND: Final = 10_000_000  # a group's origin is the Unix time of its bootstrap, in units of 100 ns
 _SEE_THE_LOG: Final = 3092  # ER_GROUP_REPLICATION_CONFIGURATION, whatever the cause is

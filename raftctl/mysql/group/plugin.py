@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FENCER_USER, REPLICATION_USERS_LIKE, join_address
 from raftctl.errors import MySQLError
@@ -29,6 +28,7 @@ from raftctl.mysql.fencing import allow_writes
 from raftctl.mysql.group.logs import explained, read_errors
 from raftctl.mysql.observe.probe import ACCOUNTS_LOCKED
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.secret import Secret
 
 _NONE: Final[Mapping[str, str]] = {}

@@ -8,11 +8,11 @@ import json
 from collections.abc import Callable
 from typing import Final
 
-from raftctl.cluster.router_metadata import SCHEMA, Changes, Instance, Metadata, Unsupported
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ROUTER_PRIVILEGES
 from raftctl.mysql.connection.client import Argument, Connection
 from raftctl.mysql.connection.variables import column
+from raftctl.reports.router_metadata import SCHEMA, Changes, Instance, Metadata, Unsupported
 
 _MAJOR: Final = 2
 _MINOR_WITH_TYPES: Final = 2

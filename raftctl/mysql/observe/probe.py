@@ -17,7 +17,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.errors import MySQLError
 from raftctl.mysql.blockers import owned_by, owners
 from raftctl.mysql.connection.client import Connection, Row
@@ -26,6 +25,7 @@ from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
 from raftctl.mysql.sources.channel import read_channels
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 
 PURGED_SECONDS: Final = 0.4  # less than the pause between two probes while nothing changes
 _LONG_GTIDS: Final = 4000  # characters: about 100 UUIDs

@@ -7,10 +7,10 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.observation import Reader
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.observe.dump_threads import acknowledges, server_uuid
+from raftctl.reports.observation import Reader
 
 DUMP_THREADS: Final = "FROM performance_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%'"
 # A reader introduces itself with user variables, before it asks for the binary log.

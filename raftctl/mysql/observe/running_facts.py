@@ -13,11 +13,11 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.names import join_address
-from raftctl.cluster.observation import MySQLObservation, OtherChannel, ReplicationOptions
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
 from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.observation import MySQLObservation, OtherChannel, ReplicationOptions
 
 IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
 LOSSY: Final = "replica_type_conversions = ALL_LOSSY"

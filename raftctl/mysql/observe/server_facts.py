@@ -8,10 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
-from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Reader
-from raftctl.cluster.router_metadata import Unsupported
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import ADMIN_PRIVILEGES, OPTIONAL_PRIVILEGES, ROUTER_PRIVILEGES, is_own, policy_privileges
@@ -30,6 +27,9 @@ from raftctl.mysql.replication.clone import is_cloning
 from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.server_config import METADATA_LOCKS
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.group_view import GroupState, GroupView
+from raftctl.reports.observation import Reader
+from raftctl.reports.router_metadata import Unsupported
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
 _INSTALLED_ACCOUNTS = frozenset({"root", "debian-sys-maint"})

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.mysql.observe.running_facts import IDEMPOTENT
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 
 replace = msgspec.structs.replace
 

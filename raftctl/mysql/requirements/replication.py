@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.cluster.observation import outsiders
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.observe.running_facts import LOSSY
 from raftctl.mysql.observe.server_facts import REPLICATION_FILTERS, filter_texts
 from raftctl.mysql.requirements.row import NOT_PROMOTABLE, REFUSE, WARN, Others, Section, Seen, Server
+from raftctl.reports.observation import outsiders
 
 ROWS: Final = Section("Replication")
 

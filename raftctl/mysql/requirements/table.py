@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import Violated
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Engine
 from raftctl.mysql.connection.version import MINIMUM
@@ -32,6 +31,7 @@ from raftctl.mysql.requirements.row import (
     Violation,
 )
 from raftctl.mysql.server_config import Setting, When, member_settings
+from raftctl.reports.facts import Violated
 
 CAN_WAIT: Final = (When.RESTART_LATER, When.RESTART_REPLICA)  # the cluster works until mysqld's next start
 

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.state import OutsideSource, SourceTLS
 from raftctl.mysql.connection.client import Connection, Row, connect
 from raftctl.mysql.connection.errors import NotVerified, without_passwords
@@ -17,6 +16,7 @@ from raftctl.mysql.connection.sessions import end_sessions, sessions_of
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.secret import Secret
 
 # This also drops all account statements, whichever account they name, and the heartbeats of RDS.

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import join_address
-from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import SourceLogin
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
@@ -19,6 +18,7 @@ from raftctl.mysql.replication.dump_request import ask_for_binary_log
 from raftctl.mysql.sources.channel import SYSTEM_TABLES, patterns
 from raftctl.mysql.sources.login import connect_to_source
 from raftctl.mysql.table_definitions import quoted
+from raftctl.reports.sources import SourceFacts
 from raftctl.secret import Secret
 
 CALL_SECONDS: Final = 5.0

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.planner.local.stalls import Election, Sessions, WriteTest
+from raftctl.reports.observation import MySQLObservation
 
 
 def judge_election(

@@ -11,9 +11,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import BeginFailover
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.group import members_needed
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView, needs_others
+from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.explanation import (
     Candidate,
@@ -32,6 +30,8 @@ from raftctl.planner.group.views import group_views, name_of
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView, needs_others
 
 replace = msgspec.structs.replace
 

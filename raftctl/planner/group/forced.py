@@ -6,15 +6,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.group import needed_reporters
-from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.rules.group import needed_reporters
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.forced import choose_data, continue_without
 from raftctl.planner.semi_sync import forced as semi_sync
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.group_view import GroupState
+from raftctl.reports.observation import MySQLObservation
 
 _SHOWN = 200  # a message shows at most this many characters of a GTID set
 

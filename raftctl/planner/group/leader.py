@@ -22,12 +22,10 @@ from raftctl.cluster.commands import (
     Promote,
     Proof,
 )
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group import founds_alone, members_needed, needed_reporters
-from raftctl.cluster.group_view import GroupState, GroupView, lacks_members, needs_others
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules.group import founds_alone, members_needed, needed_reporters
+from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import rank
 from raftctl.planner.explanation import work_seconds
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.local import view_of
@@ -51,6 +49,8 @@ from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.reports import awaits_drain
 from raftctl.planner.verdict import Lost, judge
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, disk_stall
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.group_view import GroupState, GroupView, lacks_members, needs_others
 
 # The time that a group gets to regain its majority. After a 30 s network outage, MySQL needed 25 s; founding took 5 s.
 BLOCKED_SECONDS = 10.0

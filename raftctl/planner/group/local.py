@@ -10,11 +10,8 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group import founds_alone, members_needed
-from raftctl.cluster.group_view import GroupState, GroupView, lacks_members, needs_others, present_members
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import DIVERGED, MySQLObservation, failed_gtid
+from raftctl.cluster.rules.group import founds_alone, members_needed
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
@@ -29,6 +26,9 @@ from raftctl.planner.semi_sync.housekeeping import (
     with_accounts,
 )
 from raftctl.planner.semi_sync.replica import GIVEN_UP, INCOMPLETE, rebuild_from
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.group_view import GroupState, GroupView, lacks_members, needs_others, present_members
+from raftctl.reports.observation import DIVERGED, MySQLObservation, failed_gtid
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s

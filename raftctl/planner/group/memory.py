@@ -10,14 +10,14 @@ import msgspec
 
 from raftctl.backoff import Backoff, doubled
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.group_view import GroupState, GroupView, lacks_members
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.local import is_closing
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import HANGING_SECONDS, Stopwatch
 from raftctl.planner.plans import Closure, LocalContext
+from raftctl.reports.group_view import GroupState, GroupView, lacks_members
+from raftctl.reports.observation import MySQLObservation
 
 STARTING_SECONDS: Final = 300.0  # a long relay log delays mysqld's first answer, and does so again after a kill
 LAST_MEMBER_SECONDS: Final = 300.0  # after a kill, a member without a majority needs the lost members to go on

@@ -10,10 +10,10 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.group import members_needed
-from raftctl.cluster.group_view import GroupState, GroupView, lacks_members
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.reports.group_view import GroupState, GroupView, lacks_members
 
 replace = msgspec.structs.replace
 

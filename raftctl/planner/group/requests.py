@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover, Cause
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
@@ -14,6 +12,8 @@ from raftctl.planner.member_changes import switchover_target
 from raftctl.planner.plans import Start
 from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.group_view import GroupState, GroupView
 
 
 def decide_start(state: ClusterState, me: str, view: ClusterView, *, waited: float) -> Start:

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.router_metadata import SCHEMA, Changes, Instance, Metadata, Trouble, Unsupported
 from raftctl.cluster.state import ClusterState
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.router_metadata import SCHEMA, Changes, Instance, Metadata, Trouble, Unsupported
 
 
 class Server(NamedTuple):

@@ -7,9 +7,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftctl.cluster.authorities import are_verifiable
-from raftctl.cluster.group_view import GroupView
+from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import rank
+from raftctl.reports.group_view import GroupView
 
 AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView, lacks_members
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.group.local import view_of
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView, lacks_members
+from raftctl.reports.observation import MySQLObservation
 
 _KILLED: Final = frozenset({MySQLState.UNRESPONSIVE, MySQLState.REBUILDING})  # a failover kills such a mysqld
 

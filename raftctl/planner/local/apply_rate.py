@@ -6,8 +6,8 @@ from collections import deque
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.planner.local.stalls import APPLIER_SECONDS
+from raftctl.reports.observation import MySQLObservation
 
 WINDOW_SECONDS: Final = 1.5  # short, because a catch-up without fsyncs multiplies the rate at once
 WINDOW_SECONDS_MIN: Final = 0.9  # in less time, one hiccup would decide the rate

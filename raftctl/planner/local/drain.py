@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 
-from raftctl.cluster.clients import HOLD_SECONDS_MAX
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.reports import awaits_drain, may_drain
+from raftctl.reports.clients import HOLD_SECONDS_MAX
+from raftctl.reports.facts import MemberReport
 
 
 class Drain:

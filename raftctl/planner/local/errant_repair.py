@@ -13,13 +13,13 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import DIVERGED, MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Closure, Commits, LocalContext, LocalPlan
 from raftctl.planner.view import receives, version_of
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import DIVERGED, MySQLObservation
 
 Reports = Mapping[str, MemberReport]  # the latest of each other member
 _SKIPS_SAFELY_SINCE: Final = (8, 0, 33)

@@ -17,10 +17,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.clocks import CLOCKS_APART_SECONDS, ClockOffset
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.reports.clocks import CLOCKS_APART_SECONDS, ClockOffset
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 MARK_SECONDS: Final = 0.4
 FRESH_SECONDS: Final = 15.0  # generous, because a narrow link delays the reports too

@@ -8,10 +8,10 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from raftctl.cluster.facts import MemberReport, MySQLState, Stall
-from raftctl.cluster.observation import NO_ANSWER, TOO_MANY_CONNECTIONS
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.rehearsal import unanswered_by
+from raftctl.reports.facts import MemberReport, MySQLState, Stall
+from raftctl.reports.observation import NO_ANSWER, TOO_MANY_CONNECTIONS
 
 STUCK_SESSIONS_MIN: Final = 3  # one session may hang for a reason of its own
 STUCK_SECONDS: Final = 3  # MySQL may end a session after 5 s if its client has given up

@@ -11,20 +11,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.durability import may_lower_acks
-from raftctl.cluster.facts import (
-    BROKEN_RELAY_LOG,
-    STALLED_SECONDS,
-    Blocker,
-    Fitness,
-    MemberReport,
-    MySQLFacts,
-    MySQLState,
-    PathFailure,
-    Stall,
-)
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.durability import may_lower_acks
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner import rehearsal
 from raftctl.planner.engines import MysqldRules, rules_for
@@ -66,6 +54,18 @@ from raftctl.planner.plans import (
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
 from raftctl.planner.verdict import has_successor, is_slow
 from raftctl.planner.view import ClusterView, receives, version_of
+from raftctl.reports.facts import (
+    BROKEN_RELAY_LOG,
+    STALLED_SECONDS,
+    Blocker,
+    Fitness,
+    MemberReport,
+    MySQLFacts,
+    MySQLState,
+    PathFailure,
+    Stall,
+)
+from raftctl.reports.observation import MySQLObservation
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
 ACCOUNTS_SECONDS: Final = 30.0  # the time between two checks that all replication accounts exist

@@ -13,10 +13,10 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, Reader, outsiders
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation, Reader, outsiders
 
 EXPECTED_SECONDS: Final = 600.0  # an outsider that has left is expected back for this long
 STALL_SECONDS: Final = 1.0

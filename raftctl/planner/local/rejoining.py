@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
+from raftctl.reports.observation import MySQLObservation
 
 
 class Pointed(NamedTuple):

@@ -9,9 +9,9 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.hook_facts import HookFailure
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.hook_facts import HookFailure
 
 AFTER_PROMOTE: Final = "after_promote"
 AFTER_DEMOTE: Final = "after_demote"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventChange, EventList, EventName, EventStatus
+from raftctl.reports.scheduled_events import EventChange, EventList, EventName, EventStatus
 
 
 def statuses(

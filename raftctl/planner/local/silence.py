@@ -6,7 +6,7 @@ import math
 
 from msgspec.structs import replace
 
-from raftctl.cluster.observation import Channel
+from raftctl.reports.observation import Channel
 
 
 class SilenceMeter:

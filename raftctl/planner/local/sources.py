@@ -13,13 +13,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import MySQLObservation, SourceChannel
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.pacing import closes
 from raftctl.planner.plans import Commits, Data, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.replica import READING_ERRORS
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation, SourceChannel
 
 RETRY_SECONDS: Final = 4.0
 RETRY_SECONDS_MAX: Final = 60.0

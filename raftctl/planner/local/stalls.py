@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from raftctl.backoff import Backoff, doubled
-from raftctl.cluster.facts import STALLED_SECONDS, MemberReport, Stall
-from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.reports.facts import STALLED_SECONDS, MemberReport, Stall
+from raftctl.reports.group_view import GroupState
+from raftctl.reports.observation import MySQLObservation
 
 FLUSH_AFTER_SECONDS: Final = 1.0  # commits wait this long before the first FlushPendingAcks
 FLUSH_AFTER_SECONDS_MAX: Final = 60.0

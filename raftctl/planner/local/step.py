@@ -13,7 +13,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.failsafe import Permit
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.engines import rules_for
@@ -28,6 +27,7 @@ from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.reports import is_outdated_primary
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import MemberReport, MySQLState
 
 Heard = Mapping[str, MemberReport]  # only of the members that are not silent
 

@@ -1,4 +1,4 @@
-"""What a controller's knowledge means for the virtual IP (`cluster/vip.py`)."""
+"""What a controller's knowledge means for the virtual IP (`cluster/settings/vip.py`)."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
-from raftctl.cluster.group_view import GroupState
+from raftctl.cluster.settings.vip import GROUP_SECONDS, LINGER_SECONDS, Claim
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.vip import GROUP_SECONDS, LINGER_SECONDS, Claim
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState
+from raftctl.reports.group_view import GroupState
 
 CHANGE_SECONDS: Final = 10.0  # the longest wait for a successor that is to come; a group elects one in 7 s
 _FRESH_SHARE: Final = 0.85  # of a lease: no failover can end so soon after its renewal

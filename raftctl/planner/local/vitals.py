@@ -1,4 +1,4 @@
-"""Turn counters into a member's vital signs (`cluster/vitals.py`). Times are monotonic seconds."""
+"""Turn counters into a member's vital signs (`reports/vitals.py`). Times are monotonic seconds."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections import deque
 from statistics import median_low
 from typing import Final, NamedTuple
 
-from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner.local.stalls import Stopwatch, synced_by
+from raftctl.reports.vitals import Gauge, Part, Pulse
 
 UNCOMMITTED_SECONDS: Final = 40.0  # so long other work counts without a commit. A hung server still writes checkpoints
 SENT_BYTES_MIN: Final = 256 << 10  # heartbeats need minutes for so much

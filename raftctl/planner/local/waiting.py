@@ -8,9 +8,9 @@ import dataclasses
 import math
 from typing import Final, NamedTuple
 
-from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState, Wait
-from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState, Wait
+from raftctl.reports.group_view import GroupState
 
 CIRCLE_SECONDS: Final = 60.0  # a stage to which the member returns sooner is part of a circle
 GAIN_SECONDS: Final = 5.0  # it catches up if it lacks fewer transactions than so long ago

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftctl.cluster.durability import acknowledges_ahead
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import replication_user
+from raftctl.cluster.settings.durability import acknowledges_ahead
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, is_slow, judge
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 
 WAITING_TIMEOUTS: Final = 0.4  # of the election timeout: two probes in a row have found the same commits waiting
 FRESH_REPORTS: Final = 1.5  # in report intervals: the primary has missed no report

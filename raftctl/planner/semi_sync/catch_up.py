@@ -12,15 +12,15 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import RELAXED
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.planner.plans import CatchUp, LocalPlan
 from raftctl.planner.view import LAG_SECONDS_MAX, UP_STATES, receives, version_of
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation
 
 replace = msgspec.structs.replace
 

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.durability import can_commit
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.losses import FLAG
-from raftctl.cluster.observation import DIVERGED
+from raftctl.cluster.rules.losses import FLAG
+from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.forced import continue_without
 from raftctl.planner.high_water import committed, would_lose
@@ -20,6 +18,8 @@ from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.verdict import Lost, channels_from_primary, judge
 from raftctl.planner.view import ClusterView, receives
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import DIVERGED
 
 SHUT_OUT_SECONDS = GRACE_SECONDS - 1  # shorter, so that these replicas are still in the sync set
 RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time

@@ -11,13 +11,13 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import DIVERGED
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.absences import refuse_absence
 from raftctl.planner.membership import Membership
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import DIVERGED
 
 
 def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) -> BeginRebuild | None:

@@ -11,11 +11,9 @@ import msgspec
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
+from raftctl.cluster.settings.zones import is_zoned, zones_of
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.zones import is_zoned, zones_of
 from raftctl.planner.estimates import about
 from raftctl.planner.explanation import (
     Candidate,
@@ -35,6 +33,8 @@ from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 
 replace = msgspec.structs.replace
 

@@ -7,13 +7,12 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import BeginFailover, Cause, Promote, Proof
-from raftctl.cluster.durability import can_commit, wanted_acks
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.losses import FLAG
-from raftctl.cluster.semi_sync import previous_primary_proves
+from raftctl.cluster.rules.losses import FLAG
+from raftctl.cluster.rules.semi_sync import previous_primary_proves
+from raftctl.cluster.settings.durability import can_commit, wanted_acks
+from raftctl.cluster.settings.zones import is_zoned, passive_under, rank, zones_of
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_zoned, passive_under, rank, zones_of
 from raftctl.planner.explanation import why_not_ready, work_seconds
 from raftctl.planner.forced import choose_data
 from raftctl.planner.high_water import accepting_loss, committed, would_lose
@@ -25,6 +24,7 @@ from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, d
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
 from raftctl.planner.verdict import Lost, hearing, is_slow
 from raftctl.planner.view import ANNOUNCED_SECONDS, CAUGHT_UP_SECONDS, ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
 
 MORE_REPORTERS_SECONDS = 1.0  # the longest wait for more fenced members, once a promotion is safe
 SUCCESSOR_SECONDS = 5.0  # the same, if the failed primary is the only candidate so far

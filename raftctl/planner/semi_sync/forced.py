@@ -6,8 +6,6 @@ from collections.abc import Collection, Mapping
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.forced import choose_data, continue_without
 from raftctl.planner.refusal import Reason, Refusal
@@ -16,6 +14,8 @@ from raftctl.planner.semi_sync.explain import as_fenced
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.replica import has_lost_its_data
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 
 
 def hears_mysqld(seen: MySQLObservation, address: str) -> str:

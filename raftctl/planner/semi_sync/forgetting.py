@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import CatchUp, LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.housekeeping import free_applier
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState
 
 SWITCHOVER_SECONDS = 0.4  # a target that takes longer to apply what it received syncs it instead
 FAILOVER_SECONDS = 1.0  # most failovers are over by then, and none of them waits for a sync that is not needed

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan
+from raftctl.reports.observation import MySQLObservation
 
 
 def keep_settings(seen: MySQLObservation, more: str = "") -> tuple[do.Action, ...]:

@@ -7,11 +7,9 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
-from raftctl.cluster.durability import can_commit, wanted_acks
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.durability import can_commit, wanted_acks
+from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_zoned
 from raftctl.planner.explanation import work_seconds
 from raftctl.planner.lease import better_leaders
 from raftctl.planner.member_changes import keep_members
@@ -27,6 +25,8 @@ from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_swi
 from raftctl.planner.semi_sync.sync_set import able_without, admit, joins, maintain
 from raftctl.planner.verdict import hearing
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
 FAILING_SECONDS: Final = 10.0  # the same for one whose controller cannot make it writable

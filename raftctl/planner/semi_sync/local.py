@@ -13,8 +13,6 @@ import math
 from msgspec.structs import replace
 
 from raftctl.cluster.commands import BeginFailover, Promote
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait
 from raftctl.planner.semi_sync.catch_up import with_catch_up, without_own_settings
@@ -22,6 +20,8 @@ from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
 from raftctl.planner.semi_sync.replica import has_lost_its_data, plan_replica, plan_standby, points_to
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 
 # After a crash the primary's mysqld stays down this long, so that the leader can begin a failover. If it started
 # earlier, it would commit transactions that the next primary lacks.

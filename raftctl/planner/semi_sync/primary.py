@@ -7,9 +7,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from raftctl.cluster.durability import may_lower_acks
 from raftctl.cluster.failsafe import Quorum, Terms
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
+from raftctl.cluster.settings.durability import may_lower_acks
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import HANGING_SECONDS
@@ -23,6 +22,7 @@ from raftctl.planner.semi_sync.housekeeping import (
     keep_settings,
 )
 from raftctl.planner.semi_sync.replica import INCOMPLETE
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState
 
 APPLYING_SECONDS = 3.0  # a failover that takes longer may need the word of the previous primary
 IGNORED_ACKS_SECONDS = 2 * HANGING_SECONDS  # a failover is quicker than a restart, so it gets its chance first

@@ -5,9 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.durability import acknowledges_ahead
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import DIVERGED, Channel, MySQLObservation, ReceiverState
+from raftctl.cluster.settings.durability import acknowledges_ahead
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Data, LocalContext, LocalPlan, Suitability
@@ -26,6 +25,7 @@ from raftctl.planner.semi_sync.housekeeping import (
     keep_next_start,
     keep_settings,
 )
+from raftctl.reports.observation import DIVERGED, Channel, MySQLObservation, ReceiverState
 
 # The source could not read its binary logs for this replica (ER_SOURCE_FATAL_ERROR_READING_BINLOG since 8.0.26).
 READING_ERRORS = frozenset({1236, 13114})

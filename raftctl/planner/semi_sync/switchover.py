@@ -13,11 +13,10 @@ from raftctl.cluster.commands import (
     Proof,
     StopWrites,
 )
-from raftctl.cluster.durability import can_commit, wanted_acks
-from raftctl.cluster.facts import STALLED_SECONDS, MemberReport
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings.durability import can_commit, wanted_acks
+from raftctl.cluster.settings.zones import is_too_near, is_zoned, passive_under
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_too_near, is_zoned, passive_under
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.member_changes import switchover_target, too_busy
 from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
@@ -28,6 +27,7 @@ from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.verdict import Lost
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
+from raftctl.reports.facts import STALLED_SECONDS, MemberReport
 
 PREPARE_SECONDS = 8.0  # the longest wait for replicas to follow the target; late ones follow after the switchover
 PREPARE_FAILING_SECONDS = 2.0  # the same for a replica that is lost, or reports an error

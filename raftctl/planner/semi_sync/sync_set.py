@@ -15,13 +15,13 @@ safe as adding it. To make one passive, it is removed and added again."""
 from __future__ import annotations
 
 from raftctl.cluster.commands import Admit, ChangeAcks, GrowSyncSet, Lockout, ShrinkSyncSet
-from raftctl.cluster.durability import acknowledges_ahead, may_lower_acks, wanted_acks
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.durability import acknowledges_ahead, may_lower_acks, wanted_acks
+from raftctl.cluster.settings.zones import is_too_near, is_zoned, zones_of
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_too_near, is_zoned, zones_of
 from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
 from raftctl.planner.view import ClusterView, receives
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 
 Change = Lockout | ShrinkSyncSet | Admit | GrowSyncSet | ChangeAcks
 

@@ -19,10 +19,10 @@ import raftctl.backup.host_process  # noqa: F401 (for its memory)
 from raftctl.backup import base, maintenance, restore
 from raftctl.backup.programs import Child
 from raftctl.backup.site import Site
-from raftctl.cluster.backups import Order
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import dump_settings, parse_settings
 from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.reports.backups import Order
 from raftctl.secret import Secret
 
 LONG_SECONDS: Final = 4 * 3600.0

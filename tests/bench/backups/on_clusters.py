@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.backups import Duty
+from raftctl.reports.backups import Duty
 from tests.bench import outages
 from tests.bench.choices import Choices, in_turn
 from tests.bench.clusters import GIVE_UP_SECONDS, System, managed

@@ -14,11 +14,11 @@ import pytest
 
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
-from raftctl.cluster.group_view import GroupState
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.group.plugin import read_view
+from raftctl.reports.group_view import GroupState
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus

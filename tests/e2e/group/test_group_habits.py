@@ -12,7 +12,6 @@ import pytest
 
 from raftctl.client.api import CallError
 from raftctl.client.dial import api_of
-from raftctl.cluster.group_view import GroupState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import replication_user, unlogged_and_writable
@@ -20,6 +19,7 @@ from raftctl.mysql.binlog.saved import saved_in
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import ConnectionLost, ReadOnly
 from raftctl.mysql.group.plugin import read_view
+from raftctl.reports.group_view import GroupState
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.secret import Secret

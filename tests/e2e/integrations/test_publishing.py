@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.publishing import Stamp
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import ReadOnly
+from raftctl.reports.publishing import Stamp
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import CLUSTER

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.cluster.vip import Claim, Vip, parse_address
+from raftctl.cluster.settings.vip import Claim, Vip, parse_address
 from raftctl.controller.vip import holder
 from raftctl.controller.vip.files import VipFiles
 from raftctl.hosts import tcp_sockets

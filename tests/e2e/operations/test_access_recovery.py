@@ -21,12 +21,12 @@ from raftctl.bootstrap.credentials.files import NEXT_SECRETS, new_key
 from raftctl.client.api import ApiClient, CallError
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql.accounts import add_passwords, remote_users
 from raftctl.mysql.connection.client import Endpoint
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.base import Target
 from tests.support.backups import as_root
 from tests.support.faults.cut_command import cut_at_every_step

@@ -12,7 +12,6 @@ import pytest
 
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.client.api import CallError
-from raftctl.cluster.facts import MemberFacts
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.hosts.reach import services_of
 from raftctl.hosts.services import Unit
@@ -21,6 +20,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.operations import force_members
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.model import ClusterStatus

@@ -11,7 +11,6 @@ import yaml
 
 from raftctl.client.api import ApiClient
 from raftctl.client.mysql_login import own_endpoint
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import HistoryEntry
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.errors import MySQLError
@@ -22,6 +21,7 @@ from raftctl.mysql.accounts import remote_users
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import kill
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.support.stage import Stage, reopened

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.cluster.facts import MemberFacts
 from raftctl.mysql.connection.client import connect
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.status.entry import Case

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.request_bodies import SettingsRequest
 from raftctl.errors import RefusedError
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.as_root import sql

@@ -12,7 +12,6 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.backups import BackupReport, Schedule, Summary
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Phase
@@ -20,6 +19,7 @@ from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.watchers.binlog_expiry import HOLD, BinlogExpiryWatch, release
 from raftctl.mysql.binlog.expiry import SWITCH, read_switch
 from raftctl.mysql.observe.files import server_files
+from raftctl.reports.backups import BackupReport, Schedule, Summary
 from tests.support.builders.member_facts import cluster_state, primary_mysqld
 from tests.support.mysql_members import Writers, allow_writes, executed, start_members, wait_for_acks
 from tests.support.waiting import wait_until

@@ -8,8 +8,8 @@ import pytest
 
 from raftctl.backup import restore
 from raftctl.backup.restic import RepositoryError
-from raftctl.cluster.backups import Outcome
 from raftctl.errors import RefusedError
+from raftctl.reports.backups import Outcome
 from tests.support.backups import BackedUp, flip_bits, packs
 from tests.support.mysql_members import start_members
 

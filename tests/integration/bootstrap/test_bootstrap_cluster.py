@@ -23,7 +23,6 @@ from raftctl.bootstrap.primary import PrimaryRefusal
 from raftctl.bootstrap.run import BootstrapReport, bootstrap
 from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.api import ApiClient
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError
@@ -31,6 +30,7 @@ from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Sandbox, Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import CLUSTER, Shape

@@ -10,10 +10,10 @@ from collections import defaultdict
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import FaultTolerance, MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.controller.api.metrics import Failovers, render
 from raftctl.monitoring.prometheus import rules
+from raftctl.reports.facts import FaultTolerance, MySQLState
 from raftctl.status.history import Failover
 from raftctl.status.model import Issue, IssueCode
 from tests.support.builders.fake_controllers import make_credentials

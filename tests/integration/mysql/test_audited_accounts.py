@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts
@@ -15,6 +14,7 @@ from raftctl.mysql.accounts import REPLICATION_PRIVILEGES
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
 from raftctl.mysql.connection.errors import LACKS_PRIVILEGE
 from raftctl.mysql.observe.server_facts import may_read_accounts
+from raftctl.reports.facts import PathFailure
 from raftctl.secret import Secret
 from tests.support.as_root import INSTALL_SECOND_FACTOR, WITH_SECOND_FACTOR
 from tests.support.mysql_members import DEADLINE_S, PASSWORD, MySQLMember

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.group_view import GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FENCER_USER
 from raftctl.cluster.state import Engine
@@ -28,6 +27,7 @@ from raftctl.mysql.fencing import allow_writes, is_read_only, set_super_read_onl
 from raftctl.mysql.group.plugin import configure, force_members, found, join, leave, read_view, set_primary
 from raftctl.mysql.observe.probe import ACCOUNTS_LOCKED, observe
 from raftctl.mysql.sources.channel import one_worker
+from raftctl.reports.group_view import GroupState, GroupView
 from tests.integration.mysql.test_client import over_tcp
 from tests.support.builders.planner_builders import a_state
 from tests.support.group_members import (

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState
 from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.probe import observe
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState
 from tests.support.mysql_members import MySQLMember, Writers, start_members
 from tests.support.mysqld import MySQLFactory
 from tests.support.waiting import wait_until

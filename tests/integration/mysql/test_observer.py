@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.controller.mysqld.death_watch import SANDBOX_OLD_KERNEL, DeathWatch
 from raftctl.controller.mysqld.observer import Observer
 from raftctl.hosts.held_process import is_dying
 from raftctl.mysql.connection.client import Endpoint
+from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from tests.support.mysql_members import PASSWORD, MySQLMember
 from tests.support.mysqld import MySQLFactory

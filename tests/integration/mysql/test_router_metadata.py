@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.router_metadata import Changes, Instance, Metadata, Unsupported
 from raftctl.cluster.state import Engine
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts
@@ -16,6 +15,7 @@ from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost
 from raftctl.mysql.group import router_metadata as sql
 from raftctl.mysql.observe.server_facts import awaits_router_privileges, mysql_facts
 from raftctl.mysql.profile import profile_for
+from raftctl.reports.router_metadata import Changes, Instance, Metadata, Unsupported
 from tests.support.innodb_cluster import SCHEMA, Version, add_instance, create_metadata, instances, listed
 from tests.support.mysql_members import PASSWORD, MySQLMember, start_members
 from tests.support.mysqld import MySQLFactory

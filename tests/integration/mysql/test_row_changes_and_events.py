@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.scheduled_events import EventList, EventStatus
 from raftctl.errors import MySQLError
 from raftctl.mysql import accounts
 from raftctl.mysql import scheduled_events as events
@@ -15,6 +14,7 @@ from raftctl.mysql.binlog import search
 from raftctl.mysql.binlog.row_changes import commit_empty, prove
 from raftctl.mysql.connection.client import Connection
 from raftctl.planner.local.scheduled_events import statuses
+from raftctl.reports.scheduled_events import EventList, EventStatus
 from tests.support.mysql_members import DEADLINE_S, MySQLMember
 
 pytestmark = pytest.mark.mysql

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.variable_reports import VariablesReport
-from raftctl.cluster.variables import why_refused
+from raftctl.cluster.settings.variables import why_refused
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
 from raftctl.controller.mysqld_unit.new_values import withhold
 from raftctl.mysql import shared_variables as sql
 from raftctl.mysql.observe import client_usage
 from raftctl.mysql.observe.files import server_files
+from raftctl.reports.variables import VariablesReport
 from tests.support.mysql_members import MySQLMember, start_members
 from tests.support.waiting import wait_until
 

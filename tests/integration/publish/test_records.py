@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 import pytest
 
-from raftctl.cluster.publishing import Primary, Stamp
 from raftctl.inventory.model import Publish
 from raftctl.inventory.publish_settings import read_publishing
 from raftctl.publish import consul_record, dns_record
 from raftctl.publish.base import PublishError, Record, TakenError, WrongRecordError, dial_directly, keep
 from raftctl.publish.records import records_of
+from raftctl.reports.publishing import Primary, Stamp
 from tests.support.programs.consul import Consul, consul, rights
 from tests.support.programs.name_servers import READING_KEY, ZONE, NameServer, Server, name_server
 

@@ -9,10 +9,10 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import HistoryEntry, Pause
 from raftctl.planner.explanation import Explanation
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import Reader
 from tests.support.builders.backup_reports import HOUR, NOW, with_backups
 from tests.support.builders.fake_controllers import fake_cluster, make_credentials
 from tests.support.builders.member_facts import healthy, replace, with_mysql, with_mysql_state, with_state

@@ -22,7 +22,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import Decision
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.plans import Reshape
@@ -31,6 +30,7 @@ from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide, membership_rules
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import (
     HEALTHY,
     UUIDS,

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.failsafe import Permit, Terms
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.lease import Lease
@@ -23,6 +22,7 @@ from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.facts import MemberReport, MySQLState
 from tests.simulation.cluster.mark import HeldFile, Mark
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
+from raftctl.reports.observation import ReceiverState
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.world import World

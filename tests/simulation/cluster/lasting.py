@@ -12,8 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MemberFacts, RaftFacts
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.fault_tolerance import predict_tolerance
@@ -23,6 +21,8 @@ from raftctl.planner.local.waiting import Job
 from raftctl.planner.member_facts import member_facts
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.requests import RequestPlan, plan_request
+from raftctl.reports.facts import MemberFacts, RaftFacts
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus
 from tests.simulation.cluster.controller import Controller

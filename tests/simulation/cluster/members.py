@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.durability import wanted_acks
+from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.state import Engine, Member, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances

@@ -9,9 +9,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, ReceiverState
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.high_water import accepting_loss
 from raftctl.planner.local import actions as do
@@ -20,6 +18,8 @@ from raftctl.planner.plans import Authority, Commits, LocalContext, LocalPlan, V
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation, ReceiverState
 from tests.simulation.cluster.mysqld import UNREACHABLE
 from tests.simulation.cluster.world import Rules
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.names import RELAXED
-from raftctl.cluster.observation import Channel, MySQLObservation, Reader, ReceiverState, SemiSync
+from raftctl.reports.observation import Channel, MySQLObservation, Reader, ReceiverState, SemiSync
 
 REFUSED = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 UNREACHABLE = 2003  # CR_CONN_HOST_ERROR

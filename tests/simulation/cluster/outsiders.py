@@ -9,8 +9,8 @@ import itertools
 import random
 from typing import TYPE_CHECKING
 
-from raftctl.cluster.observation import Reader
 from raftctl.planner.local import actions as do
+from raftctl.reports.observation import Reader
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.controller import Controller

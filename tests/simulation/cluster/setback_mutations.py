@@ -5,13 +5,13 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.high_water import Held, HighWater, accepting_loss
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.observation import MySQLObservation
 from tests.simulation.cluster.world import Rules
 
 replace = msgspec.structs.replace

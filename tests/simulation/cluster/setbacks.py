@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from raftctl.cluster.commands import ForceMembers
-from raftctl.cluster.losses import FLAG
 from raftctl.cluster.request_bodies import FailoverRequest
+from raftctl.cluster.rules.losses import FLAG
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.requests import RequestPlan, plan_request
 from tests.simulation.cluster.mysqld import Mysqld, Transaction

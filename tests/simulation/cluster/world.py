@@ -19,10 +19,8 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.failsafe import Look, Receiver
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner import semi_sync
 from raftctl.planner.high_water import Held
@@ -36,6 +34,8 @@ from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation
 from tests.simulation.cluster.controller import Controller
 from tests.simulation.cluster.faults import Config, Faults
 from tests.simulation.cluster.haste import Haste

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from raftctl.cluster.settings.zones import commits_leave_zone
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import commits_leave_zone
 from raftctl.planner.view import ClusterView, receives
 from tests.simulation.cluster.mysqld import Violation
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.zones import is_too_near, passive_under
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.cluster.zones import is_too_near, passive_under
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.view import ClusterView
+from raftctl.reports.observation import MySQLObservation
 from tests.simulation.cluster.world import Rules
 
 replace = msgspec.structs.replace

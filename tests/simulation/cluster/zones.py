@@ -13,12 +13,12 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
+from raftctl.cluster.settings.zones import by_zone, commits_leave_zone, why_no_second_copy
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.cluster.zones import by_zone, commits_leave_zone, why_no_second_copy
 from raftctl.planner.plans import Verdict
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation
 from tests.simulation.cluster.controller import GAP_SECONDS, Controller
 from tests.simulation.cluster.faults import Faults
 from tests.simulation.cluster.mysqld import Mysqld, Violation

@@ -13,13 +13,13 @@ from collections.abc import Callable
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.consensus.types import Entry, EntryKind, NotLeader, Role
 from raftctl.controller.watchdog.watchdog import OWN_ESCALATION_SECONDS
 from raftctl.planner.lease import Lease, may_be_granted
 from raftctl.planner.semi_sync.failover import lease_is_over
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
 from tests.simulation.raft.checks import require
 from tests.simulation.raft.world import Node, Weather, World
 from tests.support.builders.settings import some_settings

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftctl.backup.catalog import Catalog
 from raftctl.backup.stored import BackupHistory, Base, Copy, Segment
-from raftctl.cluster.backups import Lineage
+from raftctl.reports.backups import Lineage
 from tests.support.builders.member_facts import UUIDS, gtids
 
 OURS = Lineage(cluster_id="one", founded=1)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftctl.cluster.backups import BackupReport, JobStatus, Schedule, Summary
+from raftctl.reports.backups import BackupReport, JobStatus, Schedule, Summary
 from tests.support.builders.member_facts import gtids
 
 NOW = 1_800_000_000.0  # 2027-01-15T08:00:00Z, six hours after a base backup was due

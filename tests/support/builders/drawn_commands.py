@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
+from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.state import (
     AccessRole,
     Credential,
@@ -16,7 +17,6 @@ from raftctl.cluster.state import (
     Settings,
     SourceLogin,
 )
-from raftctl.cluster.timers import asked_for
 from tests.support.builders.planner_builders import a_member, an_init, gtids
 
 # What the lowest cluster version can hold

@@ -21,7 +21,7 @@ import yaml
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, create_authority, issue_administrator, issue_node
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.facts import MemberFacts
+from raftctl.reports.facts import MemberFacts
 from tests.support.builders.member_facts import replace
 
 Reply = tuple[int, object]  # status and body; bytes go out as they are

@@ -18,7 +18,7 @@ import yaml
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_administrator, issue_node
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.facts import MemberFacts
+from raftctl.reports.facts import MemberFacts
 from tests.support.builders.fake_controllers import FakeController, Reply, Silent
 from tests.support.builders.member_facts import healthy, status_of
 from tests.support.program import run_program

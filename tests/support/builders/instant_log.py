@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome
+from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.state import ClusterState
-from raftctl.cluster.timers import asked_for
 from raftctl.cluster.versions import CLUSTER_VERSION
 from raftctl.consensus.types import Entry, EntryKind
 from raftctl.controller.coordination.cluster_log import ClusterLog

@@ -5,12 +5,12 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,

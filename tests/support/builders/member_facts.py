@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 
 from raftctl import __version__
-from raftctl.cluster.facts import MemberFacts, MemberReport, MySQLFacts, MySQLState, RaftFacts
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner.fault_tolerance import tolerance_of_answers
+from raftctl.reports.facts import MemberFacts, MemberReport, MySQLFacts, MySQLState, RaftFacts
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.observation import ReceiverState, SemiSync
 from raftctl.status.build import build_status
 from tests.support.builders.planner_builders import a_channel, a_replica, a_semi_sync, a_source
 from tests.support.builders.settings import some_settings

@@ -11,13 +11,13 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
-from raftctl.cluster.facts import MemberReport, MySQLFacts, MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.view import ClusterView, Seen
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState
+from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 from tests.support.builders.settings import some_settings
 
 UUIDS = {letter: f"{letter * 8}-0000-0000-0000-000000000000".lower() for letter in "ABCDEF"}

@@ -8,15 +8,15 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Reader
-from raftctl.cluster.router_metadata import Unsupported
 from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.server_facts import Plugin, ReplicationChannel, ServerFacts, UserTables
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import violations
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.observation import Reader
+from raftctl.reports.router_metadata import Unsupported
 from tests.support.builders.bootstrap_builders import a_mysql_facts
 from tests.support.builders.server_certificates import generated
 

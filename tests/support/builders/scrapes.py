@@ -6,8 +6,8 @@ from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.controller.api.metrics import Sample, render
+from raftctl.reports.facts import MemberFacts, MySQLState
 from tests.support.builders.member_facts import status_of
 
 

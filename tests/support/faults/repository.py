@@ -8,8 +8,8 @@ import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from raftctl.cluster.backups import Duty
 from raftctl.errors import HostError
+from raftctl.reports.backups import Duty
 from raftctl.sandbox.host import SandboxHost
 from raftctl.waiting import retry
 

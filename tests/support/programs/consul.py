@@ -19,7 +19,7 @@ import dns.message
 import dns.query
 import pytest
 
-from raftctl.cluster.publishing import Stamp
+from raftctl.reports.publishing import Stamp
 from raftctl.sandbox.network import free_ports
 from tests.support.programs.name_servers import Server, running
 from tests.support.waiting import wait_until

@@ -21,7 +21,7 @@ import dns.tsig
 import dns.update
 import pytest
 
-from raftctl.cluster.publishing import Stamp
+from raftctl.reports.publishing import Stamp
 from raftctl.sandbox.network import free_ports
 from tests.support.waiting import wait_until
 

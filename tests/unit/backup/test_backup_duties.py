@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.backups import BackupReport, Duty, JobStatus, Lineage, Schedule, Summary
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import Fitness, MySQLState
 from raftctl.cluster.state import HistoryEntry, Phase
 from raftctl.planner.backup_duties import lineage_of, order_for
+from raftctl.reports.backups import BackupReport, Duty, JobStatus, Lineage, Schedule, Summary
+from raftctl.reports.facts import Fitness, MySQLState
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, primary_mysqld, replica_mysqld
 
 STATE = cluster_state()

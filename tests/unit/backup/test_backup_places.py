@@ -13,10 +13,10 @@ from raftctl.backup.search import Open
 from raftctl.cli.this_machine import places_for, scratch_directory
 from raftctl.cli.views.backups import commands_for_copy
 from raftctl.client.selection import Selection
-from raftctl.cluster.backups import BackupReport, JobStatus, Schedule, Summary
 from raftctl.errors import HostError, RefusedError
 from raftctl.mysql.binlog.statements import Name
 from raftctl.operations import backup_places
+from raftctl.reports.backups import BackupReport, JobStatus, Schedule, Summary
 from tests.support.backups import silent
 from tests.support.builders.member_facts import healthy
 from tests.support.builders.planner_builders import gtids

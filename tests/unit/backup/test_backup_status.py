@@ -13,11 +13,11 @@ from rich.console import Console
 from raftctl.bootstrap.formation import wait_until_healthy
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import draw
-from raftctl.cluster.backups import JobStatus, Outcome, Verified
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MySQLState
 from raftctl.operations.restart_plan import obstacles
+from raftctl.reports.backups import JobStatus, Outcome, Verified
+from raftctl.reports.facts import MySQLState
 from raftctl.status.entry import Topic
 from raftctl.status.model import Health, IssueCode
 from raftctl.web.summary import Tone, figures

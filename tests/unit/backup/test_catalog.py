@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from raftctl.backup.catalog import Catalog, ForeignRepository
 from raftctl.backup.stored import BackupHistory, Copy, Segment
 from raftctl.backup.tags import from_tags, tags_of
-from raftctl.cluster.backups import Lineage, Order, Schedule
 from raftctl.errors import LaterFormatError
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.reports.backups import Lineage, Order, Schedule
 from tests.support.builders.backup_life import DAY, OURS, Life
 from tests.support.builders.member_facts import UUIDS, gtids
 

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from raftctl.backup import job_clock, maintenance
 from raftctl.backup.commit_times import corrections, state_at
 from raftctl.backup.tags import from_tags, tags_of
-from raftctl.cluster.backups import WEEKLY, Order, Schedule
-from raftctl.cluster.clocks import ClockError
 from raftctl.cluster.gtid import Interval
 from raftctl.errors import RefusedError
 from raftctl.hosts.boot import kernel_boot_id
 from raftctl.mysql.binlog.segments import Logged
 from raftctl.planner.cluster_time import PrimaryClockLog
+from raftctl.reports.backups import WEEKLY, Order, Schedule
+from raftctl.reports.clocks import ClockError
 from tests.support.builders.backup_life import DAY, OURS, Life
 from tests.support.builders.member_facts import UUIDS
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from raftctl.backup.restore_point import Target, plan_restore
 from raftctl.backup.stored import BackupHistory, Base, Copy, Segment
-from raftctl.cluster.backups import Lineage, Order
 from raftctl.errors import RefusedError
+from raftctl.reports.backups import Lineage, Order
 from tests.support.builders.backup_life import DAY, OURS, Life
 from tests.support.builders.member_facts import gtids
 

@@ -18,12 +18,12 @@ from raftctl.backup import restore, scratch_server, side_server
 from raftctl.backup.restic import RepositoryError
 from raftctl.backup.restore_point import Target, plan_restore
 from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
-from raftctl.cluster.backups import Order
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.member_files import clone_mark
 from raftctl.mysql import restoring
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.replication.clone import AfterClone
+from raftctl.reports.backups import Order
 from raftctl.untrusted_files import UnexpectedFile
 from tests.support.backups import silent
 from tests.support.builders.backup_life import OURS, Life

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cli.views.nagios import Level, judge
-from raftctl.cluster.backups import BaseOrigin, Duty, Lineage
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry, MemberRole
 from raftctl.planner.backup_duties import Unrestorable, order_for, why_unrestorable
+from raftctl.reports.backups import BaseOrigin, Duty, Lineage
 from raftctl.status.entry import Topic
 from tests.support.builders.backup_reports import summary, with_backups
 from tests.support.builders.member_facts import UUIDS, cluster_state, healthy

@@ -9,7 +9,7 @@ from raftctl.backup.replay_risks import replay_risks
 from raftctl.backup.stored import ServerSettings, Verification
 from raftctl.backup.tags import from_tags, tags_of
 from raftctl.backup.verification import route_to
-from raftctl.cluster.backups import Outcome, Schedule
+from raftctl.reports.backups import Outcome, Schedule
 from tests.support.builders.backup_life import DAY, Life
 from tests.support.builders.member_facts import gtids
 

@@ -9,7 +9,6 @@ from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.primary import GroupRefusal, choose_primary, find_group, kept_priorities, kept_settings
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine, Settings
 from raftctl.errors import RefusedError
@@ -17,6 +16,7 @@ from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts, UserTables
 from raftctl.mysql.server_config import PLUGINS
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.secret import Secret
 from tests.support.builders.bootstrap_builders import a_mysql_facts
 

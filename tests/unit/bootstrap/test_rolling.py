@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from raftctl import __version__
 from raftctl.bootstrap import rolling
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.errors import RaftctlError
+from raftctl.reports.facts import MySQLState
 from raftctl.runner.steps import Runner
 from tests.support.builders.member_facts import cut_off, healthy, with_mysql_state, with_state
 

@@ -14,10 +14,10 @@ from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_cre
 from raftctl.cli.main import app
 from raftctl.cli.options import FOR_OPERATORS, FOR_VIEWERS, WITHOUT_CREDENTIAL
 from raftctl.client.credential import Grant
-from raftctl.cluster.access import REVOKED, AccessList, Validity
-from raftctl.cluster.facts import MySQLState
+from raftctl.cluster.rules.access import REVOKED, AccessList, Validity
 from raftctl.cluster.state import AccessRole, Credential, Pause
 from raftctl.formats import to_stored
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.fake_controllers import fake_cluster, make_credentials
 from tests.support.builders.member_facts import healthy, member, with_mysql_state, with_state
 

@@ -7,9 +7,9 @@ import json
 import pytest
 
 from raftctl.cli.views.nagios import Level, Range, Topic, judge
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Pause, Phase
 from raftctl.errors import UsageError
+from raftctl.reports.facts import MemberFacts, MySQLState
 from tests.support.builders.member_facts import (
     cluster_state,
     cut_off,

@@ -13,7 +13,7 @@ from raftctl.cli import in_turn
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
 from raftctl.client.selection import Selection
-from raftctl.cluster.access import AccessList, Validity
+from raftctl.cluster.rules.access import AccessList, Validity
 from raftctl.cluster.state import ACCESS_VERSION, AccessRole, Credential, HistoryEntry, Pause
 from raftctl.errors import HostError, RaftctlError
 from raftctl.web.board import Board

@@ -13,7 +13,6 @@ from typer.testing import CliRunner
 from raftctl.cli.main import app
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.commands import ForceMembers
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError, UsageError
@@ -21,6 +20,7 @@ from raftctl.inventory.load import load_inventory
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.operations import force_members
 from raftctl.planner.forced import SurvivorProbe
+from raftctl.reports.facts import MySQLState
 from raftctl.runner.steps import operation
 from tests.support.builders.member_facts import (
     cluster_state,

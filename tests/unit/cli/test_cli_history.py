@@ -9,8 +9,8 @@ import time
 from rich.console import Console
 
 from raftctl.cli.commands.history import draw
-from raftctl.cluster.clocks import ClockFacts
 from raftctl.cluster.state import HistoryEntry
+from raftctl.reports.clocks import ClockFacts
 from raftctl.status.history import timed
 from tests.support.builders.member_facts import healthy, replace
 

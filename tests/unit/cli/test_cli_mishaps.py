@@ -10,10 +10,10 @@ import pytest
 
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import MemberFacts, MySQLState
-from raftctl.cluster.hook_facts import HookFacts, HookFailure
 from raftctl.cluster.state import HistoryEntry
 from raftctl.notifications.occurrences import by_key
+from raftctl.reports.facts import MemberFacts, MySQLState
+from raftctl.reports.hook_facts import HookFacts, HookFailure
 from raftctl.status.build import build_status
 from raftctl.status.entry import Topic
 from raftctl.status.mishaps import mishaps_in, unfinished_hooks

@@ -18,11 +18,11 @@ from raftctl.cli.options import Options
 from raftctl.client.api import ApiClient
 from raftctl.client.cluster import Cluster
 from raftctl.client.selection import Via
-from raftctl.cluster.facts import MemberFacts
 from raftctl.cluster.state import Drain, ServerCertificate
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.operations import restart as operation
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 from tests.support.builders.fake_controllers import FakeCluster
 from tests.support.builders.member_facts import cluster_state, healthy, replace, status_of

@@ -16,8 +16,8 @@ import yaml
 from typer.testing import CliRunner
 
 from raftctl.cli.main import app
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import ReceiverState
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import ReceiverState
 from tests.support.builders.member_facts import (
     cluster_state,
     healthy,

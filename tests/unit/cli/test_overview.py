@@ -14,7 +14,7 @@ from raftctl.client import at_once
 from raftctl.client import overview as under_test
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.selection import Via
-from raftctl.cluster.facts import MemberFacts, MySQLState
+from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.status.model import ClusterStatus, Health
 from tests.support.builders.fake_controllers import FakeCluster
 from tests.support.builders.member_facts import cut_off, healthy, leaderless, status_of, with_mysql_state, with_state

@@ -15,10 +15,10 @@ from raftctl.client.cluster import MEMBER_SECONDS, SLOW_MEMBER_SECONDS, open_clu
 from raftctl.client.selection import Selection, Via
 from raftctl.client.variables import wait_for_reports
 from raftctl.cluster.request_bodies import FailoverRequest
-from raftctl.cluster.variable_reports import VariablesReport
 from raftctl.errors import RefusedError
 from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart import RollingRestart
+from raftctl.reports.variables import VariablesReport
 from raftctl.runner.steps import Step
 from tests.support.builders.member_facts import healthy, replace
 

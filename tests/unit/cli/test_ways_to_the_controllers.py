@@ -14,10 +14,10 @@ from raftctl.client.api import ApiClient, dial_directly
 from raftctl.client.cluster import MEMBER_SECONDS, Cluster
 from raftctl.client.dial import either
 from raftctl.client.selection import Via
-from raftctl.cluster.clocks import ClockFacts
 from raftctl.cluster.state import HistoryEntry, Member
 from raftctl.errors import HostError, UsageError
 from raftctl.inventory.load import load_inventory
+from raftctl.reports.clocks import ClockFacts
 from tests.support.builders.fake_controllers import FakeCluster
 from tests.support.builders.member_facts import healthy, replace
 

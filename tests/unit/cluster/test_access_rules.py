@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl import tls
-from raftctl.cluster.access import CREDENTIALS_MAX, validity, what_is_wrong
 from raftctl.cluster.commands import GrantAccess, Rejection, RevokeAccess
 from raftctl.cluster.names import is_valid
+from raftctl.cluster.rules.access import CREDENTIALS_MAX, validity, what_is_wrong
 from raftctl.cluster.state import ACCESS_VERSION, AccessRole, Credential
 from tests.support.builders.apply_builders import STEADY, a_forced_membership, rejection
 from tests.support.builders.planner_builders import applied

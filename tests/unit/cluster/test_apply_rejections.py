@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.access import CREDENTIALS_MAX
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.rules.access import CREDENTIALS_MAX
 from raftctl.cluster.state import (
     AccessRole,
     ClusterState,

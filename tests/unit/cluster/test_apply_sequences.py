@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
+from raftctl.cluster.settings.timers import with_times
 from raftctl.cluster.state import (
     AccessRole,
     ClusterState,
@@ -17,7 +18,6 @@ from raftctl.cluster.state import (
     ServerCertificate,
     SourceLogin,
 )
-from raftctl.cluster.timers import with_times
 from tests.support.builders.apply_builders import a_forced_membership
 from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
 from tests.support.builders.settings import some_settings

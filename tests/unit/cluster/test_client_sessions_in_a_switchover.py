@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.clients import DRAIN_SECONDS_MAX, ClientSession, left_open, next_round, still_open
 from raftctl.cluster.state import Phase
 from raftctl.planner.reports import awaits_drain, is_outdated_primary, may_drain
+from raftctl.reports.clients import DRAIN_SECONDS_MAX, ClientSession, left_open, next_round, still_open
 from tests.support.builders.planner_builders import a_report, a_state
 from tests.support.builders.settings import some_settings
 

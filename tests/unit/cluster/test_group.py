@@ -7,7 +7,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.group import name_of_group
+from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from tests.support.builders.planner_builders import a_promote, a_state, applied, gtids
 

@@ -12,8 +12,8 @@ import pytest
 from raftctl import tls
 from raftctl.bootstrap.credentials.cluster_ca import create_authority, is_current, issue_node
 from raftctl.cluster import names
-from raftctl.cluster.membership import what_is_wrong
 from raftctl.cluster.request_bodies import AddRequest
+from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.errors import UsageError
 from raftctl.inventory.load import parse_inventory
 from raftctl.planner.refusal import Reason

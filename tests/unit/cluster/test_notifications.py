@@ -6,12 +6,12 @@ import msgspec
 import pytest
 
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
 from raftctl.notifications import model, occurrences
 from raftctl.notifications.model import Bookmark, Message, ToldIssue
 from raftctl.notifications.occurrences import events_after
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
+from raftctl.reports.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.status.model import Issue, IssueCode
 from tests.support.builders import member_facts as f
 from tests.support.builders.zoned_facts import IN_ONE_ZONE, TWO_AND_TWO, answers_in, status_without, zoned

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftctl.cluster.publishing import Primary, Stamp
 from raftctl.publish.base import Found, TakenError, WrongRecordError, keep
+from raftctl.reports.publishing import Primary, Stamp
 
 
 def at(incarnation: int, epoch: int, cluster_id: str = "ours", branch: str = "") -> Stamp:

@@ -15,9 +15,7 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.fencing import belongs_in_history
@@ -34,6 +32,8 @@ from raftctl.mysql.connection.errors import LockWaitTimeout, StatementTimeout
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.actions import EnableWrites
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import MySQLObservation
 from raftctl.secret import Secret
 from tests.support.builders.binlog_files import data_directory
 from tests.support.builders.member_facts import replica_mysqld

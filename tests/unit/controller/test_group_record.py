@@ -10,7 +10,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.mysqld.group_actions import FILE, GroupRecordFile
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -20,6 +19,7 @@ from raftctl.planner.group.record import Entry, Foreign, GroupRecord, bootstrapp
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.stalls import CLOSED_SECONDS
+from raftctl.reports.group_view import GroupView
 from tests.support.builders.settings import some_settings
 from tests.unit.planner.group.test_group_habits import ALONE, CLOSED, PAUSED, STATE, Controller, a_group, seen_in
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from raftctl.cluster.history_questions import is_by_a_person
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Pause, Phase
 from raftctl.controller import lasting_stop
 from raftctl.controller.coordination.messages import OperationResult, PreStop
@@ -22,6 +21,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.planner.controller_stop import has_taken_its_role, plan_handover
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.member_facts import healthy_group
 from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view, applied
 from tests.support.builders.settings import some_settings

@@ -17,7 +17,6 @@ from unittest import mock
 import pytest
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MySQLState
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -41,6 +40,7 @@ from raftctl.planner.high_water import Held
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids

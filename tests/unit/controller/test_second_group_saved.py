@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld import group_actions
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.planner.group.record import GroupRecord
+from raftctl.reports.group_view import GroupView
 from tests.support.builders import binlog_files as made
 from tests.support.builders.planner_builders import a_state, gtids
 from tests.unit.controller.test_rebuilder import rebuild

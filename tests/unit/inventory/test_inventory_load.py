@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftctl.cluster.membership import what_is_wrong
+from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.inventory.groups import expand

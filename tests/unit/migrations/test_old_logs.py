@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster import losses
 from raftctl.cluster.apply import apply, assert_invariants
 from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.history import HISTORY_LIMIT
+from raftctl.cluster.rules import losses
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
 from raftctl.cluster.versions import unwrap, wrap
 from raftctl.migrations.log import edge, previous_release, seeding

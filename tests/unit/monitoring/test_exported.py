@@ -11,13 +11,13 @@ import time
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftctl.cluster.backups import Verified
-from raftctl.cluster.facts import FaultTolerance, MySQLState
 from raftctl.cluster.state import Pause
 from raftctl.controller.api import metrics, routes
 from raftctl.controller.api.metrics import Failovers
 from raftctl.monitoring.grafana import dashboard
 from raftctl.monitoring.prometheus import rules
+from raftctl.reports.backups import Verified
+from raftctl.reports.facts import FaultTolerance, MySQLState
 from raftctl.status.history import Failover
 from raftctl.status.model import IssueCode
 from tests.support.builders.api_server import OPERATOR, asking, serving

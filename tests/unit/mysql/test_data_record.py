@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from raftctl.cluster.observation import ReplicationOptions
 from raftctl.cluster.state import Engine
 from raftctl.mysql.observe.running_facts import IDEMPOTENT, OtherEngines
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
 from raftctl.mysql.requirements.table import NOTICED, UNFIT, requirements
+from raftctl.reports.observation import ReplicationOptions
 from tests.support.builders.planner_builders import a_channel, a_replica, a_source
 
 FILTER = "replicate_ignore_db = app"

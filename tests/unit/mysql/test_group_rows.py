@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql.group.logs import with_errors
 from raftctl.mysql.group.plugin import parse_view
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 
 DB1 = "220759c2-fa14-11f1-b002-02fc00000001"
 DB2 = "243f1848-fa14-11f1-bc1f-02fc00000001"

@@ -10,10 +10,10 @@ from unittest import mock
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.errors import MySQLError
 from raftctl.mysql.observe.probe import PurgedCache, observe, parse_observation, parse_owned
 from raftctl.planner.local.pacing import STEADY_SECONDS
+from raftctl.reports.observation import Channel, ReceiverState
 
 DB1 = "f8adc571-e672-11f1-b496-02fc00000001"
 DB2 = "f91fdc33-e672-11f1-8c3d-02fc00000001"

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.observe.server_facts import Plugin, UserTables
 from raftctl.mysql.requirements.row import Others, Server
 from raftctl.mysql.requirements.table import requirements, violations
+from raftctl.reports.observation import Reader
 from tests.support.builders.requirement_cases import CASES, GTIDS, Case, a_server, violated
 
 

@@ -9,13 +9,13 @@ import pytest
 
 from raftctl.bootstrap.credentials import files, recovery
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, bundle, create_authority, first, issue_node
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Drain, Phase
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, dump
 from raftctl.operations.access_survey import Reached, Survey, _inside, survey, why_writes_would_stop
+from raftctl.reports.facts import MemberFacts, MySQLState
 from tests.support.builders.bootstrap_builders import configuration
 from tests.support.builders.member_facts import (
     cut_off,

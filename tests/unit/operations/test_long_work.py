@@ -13,13 +13,13 @@ import pytest
 from raftctl import waiting
 from raftctl.backup.programs import Child
 from raftctl.bootstrap import formation, server_change
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import SwitchoverRequest, UndrainRequest
 from raftctl.cluster.state import Phase
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.base import CommandResult
 from raftctl.operations import restart
 from raftctl.operations.requests import MemberRequest, PrimaryChange
+from raftctl.reports.facts import MySQLState
 from raftctl.waiting import Deadline, Patience
 from tests.support.builders import member_facts as f
 

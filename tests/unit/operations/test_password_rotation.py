@@ -8,11 +8,11 @@ from unittest import mock
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import MemberFacts
-from raftctl.cluster.observation import ReceiverState
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly, StatementTimeout
 from raftctl.operations import password_rotation
 from raftctl.operations.password_rotation import patiently, uses_old_secrets
+from raftctl.reports.facts import MemberFacts
+from raftctl.reports.observation import ReceiverState
 from tests.support.builders.member_facts import healthy
 
 NEW = "new"

@@ -8,9 +8,9 @@ import pytest
 
 from raftctl.client import rehearsed, variables
 from raftctl.client.rehearsed import doubts, rehearse_now, require_proof
-from raftctl.cluster.facts import PathFailure
 from raftctl.cluster.state import ServerCertificate
 from raftctl.errors import RefusedError, UsageError
+from raftctl.reports.facts import PathFailure
 from tests.support.builders.member_facts import cluster_state, healthy, replace
 
 NAMES = ("db1", "db2", "db3")

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.facts import MemberFacts, MySQLState
 from raftctl.cluster.state import Drain, Engine, MemberRole
 from raftctl.errors import RefusedError, UsageError
 from raftctl.operations import restart_plan as planning
 from raftctl.operations.restart_plan import Plan, plan_restart
+from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
 from tests.support.builders.member_facts import (
     cluster_state,

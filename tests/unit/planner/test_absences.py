@@ -12,7 +12,6 @@ from raftctl.cluster.history_questions import announced_stops
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import (
     FailoverRequest,
     RebuildRequest,
@@ -28,6 +27,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.requests import plan_request, plan_stop, plan_turn
 from raftctl.planner.view import ANNOUNCED_SECONDS
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.leader_views import reasons
 from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view

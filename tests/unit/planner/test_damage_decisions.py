@@ -5,12 +5,12 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover, Promote
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import unfit
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import UUIDS, a_change, a_replica, a_report, a_state, a_view
 from tests.support.builders.settings import some_settings
 

@@ -10,9 +10,8 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.maintenance import expired
 from raftctl.cluster.request_bodies import DrainRequest, FailoverRequest, SwitchoverRequest, UndrainRequest
+from raftctl.cluster.rules.maintenance import expired
 from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase
 from raftctl.controller.coordination.leader import commit
 from raftctl.planner.group.settings import member_weight
@@ -23,6 +22,7 @@ from raftctl.planner.semi_sync.explain import explain_losses
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, describe
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.leader_views import WITNESSED, fenced, reasons
 from tests.support.builders.planner_builders import (

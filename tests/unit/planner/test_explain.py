@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase
 from raftctl.planner.explanation import Explanation
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.explain import explain_loss
+from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import a_change, a_member, a_replica, a_report, a_state, a_view
 from tests.support.builders.settings import some_settings
 

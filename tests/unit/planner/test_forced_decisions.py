@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
 from raftctl.planner.survivor_probe import SurvivorProbe
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import ReceiverState
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, primary_mysqld, replica_mysqld
 
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")

@@ -8,7 +8,6 @@ from raftctl.cluster.accepted_loss import failover_acceptance, rebuild_acceptanc
 from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import PathFailure, Stall
 from raftctl.cluster.state import Phase
 from raftctl.planner.high_water import Held, HighWater, committed
 from raftctl.planner.local import actions as do
@@ -16,6 +15,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.rehearsal import repair
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.switchover import request_switchover
+from raftctl.reports.facts import PathFailure, Stall
 from tests.support.builders.planner_builders import a_change, a_replica, a_report, a_state, a_view, applied, gtids
 
 STEADY, FAILOVER = a_state(), a_change(Phase.FAILOVER)

@@ -9,12 +9,12 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.engines import rules_for
 from raftctl.planner.lease import next_leaders
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_change, a_replica, a_report, a_state, a_view
 
 replace = msgspec.structs.replace

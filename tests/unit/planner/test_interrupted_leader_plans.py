@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import PREPARE_FAILING_SECONDS, PREPARE_SECONDS, request_switchover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.leader_views import (
     FOLLOWING,
     HEALTHY,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import MemberReport
 from raftctl.planner.lease import Lease
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
+from raftctl.reports.facts import MemberReport
 from tests.support.builders.leader_views import WITNESSED
 from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view
 

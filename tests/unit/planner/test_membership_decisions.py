@@ -11,7 +11,6 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
@@ -19,6 +18,7 @@ from raftctl.planner.semi_sync import membership_rules as rules
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,

@@ -7,9 +7,7 @@ from msgspec.structs import replace
 from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.failsafe import Look, Quorum, Terms
-from raftctl.cluster.observation import ReceiverState, SourceChannel
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase
 from raftctl.planner.absences import Absence, Kind, announcement, under_way
@@ -27,6 +25,8 @@ from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.leader import decide, membership_rules
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ANNOUNCED_SECONDS, Seen
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.status.mishaps import failovers_after
 from tests.support.builders.planner_builders import (
     UUIDS,

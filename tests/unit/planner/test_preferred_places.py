@@ -5,8 +5,6 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.commands import BeginSwitchover
-from raftctl.cluster.facts import Fitness, MySQLState, PathFailure, Shared
-from raftctl.cluster.observation import ReplicationOptions
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause
 from raftctl.planner.donors import near_donor
@@ -16,6 +14,8 @@ from raftctl.planner.reports import ReportBook
 from raftctl.planner.requests import plan_request
 from raftctl.planner.switch_back import is_overruled, renewal, wait_seconds
 from raftctl.planner.zone_layout import healthy_view
+from raftctl.reports.facts import Fitness, MySQLState, PathFailure, Shared
+from raftctl.reports.observation import ReplicationOptions
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, healthy_group, replace
 from tests.support.builders.planner_builders import applied
 from tests.support.builders.settings import some_settings

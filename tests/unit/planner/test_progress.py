@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
 from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.planner.semi_sync.sync_set import maintain
+from raftctl.reports.facts import STALLED_SECONDS, MySQLState
 from tests.support.builders.planner_builders import UUIDS, a_channel, a_replica, a_report, a_source, a_state, a_view
 
 WORKS, HANGS = WriteTest(), WriteTest(hangs_since=1.0)

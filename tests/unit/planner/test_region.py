@@ -7,8 +7,6 @@ from msgspec.structs import replace
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ForceMembers, Rejection
-from raftctl.cluster.facts import Fitness
-from raftctl.cluster.observation import ReceiverState, ReplicationOptions
 from raftctl.cluster.state import ZONES_VERSION, Engine, MemberRole
 from raftctl.errors import UsageError
 from raftctl.planner.engines import rules_for
@@ -17,6 +15,8 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Authority, LocalContext
 from raftctl.planner.region import members_in, plan_swap
 from raftctl.planner.survivor_probe import SurvivorProbe
+from raftctl.reports.facts import Fitness
+from raftctl.reports.observation import ReceiverState, ReplicationOptions
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, replica_mysqld
 from tests.support.builders.settings import some_settings
 

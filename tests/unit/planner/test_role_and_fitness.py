@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.commands import SetMember
-from raftctl.cluster.facts import Fitness, Shared
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync import membership_rules
+from raftctl.reports.facts import Fitness, Shared
 from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view
 
 FILTER = "replicate_ignore_db = scratch"

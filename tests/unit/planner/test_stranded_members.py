@@ -10,9 +10,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.facts import MemberReport
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Commits
@@ -20,6 +18,8 @@ from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.sync_set import BLOCKED_SECONDS, GONE_SECONDS
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.leader_views import LONG
 from tests.support.builders.planner_builders import (
     a_change,

@@ -9,8 +9,8 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.settings.timers import times_of
 from raftctl.cluster.state import HISTORY_LIMIT, Phase
-from raftctl.cluster.timers import times_of
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchdog.protocol import Renewal
 from raftctl.controller.watchdog.watchdog import Watch

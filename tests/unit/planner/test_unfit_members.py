@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import Fitness
-from raftctl.cluster.observation import OtherChannel, ReplicationOptions
 from raftctl.cluster.state import ClusterState, MemberRole, Pause
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Suitability
@@ -18,6 +16,8 @@ from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import advance_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import Fitness
+from raftctl.reports.observation import OtherChannel, ReplicationOptions
 from tests.support.builders.leader_views import (
     ADMITTED,
     FAILOVER,

@@ -8,10 +8,7 @@ from raftctl.cluster.stored_results import WHEN_SLOW
 
 from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover
 from raftctl.cluster.events import Event
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from raftctl.cluster.vitals import Gauge, Part, Pulse
 from raftctl.planner import semi_sync
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
 from raftctl.planner.handover import HELPED_SECONDS, quicker_leaders
@@ -21,6 +18,9 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.vitals import Meter, ProbeWait, Sample, Signs
 from raftctl.planner.refusal import Reason
 from raftctl.planner.verdict import is_worth_waiting, judge
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.vitals import Gauge, Part, Pulse
 from tests.support.builders import member_facts
 from tests.support.builders.leader_views import FAILOVER, SWITCHOVER, WITNESSED, fenced
 from tests.support.builders.planner_builders import a_channel, a_context, a_replica, a_report, a_source, a_state, a_view

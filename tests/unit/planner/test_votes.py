@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, to_json
-from raftctl.cluster.membership import with_primary
 from raftctl.cluster.request_bodies import AddRequest, RemoveRequest, SetRequest
+from raftctl.cluster.rules.membership import with_primary
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.planner.engines import rules_for
 from raftctl.planner.plans import Reshape

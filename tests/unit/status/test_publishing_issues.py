@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.publishing import DNS, Outcome, Publication
+from raftctl.reports.publishing import DNS, Outcome, Publication
 from raftctl.status.build import build_status
 from raftctl.status.model import IssueCode
 from tests.support.builders.member_facts import healthy

@@ -11,9 +11,9 @@ from rich.console import Console
 
 from raftctl.cli.views.status import draw
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.facts import CertificateFacts, MemberFacts, MySQLFacts, MySQLState
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Pause, Phase, ServerCertificate
+from raftctl.reports.facts import CertificateFacts, MemberFacts, MySQLFacts, MySQLState
+from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems
 from raftctl.status.evidence import Answer, DirectAnswer
 from raftctl.status.headline import Writes, headline

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.clocks import ClockFacts
-from raftctl.cluster.facts import CertificateFacts
+from raftctl.reports.clocks import ClockFacts
+from raftctl.reports.facts import CertificateFacts
 from raftctl.status.advice import problems
 from raftctl.status.clocks import clock_issues
 from raftctl.status.entry import Case

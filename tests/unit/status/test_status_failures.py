@@ -8,8 +8,8 @@ import itertools
 
 import pytest
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.member_facts import cluster_state, cut_off, healthy, status_of, with_mysql_state
 
 

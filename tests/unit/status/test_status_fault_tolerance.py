@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from raftctl.cli.views.nagios import Level, Topic, judge
-from raftctl.cluster.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLState
-from raftctl.cluster.group_view import GroupMember, GroupState
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Engine, Pause
 from raftctl.planner import fault_tolerance
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync import explain
+from raftctl.reports.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLState
+from raftctl.reports.group_view import GroupMember, GroupState
+from raftctl.reports.observation import ReceiverState
 from raftctl.status.build import build_status
 from raftctl.status.evidence import Answer
 from raftctl.status.model import ClusterStatus, Health, IssueCode

@@ -6,11 +6,11 @@ import pytest
 
 from raftctl.cli.views.nagios import Level, Topic, judge
 from raftctl.client.wording import catch_ups
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
 from raftctl.planner.estimates import backlog_text
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems
 from raftctl.status.model import IssueCode
 from raftctl.status.steps import APPLYING, START_WAITS, STARTING, advice

@@ -9,9 +9,9 @@ import pytest
 
 from raftctl.cli.views import advised, nagios, render
 from raftctl.cli.views.status import draw
-from raftctl.cluster.facts import Fitness, Kept, MySQLState
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import Phase
+from raftctl.reports.facts import Fitness, Kept, MySQLState
+from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems
 from raftctl.status.entry import Topic
 from raftctl.status.evidence import DirectAnswer

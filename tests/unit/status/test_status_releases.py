@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raftctl import __version__
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.facts import MemberReport
+from raftctl.reports.facts import MemberReport
 from raftctl.status.build import build_status
 from raftctl.status.model import Health, IssueCode
 from raftctl.status.releases import is_too_old

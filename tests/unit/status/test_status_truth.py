@@ -10,14 +10,14 @@ from raftctl.cluster.history_questions import RECENT_SECONDS, recent_failover
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import summary_text
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.facts import Blocker, MySQLState, RecentFailover, Wait
-from raftctl.cluster.observation import ReceiverState
 from raftctl.cluster.state import HistoryEntry, Phase
 from raftctl.controller.api.role import is_healthy_replica
 from raftctl.monitoring.prometheus import alert_of
 from raftctl.mysql.connection.errors import without_passwords
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import Blocker, MySQLState, RecentFailover, Wait
+from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems
 from raftctl.status.entry import Case, Topic
 from raftctl.status.headline import Writes, headline

@@ -6,10 +6,7 @@ import ipaddress
 
 import pytest
 
-from raftctl.cluster.facts import MemberReport, MySQLState, VipReport
-from raftctl.cluster.group_view import GroupState
-from raftctl.cluster.state import Phase
-from raftctl.cluster.vip import (
+from raftctl.cluster.settings.vip import (
     LINGER_SECONDS,
     Assigned,
     Claim,
@@ -20,12 +17,15 @@ from raftctl.cluster.vip import (
     lifetime,
     parse_address,
 )
+from raftctl.cluster.state import Phase
 from raftctl.controller.vip import in_watchdog
 from raftctl.controller.vip.files import Note
 from raftctl.mysql.observe.serving import Serving
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS
 from raftctl.planner.local.vip import CHANGE_SECONDS, OwnPlace, claim_of
+from raftctl.reports.facts import MemberReport, MySQLState, VipReport
+from raftctl.reports.group_view import GroupState
 from tests.support.builders.member_facts import cluster_state, healthy, healthy_group, primary_mysqld, replace
 
 VIP = Vip(parse_address("192.0.2.50/24"))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.cluster.vip import Claim, Vip, parse_address
+from raftctl.cluster.settings.vip import Claim, Vip, parse_address
 from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder, leave_for_good, release_for_good
 from raftctl.hosts import neighbours

@@ -13,9 +13,9 @@ from raftctl.cli.views import nagios
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.commands import ChangeSettings, Rejection
-from raftctl.cluster.facts import VipReport
 from raftctl.errors import UsageError
 from raftctl.inventory.load import as_written, changed_settings, parse_inventory, written_settings
+from raftctl.reports.facts import VipReport
 from raftctl.sandbox.layout import Shape, plan
 from tests.support.builders.member_facts import cluster_state, healthy, replace, status_of
 from tests.support.builders.settings import some_settings

@@ -8,8 +8,8 @@ import re
 import pytest
 
 from raftctl.cli.views.status import _tree
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
+from raftctl.reports.facts import MySQLState
 from raftctl.status.advice import problems
 from raftctl.status.evidence import DirectAnswer
 from raftctl.status.headline import Writes, headline

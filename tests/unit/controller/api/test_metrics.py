@@ -8,9 +8,9 @@ import math
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftctl.cluster.facts import VipReport
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.controller.api.metrics import Sample, render
+from raftctl.reports.facts import VipReport
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 
 NAMES = {
     "raftctl_current_term",

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MySQLFacts, MySQLState
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api import role
 from raftctl.controller.api.role import RoleAnswer, primary_verdict, replica_verdict
+from raftctl.reports.facts import MySQLFacts, MySQLState
 from tests.support.builders import api_server
 from tests.support.builders.apply_builders import STEADY
 from tests.support.builders.planner_builders import a_channel, a_replica, a_source

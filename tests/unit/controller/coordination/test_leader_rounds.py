@@ -9,13 +9,13 @@ import pytest
 
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.commands import Admit, AnyCommand, Lockout
-from raftctl.cluster.facts import MemberReport, MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.local.pacing import FREE_TRIES
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import a_replica, a_report, a_state
 
 STATE = a_state()

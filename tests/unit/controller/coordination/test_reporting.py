@@ -7,9 +7,6 @@ from typing import Any, cast
 
 import msgspec
 
-from raftctl.cluster.facts import MemberReport
-from raftctl.cluster.group_view import GroupView
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
@@ -18,6 +15,9 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import errant_repair
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.reports.facts import MemberReport
+from raftctl.reports.group_view import GroupView
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
 from tests.support.waiting import until
 

@@ -12,9 +12,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination import hooks
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -22,6 +19,9 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.hooks import RoleHooks
 from raftctl.controller.process.tasks import until
 from raftctl.planner.local.role_hooks import Standing, standing
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 from tests.support.builders.planner_builders import a_replica, a_report, a_source, a_state
 from tests.support.programs.hook_programs import a_program, hooks_of, lines_of, until_exists
 

@@ -12,7 +12,6 @@ import pytest
 
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.commands import AnyCommand, BeginFailover, Cause
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.request_bodies import PlannedRequest, RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import MemberRole
 from raftctl.controller.coordination import messages
@@ -20,6 +19,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.hooks import SwitchoverHook
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_member, a_report, a_state
 from tests.support.programs.hook_programs import a_program, hooks_of, lines_of, until_exists
 

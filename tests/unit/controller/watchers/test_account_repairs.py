@@ -5,7 +5,6 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import PathFailure
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchers import rehearsals
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
@@ -14,6 +13,7 @@ from raftctl.planner.lease import Lease
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.rehearsal import repair
+from raftctl.reports.facts import PathFailure
 from tests.support.builders.planner_builders import a_report, a_state
 from tests.unit.controller.test_fencing_retries import reconciler_of
 

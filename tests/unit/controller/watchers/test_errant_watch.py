@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.watchers import errant
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
 from tests.support.builders.watched_mysqld import a_mysqld
 

@@ -9,8 +9,6 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import Fitness, Shared
-from raftctl.cluster.observation import ReplicationOptions
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -19,6 +17,8 @@ from raftctl.controller.watchers import fitness
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.observe.server_facts import bare_facts
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.reports.facts import Fitness, Shared
+from raftctl.reports.observation import ReplicationOptions
 from raftctl.secret import Secret
 from tests.support.builders.planner_builders import a_member, a_replica, a_report, a_state
 from tests.support.builders.watched_mysqld import a_mysqld

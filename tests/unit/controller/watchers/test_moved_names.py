@@ -8,7 +8,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.controller.dependencies import NameWatch
 from raftctl.controller.mysqld.source_names import host_for_clone, must_move, with_source_name
 from raftctl.controller.watchers import moved_names
@@ -19,6 +18,7 @@ from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout, Server
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.raftnode import addresses
 from raftctl.raftnode.addresses import AddressBook, HostAddress
+from raftctl.reports.observation import Channel, ReceiverState
 from tests.support.builders.planner_builders import a_replica
 from tests.support.builders.watched_mysqld import a_mysqld
 

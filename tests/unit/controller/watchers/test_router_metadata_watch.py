@@ -6,11 +6,11 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.router_metadata import SCHEMA, Trouble
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchers.router_metadata import PASSING_SECONDS, RouterMetadataWatch
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.reports.router_metadata import SCHEMA, Trouble
 from raftctl.secret import Secret
 from raftctl.status.entry import Case
 from tests.support.builders.member_facts import healthy, healthy_group, status_of

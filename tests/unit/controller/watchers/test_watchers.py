@@ -7,7 +7,6 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import PathFailure
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.rebuilder import ClonedData
@@ -24,6 +23,7 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.planner.lease import Lease
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.reports.facts import PathFailure
 from raftctl.secret import Secret
 from tests.support.builders.planner_builders import a_source, a_state
 from tests.support.syncs import recorded_syncs

@@ -8,8 +8,6 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import MySQLState, PathFailure, Stall
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import Engine, Pause
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -19,6 +17,8 @@ from raftctl.planner.group import decide_local
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import STALLED_GROUP_SECONDS, Sessions, WriteTest
+from raftctl.reports.facts import MySQLState, PathFailure, Stall
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from tests.support.builders.planner_builders import a_context, a_replica, a_report, a_state, gtids
 from tests.unit.controller.test_fencing_retries import reconciler_of
 

@@ -6,8 +6,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, FollowGroup, Promote
-from raftctl.cluster.facts import MySQLState, Stall
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.state import ClusterState, Engine, Pause, Phase, ServerCertificate
 from raftctl.planner.group import decide, decide_local, describe, promised_epoch
 from raftctl.planner.group.settings import missing_certificates, online_settings
@@ -16,6 +14,8 @@ from raftctl.planner.local.actions import Fence
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import Authority, Closure, Data, Due, GroupContext, LocalContext
 from raftctl.planner.refusal import Reason
+from raftctl.reports.facts import MySQLState, Stall
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,

@@ -8,9 +8,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState, Stall
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase
 from raftctl.controller.mysqld_unit.pre_stop import primaries_to_close
 from raftctl.planner import group as rules
@@ -23,6 +20,9 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import Authority, Closure, GroupContext, LocalPlan
 from raftctl.planner.refusal import Reason
+from raftctl.reports.facts import MySQLState, Stall
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import (
     a_change,
     a_context,

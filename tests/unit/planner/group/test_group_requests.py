@@ -8,9 +8,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.request_bodies import RebuildRequest, RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Pause, Phase
 from raftctl.planner.engines import rules_for
@@ -20,6 +17,9 @@ from raftctl.planner.plans import Authority, LocalContext, Start, Verdict
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import (
     a_change,
     a_member,

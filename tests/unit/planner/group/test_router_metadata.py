@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
-from raftctl.cluster.router_metadata import Changes, Instance, Metadata, Unsupported
 from raftctl.cluster.state import MemberRole
 from raftctl.planner.group.router_metadata import Group, Plan, Server, group_of, plan
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.router_metadata import Changes, Instance, Metadata, Unsupported
 from tests.support.builders.member_facts import cluster_state
 
 A, B, C, D = (Server(uuid, f"192.0.2.{number}:3306") for number, uuid in enumerate("abcd", 1))

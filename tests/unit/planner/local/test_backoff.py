@@ -8,8 +8,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import Admit
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import MySQLObservation, Reader, ReceiverState
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
@@ -23,6 +21,8 @@ from raftctl.planner.local.pacing import (
     ReadmissionBackoff,
 )
 from raftctl.planner.semi_sync.sync_set import maintain
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import MySQLObservation, Reader, ReceiverState
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,

@@ -8,8 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.commands import Promote
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
@@ -23,6 +21,8 @@ from raftctl.planner.local.errant_repair import (
 )
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.semi_sync.failover import choose
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.group_view import GroupView
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.clocks import ClockOffset, ClockStamp
 from raftctl.planner.local.lag import LagMeter
+from raftctl.reports.clocks import ClockOffset, ClockStamp
 from tests.support.builders.member_facts import healthy, primary_mysqld, replica_mysqld
 
 REPORT = healthy()["db1"].report

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from raftctl.cluster.commands import BeginFailover
-from raftctl.cluster.facts import MySQLState, PathFailure
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.logins import HangingLogins, are_suspect
@@ -14,6 +13,7 @@ from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
+from raftctl.reports.facts import MySQLState, PathFailure
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, a_view
 
 STATE = a_state()

@@ -8,8 +8,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ACCOUNTS_SECONDS, Circumstances, Memory, ProbeResult
@@ -17,6 +15,8 @@ from raftctl.planner.local.pacing import RETRY_SECONDS, STEADY_SECONDS, is_step_
 from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,

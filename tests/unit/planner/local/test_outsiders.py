@@ -6,8 +6,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import Promote
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import Reader, outsiders
 from raftctl.cluster.state import Phase
 from raftctl.mysql.observe.readers import dump_thread, with_server_ids
 from raftctl.planner.local import actions as do
@@ -15,6 +13,8 @@ from raftctl.planner.local.outside_acks import EXPECTED_SECONDS, OutsideAcks
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.local import decide_local
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import Reader, outsiders
 from tests.support.builders.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view
 
 STATE = a_state()

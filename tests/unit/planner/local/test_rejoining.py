@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.observation import ReceiverState
 from raftctl.planner.local.rejoining import Pointed
+from raftctl.reports.observation import ReceiverState
 from tests.support.builders import member_facts as f
 
 POINTED = Pointed("db2", at=100.0)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.cluster.scheduled_events import EventList, EventStatus
 from raftctl.mysql.scheduled_events import parse_change
 from raftctl.planner.local.scheduled_events import came_after, lacking, may_have_run, statuses
+from raftctl.reports.scheduled_events import EventList, EventStatus
 from tests.support.builders.planner_builders import UUIDS, gtids
 
 ON, OFF = EventStatus.ENABLED, EventStatus.DISABLED

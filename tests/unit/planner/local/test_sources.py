@@ -7,8 +7,6 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.observation import ReceiverState, SourceChannel
-from raftctl.cluster.source_reports import SourceFacts
 from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin
 from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
@@ -17,6 +15,8 @@ from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.source_checks import why_not_to_add, why_unusable
+from raftctl.reports.observation import ReceiverState, SourceChannel
+from raftctl.reports.sources import SourceFacts
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,

@@ -7,9 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raftctl.cluster.group_view import GroupMember, GroupState, GroupView
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.observation import MySQLObservation, SemiSync
 from raftctl.planner.local.stalls import (
     APPLIER_REST_SECONDS,
     APPLIER_REST_SECONDS_MAX,
@@ -24,6 +22,8 @@ from raftctl.planner.local.stalls import (
     closed_primary,
     stalled_applier,
 )
+from raftctl.reports.group_view import GroupMember, GroupState, GroupView
+from raftctl.reports.observation import MySQLObservation, SemiSync
 from tests.support.builders.planner_builders import a_channel, a_replica
 
 UUID = "aaaaaaaa-0000-0000-0000-000000000001"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.facts import STARTED_OVER_SECONDS, Blocker, MemberReport, MySQLState
 from raftctl.controller.mysqld.rebuilder import CloneWatch
 from raftctl.planner.local.lag import FRESH_SECONDS
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import AwaitedMembers
 from raftctl.planner.local.waiting import Job
+from raftctl.reports.facts import STARTED_OVER_SECONDS, Blocker, MemberReport, MySQLState
 from tests.support.builders import member_facts as f
 
 OUTSIDE = f.cluster_state(sync_set=("db1", "db2"))

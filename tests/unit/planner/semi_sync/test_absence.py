@@ -6,16 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.names import replication_user
-from raftctl.cluster.observation import Reader
 from raftctl.cluster.state import Phase
-from raftctl.cluster.vitals import Gauge, Part
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.semi_sync.sync_set import ATTACHED_SECONDS, GRACE_SECONDS, maintain
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import Reader
+from raftctl.reports.vitals import Gauge, Part
 from tests.support.builders.planner_builders import (
     a_channel,
     a_context,

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 from raftctl.cluster.accepted_loss import failover_acceptance
 
-from raftctl.cluster.facts import Fitness, MySQLState, Shared
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Phase
 from raftctl.controller.api.role import RoleAnswer, replica_verdict
@@ -17,6 +16,7 @@ from raftctl.planner.refusal import Refusal
 from raftctl.planner.semi_sync.catch_up import TURN_SECONDS, Limits, Relaxation
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
+from raftctl.reports.facts import Fitness, MySQLState, Shared
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,

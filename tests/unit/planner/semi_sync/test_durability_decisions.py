@@ -6,9 +6,7 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.durability import wanted_acks
-from raftctl.cluster.facts import MySQLState
-from raftctl.cluster.observation import TOO_MANY_CONNECTIONS, MySQLObservation
+from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.local.actions import BecomeSource
 from raftctl.planner.semi_sync.failover import choose
@@ -17,6 +15,8 @@ from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS, GRACE_SECONDS, maintain
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import TOO_MANY_CONNECTIONS, MySQLObservation
 from tests.support.builders.leader_views import STOPPED
 from tests.support.builders.planner_builders import (
     a_change,

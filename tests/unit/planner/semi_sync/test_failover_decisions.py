@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import STALLED_SECONDS, MySQLState
-from raftctl.cluster.observation import Channel, ReceiverState
 from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover, lease_is_over
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.view import ClusterView, receives
+from raftctl.reports.facts import STALLED_SECONDS, MySQLState
+from raftctl.reports.observation import Channel, ReceiverState
 from tests.support.builders.leader_views import (
     AGAIN,
     ASYNC,

@@ -6,7 +6,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.fault_tolerance import predict_tolerance
 from raftctl.planner.local import actions as do
@@ -18,6 +17,7 @@ from raftctl.planner.semi_sync.leader import reconsider_target
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_failover, request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,

@@ -7,14 +7,14 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
-from raftctl.cluster.facts import MySQLState, Stall
-from raftctl.cluster.observation import MySQLObservation, ReplicationOptions
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.plans import Authority, CatchUp, Commits, Data, Due, LocalContext, LocalPlan
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
 from raftctl.planner.semi_sync.replica import INCOMPLETE
+from raftctl.reports.facts import MySQLState, Stall
+from raftctl.reports.observation import MySQLObservation, ReplicationOptions
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,

@@ -12,8 +12,6 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.facts import MemberReport, MySQLState
-from raftctl.cluster.observation import MySQLObservation
 from raftctl.cluster.state import ClusterState, Pause
 from raftctl.planner.local.actions import Rebuild
 from raftctl.planner.refusal import Reason
@@ -23,6 +21,8 @@ from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.switchover import request_failover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.leader_views import LONG, STEADY, reasons
 from tests.support.builders.planner_builders import (
     UUIDS,

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.plans import Compare, Start, Wait
 from raftctl.planner.semi_sync.local import CHANGE_SECONDS, GRACE_SECONDS, STUCK_SECONDS, decide_start
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.member_facts import cluster_state
 from tests.support.builders.planner_builders import a_change, a_report, a_state, a_view
 from tests.support.builders.settings import some_settings

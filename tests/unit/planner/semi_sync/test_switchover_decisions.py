@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import awaits_last_writes
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import SWITCHOVER_SECONDS, request_failover, request_switchover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.leader_views import (
     STEADY,
     SWITCHOVER,

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.leader_views import (
     ADMITTED,
     FOLLOWING,

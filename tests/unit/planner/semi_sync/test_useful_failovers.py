@@ -6,7 +6,6 @@ import msgspec
 import pytest
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
-from raftctl.cluster.facts import MySQLState
 from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
@@ -15,6 +14,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import reconsider_target
+from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_change, a_channel, a_replica, a_report, a_state, a_view, gtids
 from tests.support.builders.settings import some_settings
 

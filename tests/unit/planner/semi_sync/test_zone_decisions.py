@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
+from raftctl.cluster.settings.zones import commits_leave_zone
 from raftctl.cluster.state import ZONES_VERSION, MemberRole, Phase
-from raftctl.cluster.zones import commits_leave_zone
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain

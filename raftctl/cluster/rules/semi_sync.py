@@ -10,8 +10,8 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.durability import may_lower_acks
-from raftctl.cluster.membership import with_primary
+from raftctl.cluster.rules.membership import with_primary
+from raftctl.cluster.settings.durability import may_lower_acks
 from raftctl.cluster.state import ClusterState, Phase, Settings
 
 replace = msgspec.structs.replace

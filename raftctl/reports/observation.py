@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from raftctl.cluster.group_view import GroupView
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, join_address, replication_user
+from raftctl.reports.group_view import GroupView
 
 CLIENT_ERRORS = range(2000, 3000)  # errors of MySQL's client library: no server answered
 NO_ANSWER = (2003, 2013)  # CR_CONN_HOST_ERROR, CR_SERVER_LOST

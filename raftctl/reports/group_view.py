@@ -6,8 +6,8 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.group import members_needed
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState
 
 

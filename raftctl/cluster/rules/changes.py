@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Motive
+from raftctl.cluster.settings.zones import is_in_preferred_zone
 from raftctl.cluster.state import (
     ClusterState,
     Failover,
@@ -17,7 +18,6 @@ from raftctl.cluster.state import (
     Settings,
     SwitchBack,
 )
-from raftctl.cluster.zones import is_in_preferred_zone
 
 FORGIVEN_SECONDS: Final = 86_400.0  # a primary that has stayed in the zone for this long makes up for earlier attempts
 

@@ -20,7 +20,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.membership import with_primary
+from raftctl.cluster.rules.membership import with_primary
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 
 replace = msgspec.structs.replace

@@ -6,8 +6,9 @@ import math
 import re
 from collections.abc import Collection, Iterable
 
-from raftctl.cluster import vip
-from raftctl.cluster.membership import ZONE_LENGTH_MAX
+from raftctl.cluster.rules.membership import ZONE_LENGTH_MAX
+from raftctl.cluster.settings import vip
+from raftctl.cluster.settings.zones import by_zone, is_zoned, zones_of
 from raftctl.cluster.state import (
     BANDWIDTH_MAX,
     DEFAULT_ENGINE,
@@ -19,7 +20,6 @@ from raftctl.cluster.state import (
     MemberRole,
     Settings,
 )
-from raftctl.cluster.zones import by_zone, is_zoned, zones_of
 from raftctl.errors import UsageError
 
 

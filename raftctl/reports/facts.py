@@ -6,16 +6,16 @@ import enum
 
 import msgspec
 
-from raftctl.cluster.backups import BackupReport
-from raftctl.cluster.clocks import ClockFacts, ClockStamp
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.hook_facts import HookFacts
-from raftctl.cluster.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
-from raftctl.cluster.publishing import Publication
-from raftctl.cluster.router_metadata import Trouble
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
-from raftctl.cluster.variable_reports import ClientUsage, VariablesReport
-from raftctl.cluster.vitals import Gauge, Part, Pulse
+from raftctl.reports.backups import BackupReport
+from raftctl.reports.clocks import ClockFacts, ClockStamp
+from raftctl.reports.hook_facts import HookFacts
+from raftctl.reports.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
+from raftctl.reports.publishing import Publication
+from raftctl.reports.router_metadata import Trouble
+from raftctl.reports.variables import ClientUsage, VariablesReport
+from raftctl.reports.vitals import Gauge, Part, Pulse
 
 STALLED_SECONDS = 5.0
 STUCK_SECONDS = 30.0

@@ -1,4 +1,4 @@
-"""What members tell of their MySQL variables. `raftctl.cluster.variables` has the rules for the shared ones."""
+"""What members tell of their MySQL variables. `raftctl.cluster.settings.variables` has the rules for the shared ones."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.variables import OF_ONE_HOST
+from raftctl.cluster.settings.variables import OF_ONE_HOST
 
 _MUST_DIFFER: Final = re.compile(
     rf"{OF_ONE_HOST}|.*(dir|_directory|(?<!core)_file|_basename|(?<!file)_path)|(log_bin|relay_log)_index|relay_log"

@@ -7,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.clocks import ClockError
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.reports.clocks import ClockError
 
 
 class Lineage(msgspec.Struct, frozen=True, kw_only=True):
