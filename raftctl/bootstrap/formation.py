@@ -35,7 +35,7 @@ from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
-from raftctl.planner.fault_tolerance import tolerance_of_answers
+from raftctl.planner.prediction.fault_tolerance import tolerance_of_answers
 from raftctl.reports.facts import MemberFacts
 from raftctl.status.build import build_status
 from raftctl.status.model import ClusterStatus, IssueCode

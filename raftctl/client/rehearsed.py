@@ -13,7 +13,7 @@ from raftctl.client.api import ApiClient
 from raftctl.client.waiting import CALL_SECONDS
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RefusedError, UsageError
-from raftctl.planner.rehearsal import describe_path
+from raftctl.planner.evidence.rehearsal import describe_path
 from raftctl.reports.facts import MemberFacts
 from raftctl.waiting import Deadline
 

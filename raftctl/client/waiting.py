@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 from raftctl.client.api import ApiClient
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import RaftctlError
-from raftctl.planner.zone_settings import why_not_in_force
+from raftctl.planner.settings.zone_settings import why_not_in_force
 from raftctl.reports.facts import MemberFacts
 from raftctl.waiting import Deadline
 

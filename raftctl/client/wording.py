@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftctl.cluster.rules.maintenance import NO_END
-from raftctl.planner.estimates import about, backlog_text
+from raftctl.planner.prediction.estimates import about, backlog_text
 from raftctl.reports.facts import MySQLState
 from raftctl.status.advice import problems
 from raftctl.status.issues import zone_text

@@ -11,13 +11,13 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from raftctl.cluster.failsafe import Look, Permit, Quorum, Receiver, Terms
 from raftctl.controller.process import clock
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.dump_threads import DumpThread, read_source
+from raftctl.planner.primary.failsafe import Look, Permit, Quorum, Receiver, Terms
 
 logger = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""What a controller does before a stop that lasts. `planner/controller_stop.py` has the decisions.
+"""What a controller does before a stop that lasts. `planner/primary/controller_stop.py` has the decisions.
 
 It works as usual meanwhile. Only a stop that is known to last counts: in doubt, the controller is expected back."""
 
@@ -18,7 +18,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.controller_stop import has_taken_its_role, is_switching, refuse_handover
+from raftctl.planner.primary.controller_stop import has_taken_its_role, is_switching, refuse_handover
 from raftctl.planner.refusal import Refusal
 from raftctl.raftnode.raft_node import RaftStatus
 from raftctl.reports.facts import MemberReport, MySQLState

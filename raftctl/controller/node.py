@@ -62,9 +62,9 @@ from raftctl.member_files.addresses import load_addresses
 from raftctl.member_files.config import ControllerConfig, Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.planner.engines import rules_for
-from raftctl.planner.lease import Lease
+from raftctl.planner.evidence.member_facts import member_facts, recent_failover
 from raftctl.planner.local.role_hooks import Standing, standing
-from raftctl.planner.member_facts import member_facts, recent_failover
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode

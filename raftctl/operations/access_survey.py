@@ -25,7 +25,7 @@ from raftctl.hosts.reach import reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.explanation import acknowledges
+from raftctl.planner.prediction.explanation import acknowledges
 from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.waiting import retry
 

@@ -41,9 +41,9 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.running_facts import with_replication_options
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import clear_delay, stop_receiving
+from raftctl.planner.disaster.forced import ForcePlan, ForceReason, judge_again
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForcePlan, ForceReason, judge_again
-from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.reports.facts import MemberFacts
 from raftctl.runner.lock import FORCE_FILE, lock_this_machine
 from raftctl.runner.steps import Progress

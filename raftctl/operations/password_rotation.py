@@ -41,7 +41,7 @@ from raftctl.mysql.accounts import add_passwords, drop_earlier_passwords, missin
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, ReadOnly, StatementTimeout
 from raftctl.operations.certificate_rotation import refuse_during_recovery
-from raftctl.planner.explanation import is_applying
+from raftctl.planner.prediction.explanation import is_applying
 from raftctl.reports.facts import MemberFacts
 from raftctl.reports.observation import ReceiverState
 from raftctl.runner.steps import Progress, Step

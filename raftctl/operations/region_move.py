@@ -15,7 +15,7 @@ from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Settings
 from raftctl.errors import RefusedError, UsageError
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest, PrimaryChange
-from raftctl.planner import region
+from raftctl.planner.disaster import region
 from raftctl.planner.refusal import Reason
 from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Progress, Step

@@ -1,6 +1,6 @@
 """Restart mysqld on one member after the other, the primary last, while writes go on.
 
-Each stop waits for its turn (`planner/absences.py`), and each member is proven before the next one is touched
+Each stop waits for its turn (`planner/members/absences.py`), and each member is proven before the next one is touched
 (`client/rehearsed.py`). A run stores nothing. To continue, the operator names the members that are left.
 
 Each restart goes through the service manager, so the unit's pre-stop command and pre-start check run as for any other

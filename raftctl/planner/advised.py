@@ -11,8 +11,8 @@ from raftctl.cluster.request_bodies import (
     SwitchoverRequest,
 )
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.evidence.verdict import is_slow
 from raftctl.planner.requests import plan_request
-from raftctl.planner.verdict import is_slow
 from raftctl.planner.view import ClusterView
 
 

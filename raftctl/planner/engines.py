@@ -9,10 +9,10 @@ from raftctl.cluster.commands import BeginFailover, BeginSwitchover
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine
 from raftctl.planner import group, semi_sync
-from raftctl.planner.explanation import Explanation
-from raftctl.planner.forced import ForceRules
-from raftctl.planner.membership import Membership
+from raftctl.planner.disaster.forced import ForceRules
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Compare, LocalContext, LocalPlan, Start, Verdict, Wait
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState

@@ -32,13 +32,13 @@ from raftctl.cluster.request_bodies import (
 )
 from raftctl.cluster.rules.stops import is_being_restarted
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, MemberRole, Phase
-from raftctl.planner import absences
 from raftctl.planner.engines import rules_for
-from raftctl.planner.high_water import accepting_loss, missing_text
-from raftctl.planner.membership import Membership, Requested, not_steady, unknown_member
-from raftctl.planner.rebuilds import request_cancellation
+from raftctl.planner.evidence.high_water import accepting_loss, missing_text
+from raftctl.planner.members import absences
+from raftctl.planner.members.membership import Membership, Requested, not_steady, unknown_member
+from raftctl.planner.members.rebuilds import request_cancellation
+from raftctl.planner.primary.switch_back import steps_of_leaving
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.switch_back import steps_of_leaving
 from raftctl.planner.view import ClusterView
 
 NOTHING_TO_DO = "nothing to do: the member is healthy"

@@ -1,4 +1,4 @@
-"""What members tell each other about their clocks. `planner/cluster_time.py` draws the conclusions.
+"""What members tell each other about their clocks. `planner/evidence/cluster_time.py` draws the conclusions.
 
 An *uptime* is a reading of a host's CLOCK_BOOTTIME, which nobody can set. All other times are Unix seconds."""
 

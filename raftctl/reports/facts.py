@@ -402,7 +402,7 @@ class Forecast(msgspec.Struct, frozen=True):
 
 
 class FaultTolerance(msgspec.Struct, frozen=True):
-    """What the planner expects of the next faults (`planner/fault_tolerance.py`).
+    """What the planner expects of the next faults (`planner/prediction/fault_tolerance.py`).
 
     `single_points`: the members whose loss would stop writes that the configuration should survive, with the cause.
     `transactions_at_risk`: None if the primary is not observed."""

@@ -47,7 +47,7 @@ Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], F
 
 
 def _ask_planner(state: ClusterState, facts: Mapping[str, MemberFacts], voters: tuple[str, ...]) -> FaultTolerance:
-    from raftctl.planner import fault_tolerance  # slow to import, and a healthy cluster does not need it
+    from raftctl.planner.prediction import fault_tolerance
 
     return fault_tolerance.tolerance_of_answers(state, facts, voters)
 

@@ -9,8 +9,8 @@ from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import commits_leave_zone, is_zoned
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
-from raftctl.planner.estimates import about
-from raftctl.planner.rehearsal import describe_path
+from raftctl.planner.evidence.rehearsal import describe_path
+from raftctl.planner.prediction.estimates import about
 from raftctl.reports.facts import (
     NO_BINARY_LOG,
     STALLED_SECONDS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftctl.planner.estimates import backlog_text
+from raftctl.planner.prediction.estimates import backlog_text
 from raftctl.reports.facts import MySQLState
 from raftctl.status.catalogue import without_commands
 from raftctl.status.entry import Case, WaitsFor

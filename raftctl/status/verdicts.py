@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from raftctl.planner.rehearsal import unanswered_by
-from raftctl.planner.verdict import OVERDUE_SECONDS, Busy, Lost, Slow, Well, hands_over, judge
+from raftctl.planner.evidence.rehearsal import unanswered_by
+from raftctl.planner.evidence.verdict import OVERDUE_SECONDS, Busy, Lost, Slow, Well, hands_over, judge
 from raftctl.planner.view import ClusterView
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode

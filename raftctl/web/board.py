@@ -15,7 +15,7 @@ from raftctl.client import wording
 from raftctl.client.lookup import has_inventory, inventory_file, known_cluster, known_clusters
 from raftctl.client.selection import Selection, Via
 from raftctl.inventory.model import ClusterInventory
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.reports.facts import ZoneTolerance
 from raftctl.status.advice import Problem, problems
 from raftctl.status.headline import Headline, headline

@@ -19,7 +19,7 @@ from raftctl.client.wording import (
     quorum_text,
 )
 from raftctl.cluster.state import MemberRole
-from raftctl.planner.estimates import about
+from raftctl.planner.prediction.estimates import about
 from raftctl.reports.facts import MySQLState
 from raftctl.status.headline import cluster_activity
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider

@@ -23,7 +23,7 @@ from raftctl.client.selection import Selection
 from raftctl.cluster.state import HistoryEntry, Member, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, UsageError
 from raftctl.inventory.model import ClusterInventory
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.status.history import (
     Span,
     changes_in,

@@ -18,8 +18,8 @@ from raftctl.consensus.raft import Raft
 from raftctl.consensus.types import Config, HardState, Role
 from raftctl.controller.coordination import messages
 from raftctl.planner.engines import rules_for
-from raftctl.planner.fault_tolerance import predict_tolerance
-from raftctl.planner.reports import ReportBook, news
+from raftctl.planner.evidence.reports import ReportBook, news
+from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.raftnode.wire import encode_message
 from tests.bench.results import Samples
 from tests.support.builders.planner_builders import a_member, a_report, a_state

@@ -302,7 +302,11 @@ MUTANTS = [
 RULES = "tests/unit/planner/test_four_rules.py"
 MARKS, STUCK = "tests/unit/planner/test_high_water.py", "tests/unit/planner/test_promotion.py"
 HISTORY = "cluster/history_questions.py"
-HIGH_WATER, REHEARSAL, REPORTS = "planner/high_water.py", "planner/rehearsal.py", "planner/reports.py"
+HIGH_WATER, REHEARSAL, REPORTS = (
+    "planner/evidence/high_water.py",
+    "planner/evidence/rehearsal.py",
+    "planner/evidence/reports.py",
+)
 ELECTION, HANGING = "planner/group/election.py", "tests/unit/planner/group/test_election.py"
 STALLS, PROMOTION = "planner/local/stalls.py", "planner/semi_sync/leader.py"
 MUTANTS += [
@@ -393,7 +397,7 @@ MUTANTS += [
         PROGRESS,
     ),
 ]
-VERDICT, VITALS, HANDOVER = "planner/verdict.py", "planner/local/vitals.py", "planner/handover.py"
+VERDICT, VITALS, HANDOVER = "planner/evidence/verdict.py", "planner/local/vitals.py", "planner/primary/handover.py"
 VERDICTS = "tests/unit/planner/test_verdict.py"
 MUTANTS += [
     Mutant(
@@ -553,7 +557,7 @@ MUTANTS += [
         "tests/unit/controller/test_pre_start_check.py",
     ),
 ]
-NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/rebuilds.py"
+NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/members/rebuilds.py"
 ERRANT = "planner/semi_sync/errant.py"
 NOTICE, RETRIES = "controller/mysqld_unit/pre_start_protocol.py", "tests/unit/controller/test_fencing_retries.py"
 ABSENT, ABSENCE = "planner/semi_sync/absence.py", "tests/unit/planner/semi_sync/test_absence.py"
@@ -662,7 +666,7 @@ MUTANTS += [
         "R23: flee from logins that hang everywhere", LOGINS, "all(unanswered_by(heard, name)", "all(False", HANGING
     ),
 ]
-STOP_PLAN, STOPPING = "planner/controller_stop.py", "controller/lasting_stop.py"
+STOP_PLAN, STOPPING = "planner/primary/controller_stop.py", "controller/lasting_stop.py"
 LASTING, JOBS = "tests/unit/controller/test_lasting_stop.py", "tests/unit/hosts/test_systemd_services.py"
 SERVICES = "hosts/services.py"
 MUTANTS += [
@@ -686,7 +690,7 @@ MUTANTS += [
     Mutant("R23: hand over in a shutdown", SERVICES, ' or ("shutdown.target", "start") in jobs', "", JOBS),
     Mutant("R23: hand over in an emergency", SERVICES, '!= "masked"', '!= ""', JOBS),
 ]
-ABSENCES, BUDGET = "planner/absences.py", "tests/unit/planner/test_absences.py"
+ABSENCES, BUDGET = "planner/members/absences.py", "tests/unit/planner/test_absences.py"
 LEADER = "controller/coordination/leader.py"
 MUTANTS += [
     Mutant("R23: count on a member that is about to go", ABSENCES, "m not in away and ", "m != name and ", BUDGET),

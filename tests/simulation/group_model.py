@@ -26,15 +26,15 @@ from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.planner import group
-from raftctl.planner.forced import ForcePlan, judge_force
+from raftctl.planner.disaster.forced import ForcePlan, judge_force
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
+from raftctl.planner.evidence.high_water import Held, HighWater
 from raftctl.planner.group import leader, local, membership_rules
-from raftctl.planner.high_water import Held, HighWater
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import Authority, Closure, GroupContext, LocalContext, LocalPlan
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import plan_request
-from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberFacts, MemberReport, MySQLFacts, RaftFacts
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView

@@ -20,9 +20,9 @@ import pytest
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
-from raftctl.cluster.failsafe import Look, Receiver, needs_members, permitted_until
 from raftctl.cluster.state import ClusterState, MemberRole
-from raftctl.planner.reports import ReportBook
+from raftctl.planner.evidence.reports import ReportBook
+from raftctl.planner.primary.failsafe import Look, Receiver, needs_members, permitted_until
 from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.primary import terms_for

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.high_water import accepting_loss
+from raftctl.planner.evidence.high_water import accepting_loss
 from raftctl.planner.plans import Verdict
 from raftctl.planner.view import ClusterView
 from tests.simulation import group_model as g

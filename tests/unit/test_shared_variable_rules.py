@@ -15,7 +15,7 @@ from raftctl.inventory.load import changed_settings, parse_inventory
 from raftctl.mysql.kept_settings import NEVER_PERSISTED
 from raftctl.mysql.observe.client_usage import used_by
 from raftctl.mysql.server_config import member_settings
-from raftctl.planner.variables import take_back
+from raftctl.planner.settings.variables import take_back
 from raftctl.reports.variables import ClientUsage, Variable, VariablesReport, differences
 from raftctl.status.build import build_status
 from tests.support.builders.lone_leader import lone_leader

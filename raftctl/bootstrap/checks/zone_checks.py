@@ -14,7 +14,7 @@ from raftctl.cluster.settings.zones import LAYOUTS, by_zone
 from raftctl.cluster.state import ClusterState
 from raftctl.inventory.load import SETTINGS
 from raftctl.inventory.model import ClusterInventory
-from raftctl.planner.zone_layout import helpful_settings, judge_layout, settled
+from raftctl.planner.prediction.zone_layout import helpful_settings, judge_layout, settled
 from raftctl.status.issues import zone_text
 
 TRIPS_PER_TIMEOUT: Final = 10  # an election takes several round trips, and a busy link is slower than an idle one

@@ -78,7 +78,7 @@ def _move(options: Options, zones: list[str], to: str | None, keep: list[str], *
     from raftctl.client.cluster import open_cluster
     from raftctl.client.lookup import require_administrator
     from raftctl.operations.region_move import RegionMove
-    from raftctl.planner.region import inventory_notes
+    from raftctl.planner.disaster.region import inventory_notes
     from raftctl.runner.steps import operation, plan_of
 
     require_a_name(to)

@@ -57,7 +57,7 @@ def show(options: Options) -> None:
     from raftctl.client.lookup import has_inventory
     from raftctl.client.wording import pending_restarts
     from raftctl.inventory.load import as_written
-    from raftctl.planner.switch_back import is_away, is_overruled
+    from raftctl.planner.primary.switch_back import is_away, is_overruled
 
     cluster = open_cluster(options)
     state = _state(cluster, options)
@@ -299,7 +299,7 @@ def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, A
 
     from raftctl.cluster.settings.durability import describe
     from raftctl.inventory.load import changed_settings
-    from raftctl.planner.zone_settings import policy_for, refuse_zones, turns_zone
+    from raftctl.planner.settings.zone_settings import policy_for, refuse_zones, turns_zone
 
     settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, changes)
     _check_timers(state, settings)
@@ -342,7 +342,7 @@ def _wait_for_zones(
 
     from raftctl.client.waiting import wait_for_durability
     from raftctl.cluster.settings.zones import is_zoned
-    from raftctl.planner.zone_settings import turns_zone
+    from raftctl.planner.settings.zone_settings import turns_zone
 
     if not turns_zone(state, wanted.durability) and not (is_named and (is_zoned(state) or state.passive)):
         return ""
@@ -353,7 +353,7 @@ def _wait_for_zones(
 def _about_preference(state: ClusterState, wanted: Settings, *, is_named: bool) -> list[str]:
     from msgspec.structs import replace
 
-    from raftctl.planner.switch_back import is_away, renewal
+    from raftctl.planner.primary.switch_back import is_away, renewal
 
     is_new = wanted.failover_prefer_zone != state.settings.failover_prefer_zone or (is_named and renewal(state, by=""))
     after = replace(state, settings=wanted, history=())
@@ -361,7 +361,7 @@ def _about_preference(state: ClusterState, wanted: Settings, *, is_named: bool) 
 
 
 def _way_back(state: ClusterState) -> str:
-    from raftctl.planner.switch_back import wait_seconds, why_off
+    from raftctl.planner.primary.switch_back import wait_seconds, why_off
 
     then = why_off(state) or f"raftctl switches over once that zone has been well for {wait_seconds(state):g} s"
     return f"the primary {state.last_primary} is outside zone {state.settings.failover_prefer_zone}: {then}"
@@ -369,7 +369,7 @@ def _way_back(state: ClusterState) -> str:
 
 def switches_back(cluster: Cluster, options: Options) -> bool:
     """Whether a zone is preferred, and no person has overruled that."""
-    from raftctl.planner.switch_back import is_overruled
+    from raftctl.planner.primary.switch_back import is_overruled
 
     if not any(row.zone for row in cluster.status(options.timeout).members):
         return False
@@ -382,7 +382,7 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
     from raftctl.client.cluster import requester
     from raftctl.cluster.request_bodies import SettingsRequest
     from raftctl.cluster.settings.timers import asked_for
-    from raftctl.planner.switch_back import renewal
+    from raftctl.planner.primary.switch_back import renewal
 
     if renewal(state := _state(cluster, options), by=""):
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state))
@@ -404,7 +404,7 @@ def _consequences(state: ClusterState, wanted: Settings) -> list[str]:
 
 def _check_timers(state: ClusterState, wanted: Settings) -> None:
     """Refuse absurd Raft timers before the question, and also in a dry run. Raises UsageError."""
-    from raftctl.planner.timers import refuse_change
+    from raftctl.planner.settings.timers import refuse_change
 
     for refusal in refuse_change(state, wanted):
         hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"

@@ -14,7 +14,7 @@ from raftctl.cli.views.render import Cell, Column, console, table
 from raftctl.errors import UsageError
 
 if TYPE_CHECKING:
-    from raftctl.planner.explanation import Explanation
+    from raftctl.planner.prediction.explanation import Explanation
 
 ASK_SECONDS = 5.0
 
@@ -37,7 +37,7 @@ def explain(options: Options, name: Lost = "", zone: Zone = None) -> None:
     Example: raftctl explain db1
     """
     from raftctl.client.cluster import open_cluster
-    from raftctl.planner.explanation import Explanation
+    from raftctl.planner.prediction.explanation import Explanation
 
     if zone is not None:
         if name:
@@ -61,7 +61,7 @@ def explain(options: Options, name: Lost = "", zone: Zone = None) -> None:
 
 def _explain_zone(options: Options, zone: str) -> None:
     from raftctl.client.cluster import open_cluster
-    from raftctl.planner.explanation import ZoneExplanation
+    from raftctl.planner.prediction.explanation import ZoneExplanation
 
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)

@@ -15,7 +15,7 @@ from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from raftctl.inventory.model import ClusterInventory
-    from raftctl.planner.forced import ForcePlan, ForceRefusal
+    from raftctl.planner.disaster.forced import ForcePlan, ForceRefusal
 
 Survivors = Annotated[
     list[str] | None,
@@ -67,8 +67,8 @@ def force_members(
     from raftctl.cluster.state import Engine
     from raftctl.operations import force_members as forced
     from raftctl.operations.access import valid_names
-    from raftctl.planner.forced import ForceReason
-    from raftctl.planner.region import inventory_notes, members_in
+    from raftctl.planner.disaster.forced import ForceReason
+    from raftctl.planner.disaster.region import inventory_notes, members_in
 
     require_a_name(to)
     if not survivors and not zones:
@@ -115,8 +115,8 @@ def _ask_and_plan(
 
     `names`: the surviving members. If `wakes` is true, this function first starts their controllers."""
     from raftctl.operations import force_members as forced
+    from raftctl.planner.disaster.forced import judge_force
     from raftctl.planner.engines import rules_for
-    from raftctl.planner.forced import judge_force
 
     with shown() as progress:
         progress("asking every host by API, MySQL and SSH")
@@ -145,7 +145,7 @@ def _show_losses(plan: ForcePlan) -> None:
 
 
 def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
-    from raftctl.planner.forced import ForceReason
+    from raftctl.planner.disaster.forced import ForceReason
 
     first = refusals[0]
     named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"

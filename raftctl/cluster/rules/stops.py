@@ -1,4 +1,4 @@
-"""Planned stops of mysqld in the cluster state (rule R23). `planner/absences.py` announces and ends them."""
+"""Planned stops of mysqld in the cluster state (rule R23). `planner/members/absences.py` announces and ends them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The Raft timers of a running cluster: `raft.election_timeout` and `raft.heartbeat_interval`.
 
-Members apply an entry at different moments. So a change takes up to three entries (`planner/timers.py`):
+Members apply an entry at different moments. So a change takes up to three entries (`planner/settings/timers.py`):
 1. `ChangeSettings`. Every member sends at the faster pace, old or new, and waits with the longer timeout.
 2. `AdvanceTimers`. All have confirmed that. The new timers are in force.
 3. `AdvanceTimers`. No longer lease from before can still run. Until then, a failover that relies on the lease waits

@@ -78,10 +78,10 @@ from raftctl.errors import MySQLError
 from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.planner.engines import rules_for
-from raftctl.planner.fault_tolerance import explain_zone, tolerance_of_answers
-from raftctl.planner.forecast import with_forecast
+from raftctl.planner.evidence.reports import news
+from raftctl.planner.prediction.fault_tolerance import explain_zone, tolerance_of_answers
+from raftctl.planner.prediction.forecast import with_forecast
 from raftctl.planner.refusal import not_now
-from raftctl.planner.reports import news
 from raftctl.reports.facts import FaultTolerance, MemberFacts
 from raftctl.reports.sources import SourceRecord
 from raftctl.secret import Secret

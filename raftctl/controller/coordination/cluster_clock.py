@@ -1,4 +1,4 @@
-"""Tell the cluster's time (`planner/cluster_time.py`), also if this host's wall clock is wrong."""
+"""Tell the cluster's time (`planner/evidence/cluster_time.py`), also if this host's wall clock is wrong."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from raftctl.controller.process import clock
-from raftctl.planner.cluster_time import Comparison, PeerClocks
+from raftctl.planner.evidence.cluster_time import Comparison, PeerClocks
 from raftctl.reports.clocks import ClockFacts, ClockOffset, ClockStamp
 
 _TOGETHER_SECONDS: Final = 0.01

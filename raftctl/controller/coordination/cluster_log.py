@@ -17,7 +17,7 @@ from raftctl.consensus.types import Entry
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.process.tasks import until
 from raftctl.migrations.log import edge
-from raftctl.planner.cluster_time import SETTLE_SECONDS
+from raftctl.planner.evidence.cluster_time import SETTLE_SECONDS
 from raftctl.raftnode.raft_node import RaftNode
 
 PROPOSE_TIMEOUT = 5.0

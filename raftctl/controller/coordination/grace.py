@@ -16,8 +16,8 @@ from raftctl.cluster.request_bodies import PlannedRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.messages import OperationResult, refused
+from raftctl.planner.evidence.reports import may_drain
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.reports import may_drain
 from raftctl.reports import clients
 from raftctl.reports.clients import YOUNG_SECONDS, ClientSession
 from raftctl.waiting import Deadline

@@ -42,26 +42,26 @@ from raftctl.controller.coordination.messages import (
 )
 from raftctl.controller.process.tasks import wait_for
 from raftctl.migrations.log import edge
-from raftctl.planner.absences import end_of_stop, refuse_absence
 from raftctl.planner.advised import refused_commands
-from raftctl.planner.controller_stop import plan_handover
 from raftctl.planner.engines import rules_for
-from raftctl.planner.fault_tolerance import predict_tolerance
-from raftctl.planner.handover import quicker_leaders
-from raftctl.planner.lease import may_be_granted, next_leaders
+from raftctl.planner.evidence.reports import ReportBook, news
 from raftctl.planner.local.pacing import ReadmissionBackoff
+from raftctl.planner.members.absences import end_of_stop, refuse_absence
 from raftctl.planner.plans import Reshape
+from raftctl.planner.prediction.fault_tolerance import predict_tolerance
+from raftctl.planner.primary.controller_stop import plan_handover
+from raftctl.planner.primary.handover import quicker_leaders
+from raftctl.planner.primary.lease import may_be_granted, next_leaders
+from raftctl.planner.primary.switch_back import renewal, switch_back
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.reports import ReportBook, news
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, plan_turn, taken_away_by
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.semi_sync.sync_set import able_without
-from raftctl.planner.switch_back import renewal, switch_back
-from raftctl.planner.timers import next_step, refuse_change
-from raftctl.planner.variables import refuse_variables, take_back
+from raftctl.planner.settings.timers import next_step, refuse_change
+from raftctl.planner.settings.variables import refuse_variables, take_back
+from raftctl.planner.settings.zone_settings import refuse_zones
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView
-from raftctl.planner.zone_settings import refuse_zones
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
 from raftctl.reports.facts import FaultTolerance, MemberReport, MySQLState
 

@@ -15,7 +15,7 @@ from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.process.tasks import wait_for
-from raftctl.planner.lease import Lease
+from raftctl.planner.primary.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.reports.facts import MemberReport, MySQLFacts
 

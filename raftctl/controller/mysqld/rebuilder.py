@@ -47,12 +47,12 @@ from raftctl.mysql.replication.clone import (
     forget_copied_channel,
     is_donor_busy,
 )
-from raftctl.planner.donors import near_donor, neighbours
-from raftctl.planner.high_water import Held
+from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
-from raftctl.planner.rebuilds import may_cancel_itself
+from raftctl.planner.members.donors import near_donor, neighbours
+from raftctl.planner.members.rebuilds import may_cancel_itself
 from raftctl.reports.facts import MySQLState
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 

@@ -67,8 +67,8 @@ from raftctl.mysql.group.plugin import prove_commit
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication.clone import CloneProgress
 from raftctl.planner.engines import MysqldRules, rules_for
-from raftctl.planner.high_water import Held
-from raftctl.planner.lease import Lease
+from raftctl.planner.evidence.high_water import Held
+from raftctl.planner.evidence.reports import awaits_last_writes, is_first_write_near, news
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.lag import LagMeter
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
@@ -78,7 +78,7 @@ from raftctl.planner.local.rejoining import Pointed
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.reports import awaits_last_writes, is_first_write_near, news
+from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
 

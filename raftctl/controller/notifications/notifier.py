@@ -25,7 +25,7 @@ from raftctl.notifications import model, occurrences
 from raftctl.notifications.model import Message
 from raftctl.notifications.occurrences import BRIEF_SECONDS
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
-from raftctl.planner.reports import ReportBook, news
+from raftctl.planner.evidence.reports import ReportBook, news
 from raftctl.reports.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MySQLState
 from raftctl.status.build import build_status
 from raftctl.status.evidence import Answer

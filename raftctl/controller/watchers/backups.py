@@ -32,7 +32,7 @@ from raftctl.member_files.backup import BackupSettings, load_settings
 from raftctl.member_files.layout import HostLayout
 from raftctl.migrations.files import former_copies
 from raftctl.planner.backup_duties import last_rebuild, lineage_of, order_for
-from raftctl.planner.cluster_time import SAME_ERROR_SECONDS, PrimaryClockLog
+from raftctl.planner.evidence.cluster_time import SAME_ERROR_SECONDS, PrimaryClockLog
 from raftctl.reports.backups import BackupReport, Duty, JobStatus, Order, Schedule, Summary
 from raftctl.reports.facts import MemberReport
 

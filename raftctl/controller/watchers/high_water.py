@@ -7,7 +7,7 @@ from typing import Final
 
 from raftctl.controller.watchers.base import Watcher
 from raftctl.member_files.state_file import StateFile
-from raftctl.planner.high_water import Held
+from raftctl.planner.evidence.high_water import Held
 
 FILE: Final = StateFile("held.json", Held, names_format=False)
 SAVE_SECONDS: Final = 1.0

@@ -29,10 +29,10 @@ from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.group.plugin import long_running
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
+from raftctl.planner.evidence.verdict import BUSY_SECONDS
 from raftctl.planner.group.election import judge_election
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
-from raftctl.planner.verdict import BUSY_SECONDS
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import STALLED_SECONDS, PathFailure, Violated
 from raftctl.reports.observation import MySQLObservation

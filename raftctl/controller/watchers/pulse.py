@@ -23,9 +23,9 @@ from raftctl.hosts.held_process import cpu_ns
 from raftctl.mysql.binlog.reader import BinlogError
 from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.observe.files import redo_files
+from raftctl.planner.evidence.verdict import BUSY_SECONDS, has_successor, is_worth_waiting
 from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.local.vitals import ProbeWait, Signs
-from raftctl.planner.verdict import BUSY_SECONDS, has_successor, is_worth_waiting
 from raftctl.reports.vitals import Pulse
 
 LOOK_SECONDS: Final = 0.1

@@ -34,9 +34,9 @@ from raftctl.mysql.observe.server_facts import may_read_accounts, missing_privil
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.replication.dump_request import ask_for_binary_log, surely_serves
+from raftctl.planner.evidence.verdict import BUSY_SECONDS
 from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
-from raftctl.planner.verdict import BUSY_SECONDS
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import BROKEN_RELAY_LOG, NO_BINARY_LOG, MySQLState, PathFailure
 from raftctl.reports.observation import CLIENT_ERRORS

@@ -13,7 +13,12 @@ import msgspec
 from raftctl.cluster.commands import BeginFailover
 from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.explanation import (
+from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.group.leader import decide
+from raftctl.planner.group.requests import unfit
+from raftctl.planner.group.settings import member_weight
+from raftctl.planner.group.views import group_views, name_of
+from raftctl.planner.prediction.explanation import (
     Candidate,
     Explanation,
     candidate,
@@ -23,12 +28,7 @@ from raftctl.planner.explanation import (
     votes_without,
     why_not_ready,
 )
-from raftctl.planner.group.leader import decide
-from raftctl.planner.group.requests import unfit
-from raftctl.planner.group.settings import member_weight
-from raftctl.planner.group.views import group_views, name_of
 from raftctl.planner.refusal import Refusal
-from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView, needs_others

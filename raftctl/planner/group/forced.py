@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import needed_reporters
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.forced import choose_data, continue_without
+from raftctl.planner.disaster.forced import choose_data, continue_without
 from raftctl.planner.semi_sync import forced as semi_sync
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport

@@ -26,7 +26,10 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import founds_alone, members_needed, needed_reporters
 from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.explanation import work_seconds
+from raftctl.planner.evidence.high_water import would_lose
+from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.reports import awaits_drain
+from raftctl.planner.evidence.verdict import Lost, judge
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.local import view_of
 from raftctl.planner.group.requests import request_switchover
@@ -38,16 +41,13 @@ from raftctl.planner.group.views import (
     silent_members,
     unattended_seconds,
 )
-from raftctl.planner.high_water import would_lose
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
-from raftctl.planner.member_changes import keep_members, replace_primary
-from raftctl.planner.membership import Membership
+from raftctl.planner.members.member_changes import keep_members, replace_primary
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Verdict
+from raftctl.planner.prediction.explanation import work_seconds
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
-from raftctl.planner.rehearsal import failures_in
-from raftctl.planner.reports import awaits_drain
-from raftctl.planner.verdict import Lost, judge
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, disk_stall
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.group_view import GroupState, GroupView, lacks_members, needs_others
@@ -353,7 +353,7 @@ def _found(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupVie
     return Verdict(BeginFailover(based_on=state.version, cause=Cause.PROMOTION_STUCK, why=why))
 
 
-# --- changes of members (`planner.membership`) --------------------------------------------------------
+# --- changes of members (`planner.members.membership`) --------------------------------------------------------
 
 
 def _let_go(state: ClusterState, view: ClusterView) -> Lockout | None:

@@ -8,7 +8,7 @@ from raftctl.cluster.commands import BeginFailover, BeginSwitchover, Cause
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.forced import explain_missing
 from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
-from raftctl.planner.member_changes import switchover_target
+from raftctl.planner.members.member_changes import switchover_target
 from raftctl.planner.plans import Start
 from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, disk_stall

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.reports import awaits_drain, may_drain
+from raftctl.planner.evidence.reports import awaits_drain, may_drain
 from raftctl.reports.clients import HOLD_SECONDS_MAX
 from raftctl.reports.facts import MemberReport
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from raftctl.cluster.failsafe import Terms
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.primary.failsafe import Terms
 from raftctl.planner.semi_sync.primary import terms_for
 from raftctl.reports.facts import MemberReport
 

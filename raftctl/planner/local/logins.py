@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.rehearsal import unanswered_by
+from raftctl.planner.evidence.rehearsal import unanswered_by
 from raftctl.reports.facts import MemberReport, MySQLState, Stall
 from raftctl.reports.observation import NO_ANSWER, TOO_MANY_CONNECTIONS
 

@@ -14,10 +14,11 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import may_lower_acks
 from raftctl.cluster.state import ClusterState, Engine, Phase
-from raftctl.planner import rehearsal
 from raftctl.planner.engines import MysqldRules, rules_for
+from raftctl.planner.evidence import rehearsal
+from raftctl.planner.evidence.high_water import Held, HighWater, needs_purged, unreplicated
+from raftctl.planner.evidence.verdict import has_successor, is_slow
 from raftctl.planner.group.memory import GroupMemory
-from raftctl.planner.high_water import Held, HighWater, needs_purged, unreplicated
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.apply_rate import ApplyRate
 from raftctl.planner.local.errant_repair import Findings, amend
@@ -52,7 +53,6 @@ from raftctl.planner.plans import (
     Suitability,
 )
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
-from raftctl.planner.verdict import has_successor, is_slow
 from raftctl.planner.view import ClusterView, receives, version_of
 from raftctl.reports.facts import (
     BROKEN_RELAY_LOG,

@@ -13,11 +13,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.failsafe import Permit
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.engines import rules_for
+from raftctl.planner.evidence.reports import is_outdated_primary
 from raftctl.planner.group.memory import why_to_end
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.drain import Drain
 from raftctl.planner.local.failsafe import Agreement, TermsKeeper
@@ -25,7 +24,8 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.reports import is_outdated_primary
+from raftctl.planner.primary.failsafe import Permit
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import MemberReport, MySQLState
 

@@ -11,7 +11,7 @@ from typing import Final
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.settings.durability import acknowledges_ahead
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.verdict import Lost, Slow, channels_from_primary, fell_silent, is_slow, judge
+from raftctl.planner.evidence.verdict import Lost, Slow, channels_from_primary, fell_silent, is_slow, judge
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState
 

@@ -9,14 +9,14 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.losses import FLAG
 from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.forced import continue_without
-from raftctl.planner.high_water import committed, would_lose
+from raftctl.planner.disaster.forced import continue_without
+from raftctl.planner.evidence.high_water import committed, would_lose
+from raftctl.planner.evidence.rehearsal import can_serve
+from raftctl.planner.evidence.verdict import Lost, channels_from_primary, judge
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.forgetting import has_forgotten
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
-from raftctl.planner.verdict import Lost, channels_from_primary, judge
 from raftctl.planner.view import ClusterView, receives
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import DIVERGED

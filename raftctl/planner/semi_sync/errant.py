@@ -12,8 +12,8 @@ import msgspec
 
 from raftctl.cluster.commands import BeginRebuild
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.absences import refuse_absence
-from raftctl.planner.membership import Membership
+from raftctl.planner.members.absences import refuse_absence
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState

@@ -14,8 +14,9 @@ from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned, zones_of
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.estimates import about
-from raftctl.planner.explanation import (
+from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.prediction.estimates import about
+from raftctl.planner.prediction.explanation import (
     Candidate,
     Explanation,
     acknowledges,
@@ -29,7 +30,6 @@ from raftctl.planner.explanation import (
     work_seconds,
 )
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.rehearsal import failures_in
 from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives

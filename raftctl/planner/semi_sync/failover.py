@@ -13,16 +13,16 @@ from raftctl.cluster.rules.semi_sync import previous_primary_proves
 from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_zoned, passive_under, rank, zones_of
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.explanation import why_not_ready, work_seconds
-from raftctl.planner.forced import choose_data
-from raftctl.planner.high_water import accepting_loss, committed, would_lose
+from raftctl.planner.disaster.forced import choose_data
+from raftctl.planner.evidence.high_water import accepting_loss, committed, would_lose
+from raftctl.planner.evidence.rehearsal import failures, failures_in
+from raftctl.planner.evidence.verdict import Lost, hearing, is_slow
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
+from raftctl.planner.prediction.explanation import why_not_ready, work_seconds
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
-from raftctl.planner.rehearsal import failures, failures_in
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, diagnose, infeasible, is_far_behind
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
-from raftctl.planner.verdict import Lost, hearing, is_slow
 from raftctl.planner.view import ANNOUNCED_SECONDS, CAUGHT_UP_SECONDS, ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
 

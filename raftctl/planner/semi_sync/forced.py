@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.forced import choose_data, continue_without
+from raftctl.planner.disaster.forced import choose_data, continue_without
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.diagnosis import infeasible, lost_writes
 from raftctl.planner.semi_sync.explain import as_fenced

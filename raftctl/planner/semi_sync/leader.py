@@ -10,20 +10,20 @@ from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, Gr
 from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.explanation import work_seconds
-from raftctl.planner.lease import better_leaders
-from raftctl.planner.member_changes import keep_members
-from raftctl.planner.membership import Membership
+from raftctl.planner.evidence.rehearsal import can_serve
+from raftctl.planner.evidence.verdict import hearing
+from raftctl.planner.members.member_changes import keep_members
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Verdict
+from raftctl.planner.prediction.explanation import work_seconds
+from raftctl.planner.primary.lease import better_leaders
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.rehearsal import can_serve
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unattached
 from raftctl.planner.semi_sync.errant import rebuild_errant
 from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import able_without, admit, joins, maintain
-from raftctl.planner.verdict import hearing
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
@@ -209,7 +209,7 @@ def _may_join(state: ClusterState, view: ClusterView, member: str, primary: MySQ
     return not more or (member == state.previous_primary and not state.may_lack_writes and not has_diverged)
 
 
-# --- changes of members (`planner.membership`) --------------------------------------------------------
+# --- changes of members (`planner.members.membership`) --------------------------------------------------------
 
 
 def _may_retire(state: ClusterState, view: ClusterView, member: str) -> bool:

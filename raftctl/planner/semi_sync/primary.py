@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from raftctl.cluster.failsafe import Quorum, Terms
 from raftctl.cluster.settings.durability import may_lower_acks
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import Authority, Commits, Data, LocalContext, LocalPlan
+from raftctl.planner.primary.failsafe import Quorum, Terms
 from raftctl.planner.semi_sync.forgetting import sync_for_good
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,

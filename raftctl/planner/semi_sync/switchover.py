@@ -17,15 +17,15 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, passive_under
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.rehearsal import can_serve, failures_in
+from raftctl.planner.evidence.verdict import Lost
 from raftctl.planner.local.errant_repair import dispensable
-from raftctl.planner.member_changes import switchover_target, too_busy
+from raftctl.planner.members.member_changes import switchover_target, too_busy
 from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
-from raftctl.planner.rehearsal import can_serve, failures_in
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.failover import await_controller
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.sync_set import able_without
-from raftctl.planner.verdict import Lost
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 from raftctl.reports.facts import STALLED_SECONDS, MemberReport
 

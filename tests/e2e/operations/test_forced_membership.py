@@ -18,8 +18,8 @@ from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
 from raftctl.mysql.connection.client import connect
 from raftctl.operations import force_members
+from raftctl.planner.disaster.forced import ForcePlan, ForceReason, judge_force
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
 from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from raftctl.cluster.state import HistoryEntry, Pause
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import Reader
 from tests.support.builders.backup_reports import HOUR, NOW, with_backups

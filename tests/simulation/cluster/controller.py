@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from raftctl.cluster.failsafe import Permit, Terms
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.lease import Lease
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.step import LocalStep, Turn
-from raftctl.planner.reports import ReportBook
+from raftctl.planner.primary.failsafe import Permit, Terms
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberReport, MySQLState
 from tests.simulation.cluster.mark import HeldFile, Mark

@@ -14,8 +14,8 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner import semi_sync
-from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
-from raftctl.planner.survivor_probe import SurvivorProbe
+from raftctl.planner.disaster.forced import ForcePlan, ForceReason, judge_force
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
 from raftctl.reports.facts import MemberFacts, MemberReport, MySQLFacts, MySQLState, RaftFacts
 from tests.simulation.cluster.members import MemberWorld
 from tests.simulation.cluster.mysqld import Violation

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from raftctl.cluster.request_bodies import PlannedRequest, RebuildRequest
 from raftctl.planner.advised import refused_commands
-from raftctl.planner.fault_tolerance import predict_tolerance
+from raftctl.planner.evidence.member_facts import member_facts
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances
 from raftctl.planner.local.waiting import Job
-from raftctl.planner.member_facts import member_facts
+from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Refusal
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.reports.facts import MemberFacts, RaftFacts

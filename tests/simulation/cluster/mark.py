@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.watchers.high_water import SAVE_SECONDS
-from raftctl.planner.high_water import Held
+from raftctl.planner.evidence.high_water import Held
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.mysqld import Mysqld, Transaction

@@ -11,7 +11,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
-from raftctl.planner.high_water import accepting_loss
+from raftctl.planner.evidence.high_water import accepting_loss
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.plans import Authority, Commits, LocalContext, LocalPlan, Verdict

@@ -6,7 +6,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.high_water import Held, HighWater, accepting_loss
+from raftctl.planner.evidence.high_water import Held, HighWater, accepting_loss
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict

@@ -19,16 +19,16 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.failsafe import Look, Receiver
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
 from raftctl.planner import semi_sync
-from raftctl.planner.high_water import Held
-from raftctl.planner.lease import may_be_granted
+from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
+from raftctl.planner.primary.failsafe import Look, Receiver
+from raftctl.planner.primary.lease import may_be_granted
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.replica import holdings

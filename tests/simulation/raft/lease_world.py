@@ -16,7 +16,7 @@ import msgspec
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.consensus.types import Entry, EntryKind, NotLeader, Role
 from raftctl.controller.watchdog.watchdog import OWN_ESCALATION_SECONDS
-from raftctl.planner.lease import Lease, may_be_granted
+from raftctl.planner.primary.lease import Lease, may_be_granted
 from raftctl.planner.semi_sync.failover import lease_is_over
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport

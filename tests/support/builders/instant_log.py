@@ -17,7 +17,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import commit
 from raftctl.controller.coordination.messages import OperationResult
 from raftctl.migrations.log import edge
-from raftctl.planner.timers import next_step
+from raftctl.planner.settings.timers import next_step
 from raftctl.planner.view import ClusterView
 from tests.support.builders.planner_builders import a_state, a_view
 

@@ -13,7 +13,7 @@ import msgspec
 from raftctl import __version__
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
-from raftctl.planner.fault_tolerance import tolerance_of_answers
+from raftctl.planner.prediction.fault_tolerance import tolerance_of_answers
 from raftctl.reports.facts import MemberFacts, MemberReport, MySQLFacts, MySQLState, RaftFacts
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.reports.observation import ReceiverState, SemiSync

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
-from raftctl.planner.zone_layout import healthy_view, settled
+from raftctl.planner.prediction.zone_layout import healthy_view, settled
 from raftctl.reports.facts import MemberFacts
 from raftctl.status.model import ClusterStatus
 from tests.support.builders.member_facts import cut_off, facts, replace, status_of

@@ -15,7 +15,7 @@ from raftctl.cluster.gtid import Interval
 from raftctl.errors import RefusedError
 from raftctl.hosts.boot import kernel_boot_id
 from raftctl.mysql.binlog.segments import Logged
-from raftctl.planner.cluster_time import PrimaryClockLog
+from raftctl.planner.evidence.cluster_time import PrimaryClockLog
 from raftctl.reports.backups import WEEKLY, Order, Schedule
 from raftctl.reports.clocks import ClockError
 from tests.support.builders.backup_life import DAY, OURS, Life

@@ -17,7 +17,7 @@ from raftctl.inventory.load import load_inventory, parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets, dump_secrets
 from raftctl.operations import force_members
-from raftctl.planner.forced import SurvivorProbe
+from raftctl.planner.disaster.forced import SurvivorProbe
 from raftctl.secret import Secret, fingerprint
 from tests.support.builders.bootstrap_builders import configuration
 from tests.support.builders.member_facts import healthy

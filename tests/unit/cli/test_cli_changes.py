@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from tests.support.builders.fake_controllers import FakeCluster, Reply
 from tests.support.builders.member_facts import cluster_state, healthy, leaderless, replace, with_state
 from tests.support.builders.zoned_facts import answers_in, zoned

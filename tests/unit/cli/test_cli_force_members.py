@@ -19,7 +19,7 @@ from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, R
 from raftctl.inventory.load import load_inventory
 from raftctl.member_files.forced_log import LogEnd
 from raftctl.operations import force_members
-from raftctl.planner.forced import SurvivorProbe
+from raftctl.planner.disaster.forced import SurvivorProbe
 from raftctl.reports.facts import MySQLState
 from raftctl.runner.steps import operation
 from tests.support.builders.member_facts import (

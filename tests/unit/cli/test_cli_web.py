@@ -12,7 +12,7 @@ import pytest
 
 from raftctl.client.selection import Selection
 from raftctl.cluster.state import HistoryEntry
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.web import board, watch
 from raftctl.web.server import CONNECTIONS_MAX, Server
 from tests.support.builders.member_facts import healthy

@@ -32,7 +32,7 @@ from raftctl.cli.views.watch import watch
 from raftctl.cluster.state import HistoryEntry
 from raftctl.errors import RaftctlError
 from raftctl.hosts.logs import SHOWN_LENGTH_MAX, LogLine
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.status.build import build_status
 from raftctl.status.history import timed
 from raftctl.status.model import ClusterStatus, Issue, IssueCode

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.state import Phase
-from raftctl.planner.reports import awaits_drain, is_outdated_primary, may_drain
+from raftctl.planner.evidence.reports import awaits_drain, is_outdated_primary, may_drain
 from raftctl.reports.clients import DRAIN_SECONDS_MAX, ClientSession, left_open, next_round, still_open
 from tests.support.builders.planner_builders import a_report, a_state
 from tests.support.builders.settings import some_settings

@@ -18,7 +18,7 @@ from raftctl.controller.lasting_stop import LastingStop, stop_lasts
 from raftctl.errors import HostError
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.controller_stop import has_taken_its_role, plan_handover
+from raftctl.planner.primary.controller_stop import has_taken_its_role, plan_handover
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState

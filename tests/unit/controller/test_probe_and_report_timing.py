@@ -19,10 +19,10 @@ from raftctl.controller.mysqld.executor import APPLY_SLICE_SECONDS, FIRST_SLICE_
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.replication import replica
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.pacing import CHANGING_SECONDS
+from raftctl.planner.primary.lease import Lease
 from raftctl.secret import Secret
 from tests.support.builders.leader_views import STEADY, SWITCHOVER
 from tests.support.builders.planner_builders import a_change, a_replica, a_report, gtids

@@ -36,10 +36,10 @@ from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.clone import DROP_DATA, AfterClone, CloneProgress
 from raftctl.mysql.replication.replica import Source
-from raftctl.planner.high_water import Held
-from raftctl.planner.lease import Lease
+from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS

@@ -25,10 +25,10 @@ from raftctl.member_files import clone_mark
 from raftctl.mysql.binlog.reader import BinlogError, Unreadable
 from raftctl.mysql.binlog.saved import Saved
 from raftctl.mysql.replication.clone import Mismatch
-from raftctl.planner.high_water import Held
-from raftctl.planner.lease import Lease
+from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
+from raftctl.planner.primary.lease import Lease
 from tests.support.builders.planner_builders import a_change, a_replica, a_state, gtids
 from tests.support.builders.settings import some_settings
 from tests.unit.controller.test_fencing_retries import reconciler_of

@@ -22,7 +22,7 @@ from raftctl.migrations.log import edge, previous_release, seeding
 from raftctl.migrations.log.phrases import marked
 from raftctl.migrations.log.version5 import commands as old
 from raftctl.migrations.log.version5.state import ClusterState as OldState
-from raftctl.planner.switch_back import is_overruled
+from raftctl.planner.primary.switch_back import is_overruled
 from tests.support.builders.drawn_commands import PLAIN, Drawing, founding
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.planner_builders import a_promote, a_state, an_init, gtids

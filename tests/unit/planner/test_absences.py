@@ -22,9 +22,9 @@ from raftctl.cluster.request_bodies import (
 )
 from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.controller.coordination.leader import Leader
-from raftctl.planner.absences import announcement, end_of_stop, refuse_absence
+from raftctl.planner.evidence.reports import ReportBook
+from raftctl.planner.members.absences import announcement, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
-from raftctl.planner.reports import ReportBook
 from raftctl.planner.requests import plan_request, plan_stop, plan_turn
 from raftctl.planner.view import ANNOUNCED_SECONDS
 from raftctl.reports.facts import MySQLState

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from raftctl.planner.cluster_time import SETTLE_SECONDS, PeerClocks
+from raftctl.planner.evidence.cluster_time import SETTLE_SECONDS, PeerClocks
 
 
 class Hosts:

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from raftctl.cluster.state import ClusterState, MemberRole, Pause, Phase
-from raftctl.planner.explanation import Explanation
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.explain import explain_loss
 from raftctl.reports.facts import MemberReport, MySQLState

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
+from raftctl.planner.disaster.forced import ForcePlan, ForceReason, judge_force
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
-from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import ReceiverState
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, primary_mysqld, replica_mysqld

@@ -9,10 +9,10 @@ from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
-from raftctl.planner.high_water import Held, HighWater, committed
+from raftctl.planner.evidence.high_water import Held, HighWater, committed
+from raftctl.planner.evidence.rehearsal import repair
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
-from raftctl.planner.rehearsal import repair
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.reports.facts import PathFailure, Stall

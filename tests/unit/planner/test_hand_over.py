@@ -13,7 +13,7 @@ from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.engines import rules_for
-from raftctl.planner.lease import next_leaders
+from raftctl.planner.primary.lease import next_leaders
 from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_change, a_replica, a_report, a_state, a_view
 

@@ -8,9 +8,9 @@ from raftctl.cluster.accepted_loss import FLAG, failover_acceptance
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import HISTORY_LIMIT, Engine
-from raftctl.planner.high_water import Held, HighWater, committed, would_lose
+from raftctl.planner.evidence.high_water import Held, HighWater, committed, would_lose
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.refusal import Reason
-from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import consider_failover
 from tests.support.builders.planner_builders import a_promote, a_report, a_source, a_state, a_view, applied, gtids
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raftctl.planner.lease import Lease
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.reports.facts import MemberReport

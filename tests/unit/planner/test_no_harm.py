@@ -7,18 +7,18 @@ from msgspec.structs import replace
 from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.failsafe import Look, Quorum, Terms
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase
-from raftctl.planner.absences import Absence, Kind, announcement, under_way
 from raftctl.planner.backup_duties import last_rebuild
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings
 from raftctl.planner.local.failsafe import Agreement
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.local.step import LocalStep
+from raftctl.planner.members.absences import Absence, Kind, announcement, under_way
+from raftctl.planner.primary.failsafe import Look, Quorum, Terms
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
 from raftctl.planner.semi_sync.failover import consider_failover

@@ -7,13 +7,13 @@ import pytest
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause
-from raftctl.planner.donors import near_donor
 from raftctl.planner.engines import rules_for
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.group.settings import member_weight
-from raftctl.planner.reports import ReportBook
+from raftctl.planner.members.donors import near_donor
+from raftctl.planner.prediction.zone_layout import healthy_view
+from raftctl.planner.primary.switch_back import is_overruled, renewal, wait_seconds
 from raftctl.planner.requests import plan_request
-from raftctl.planner.switch_back import is_overruled, renewal, wait_seconds
-from raftctl.planner.zone_layout import healthy_view
 from raftctl.reports.facts import Fitness, MySQLState, PathFailure, Shared
 from raftctl.reports.observation import ReplicationOptions
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, healthy_group, replace

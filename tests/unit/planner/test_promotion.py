@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
-from raftctl.planner.reports import ReportBook
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, decide, reconsider_target
 from raftctl.reports.facts import Fitness, MySQLState, Stall
 from tests.support.builders.planner_builders import (

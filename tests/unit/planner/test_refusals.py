@@ -12,7 +12,7 @@ from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_failover
-from raftctl.planner.timers import refuse_change
+from raftctl.planner.settings.timers import refuse_change
 from raftctl.reports.facts import MySQLFacts, MySQLState
 from tests.support.builders.leader_views import (
     ADMITTED,

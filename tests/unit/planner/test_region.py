@@ -9,12 +9,12 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ForceMembers, Rejection
 from raftctl.cluster.state import ZONES_VERSION, Engine, MemberRole
 from raftctl.errors import UsageError
+from raftctl.planner.disaster.forced import ForceReason, judge_again, judge_force
+from raftctl.planner.disaster.region import members_in, plan_swap
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForceReason, judge_again, judge_force
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Authority, LocalContext
-from raftctl.planner.region import members_in, plan_swap
-from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.reports.facts import Fitness
 from raftctl.reports.observation import ReceiverState, ReplicationOptions
 from tests.support.builders.member_facts import cluster_state, facts, gtids, member, replica_mysqld

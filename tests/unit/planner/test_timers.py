@@ -14,7 +14,7 @@ from raftctl.cluster.state import HISTORY_LIMIT, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchdog.protocol import Renewal
 from raftctl.controller.watchdog.watchdog import Watch
-from raftctl.planner.lease import Lease
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.failover import lease_is_over
 from tests.support.builders.instant_log import InstantLog as Log
 from tests.support.builders.planner_builders import a_change, a_state

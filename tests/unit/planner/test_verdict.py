@@ -10,14 +10,14 @@ from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitch
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
 from raftctl.planner import semi_sync
+from raftctl.planner.evidence.verdict import is_worth_waiting, judge
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
-from raftctl.planner.handover import HELPED_SECONDS, quicker_leaders
-from raftctl.planner.lease import may_be_granted
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.vitals import Meter, ProbeWait, Sample, Signs
+from raftctl.planner.primary.handover import HELPED_SECONDS, quicker_leaders
+from raftctl.planner.primary.lease import may_be_granted
 from raftctl.planner.refusal import Reason
-from raftctl.planner.verdict import is_worth_waiting, judge
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.group_view import GroupView
 from raftctl.reports.vitals import Gauge, Part, Pulse

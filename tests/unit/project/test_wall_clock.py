@@ -30,8 +30,8 @@ STANDS_STILL_IN_SUSPENSION = {("time", "monotonic"), ("time", "perf_counter")}
 LEASES_AND_ELECTIONS = (
     "controller/node.py",
     "controller/watchdog/watchdog.py",
-    "planner/lease.py",
-    "planner/reports.py",
+    "planner/primary/lease.py",
+    "planner/evidence/reports.py",
 )
 
 

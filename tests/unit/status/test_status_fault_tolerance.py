@@ -9,8 +9,8 @@ import pytest
 
 from raftctl.cli.views.nagios import Level, Topic, judge
 from raftctl.cluster.state import Engine, Pause
-from raftctl.planner import fault_tolerance
-from raftctl.planner.reports import ReportBook
+from raftctl.planner.evidence.reports import ReportBook
+from raftctl.planner.prediction import fault_tolerance
 from raftctl.planner.semi_sync import explain
 from raftctl.reports.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLState
 from raftctl.reports.group_view import GroupMember, GroupState

@@ -7,8 +7,8 @@ import pytest
 from raftctl.cli.views.nagios import Level, Topic, judge
 from raftctl.client.wording import catch_ups
 from raftctl.cluster.state import Phase
-from raftctl.planner.estimates import backlog_text
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.prediction.estimates import backlog_text
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems

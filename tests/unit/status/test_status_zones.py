@@ -13,11 +13,11 @@ from raftctl.cluster.commands import BeginFailover, Cause, ShrinkSyncSet
 from raftctl.cluster.events import Severity
 from raftctl.cluster.state import Pause, Phase
 from raftctl.planner import semi_sync
-from raftctl.planner.fault_tolerance import predict_tolerance
+from raftctl.planner.prediction.fault_tolerance import predict_tolerance
+from raftctl.planner.prediction.zone_layout import healthy_view, helpful_settings, judge_layout
 from raftctl.planner.semi_sync.explain import as_fenced
 from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.sync_set import maintain
-from raftctl.planner.zone_layout import healthy_view, helpful_settings, judge_layout
 from raftctl.reports.facts import FaultTolerance, Fitness
 from raftctl.status.advice import problems
 from raftctl.status.history import severities

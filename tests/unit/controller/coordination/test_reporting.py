@@ -12,8 +12,8 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.known_members import KnownMembers, MemberList
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.coordination.reporting import Reporter
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import errant_repair
+from raftctl.planner.primary.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.group_view import GroupView

@@ -9,10 +9,10 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchers import rehearsals
 from raftctl.controller.watchers.rehearsals import RehearsalWatch
 from raftctl.errors import MySQLError
-from raftctl.planner.lease import Lease
+from raftctl.planner.evidence.rehearsal import repair
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.plans import LocalPlan
-from raftctl.planner.rehearsal import repair
+from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import PathFailure
 from tests.support.builders.planner_builders import a_report, a_state
 from tests.unit.controller.test_fencing_retries import reconciler_of

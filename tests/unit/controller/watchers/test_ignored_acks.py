@@ -11,10 +11,10 @@ from raftctl.cluster.commands import ChangeAcks, GrowSyncSet, Lockout
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.watchers.progress import ProgressWatch
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import Sessions
 from raftctl.planner.plans import Commits
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.semi_sync.primary import IGNORED_ACKS_SECONDS
 from raftctl.planner.semi_sync.sync_set import maintain

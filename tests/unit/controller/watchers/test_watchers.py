@@ -21,8 +21,8 @@ from raftctl.errors import MySQLError
 from raftctl.member_files.clone_mark import CloneMark
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Endpoint
-from raftctl.planner.lease import Lease
 from raftctl.planner.local.memory import Circumstances, ProbeResult
+from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import PathFailure
 from raftctl.secret import Secret
 from tests.support.builders.planner_builders import a_source, a_state

@@ -14,9 +14,9 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.watchers.progress import ProgressWatch
 from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout
 from raftctl.planner.group import decide_local
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import STALLED_GROUP_SECONDS, Sessions, WriteTest
+from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MySQLState, PathFailure, Stall
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from tests.support.builders.planner_builders import a_context, a_replica, a_report, a_state, gtids

@@ -9,10 +9,10 @@ import pytest
 
 from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.state import Engine, MemberRole, Phase
+from raftctl.planner.disaster.forced import ForcePlan, ForceReason, judge_force
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
 from raftctl.planner.group import decide
-from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.reports.facts import MemberFacts, MemberReport, RaftFacts
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from tests.support.builders.planner_builders import (

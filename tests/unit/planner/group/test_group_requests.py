@@ -11,9 +11,9 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.request_bodies import RebuildRequest, RemoveRequest, SwitchoverRequest
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Pause, Phase
 from raftctl.planner.engines import rules_for
-from raftctl.planner.explanation import Explanation
 from raftctl.planner.local.actions import LeaveGroup
 from raftctl.planner.plans import Authority, LocalContext, Start, Verdict
+from raftctl.planner.prediction.explanation import Explanation
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.planner.view import ClusterView

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin
-from raftctl.planner.lease import Lease
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.local.step import LocalStep, Turn
+from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.source_checks import why_not_to_add, why_unusable
 from raftctl.reports.observation import ReceiverState, SourceChannel

@@ -7,11 +7,11 @@ import re
 import pytest
 
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
+from raftctl.planner.disaster.forced import ForcePlan, ForceReason, judge_force
+from raftctl.planner.disaster.survivor_probe import SurvivorProbe
 from raftctl.planner.engines import rules_for
-from raftctl.planner.forced import ForcePlan, ForceReason, judge_force
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.survivor_probe import SurvivorProbe
 from raftctl.reports.facts import MemberFacts, MemberReport, RaftFacts
 from tests.support.builders.leader_views import FAILOVER
 from tests.support.builders.planner_builders import a_change, a_member, a_replica, a_report, a_view

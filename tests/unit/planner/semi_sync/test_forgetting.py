@@ -7,9 +7,9 @@ import pytest
 
 from raftctl.cluster.commands import BeginFailover, Promote, Proof, ShrinkSyncSet
 from raftctl.cluster.state import Phase
-from raftctl.planner.fault_tolerance import predict_tolerance
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import continues_by_itself

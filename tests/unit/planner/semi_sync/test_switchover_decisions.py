@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.state import Pause, Phase
+from raftctl.planner.evidence.reports import awaits_last_writes
 from raftctl.planner.refusal import Reason
-from raftctl.planner.reports import awaits_last_writes
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import SWITCHOVER_SECONDS, request_failover, request_switchover
 from raftctl.planner.view import ClusterView

@@ -7,11 +7,11 @@ import pytest
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
 from raftctl.cluster.state import Phase
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.refusal import Reason
-from raftctl.planner.reports import ReportBook
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import reconsider_target
 from raftctl.reports.facts import MySQLState

@@ -15,7 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.settings.zones import passive_under, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Phase
-from raftctl.planner.fault_tolerance import predict_zones
+from raftctl.planner.prediction.fault_tolerance import predict_zones
 from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState, ZoneTolerance
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView

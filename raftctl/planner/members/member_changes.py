@@ -13,13 +13,13 @@ import msgspec
 from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.planner.handover import hand_over
-from raftctl.planner.membership import Membership
+from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.verdict import FROZEN_SECONDS_MIN, is_slow
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
+from raftctl.planner.primary.handover import hand_over
+from raftctl.planner.primary.switch_back import switch_back
 from raftctl.planner.refusal import Reason, Refusal, drained, not_automatic
-from raftctl.planner.rehearsal import failures_in
-from raftctl.planner.switch_back import switch_back
-from raftctl.planner.verdict import FROZEN_SECONDS_MIN, is_slow
 from raftctl.planner.view import ClusterView
 
 AGAIN_SECONDS = 30.0  # a switchover because of damaged data waits this long after the last state change

@@ -38,7 +38,7 @@ from raftctl.cluster.rules.membership import (
     what_is_wrong_about_its_place,
 )
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
-from raftctl.planner import donors, layout, rebuilds
+from raftctl.planner.members import donors, layout, rebuilds
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import ClusterView, disk_stall, receives

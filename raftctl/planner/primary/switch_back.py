@@ -13,8 +13,8 @@ from raftctl.backoff import doubled
 from raftctl.cluster.commands import BeginSwitchover, PreferZone
 from raftctl.cluster.settings.zones import is_in_preferred_zone, rank
 from raftctl.cluster.state import ClusterState, Phase, Settings
-from raftctl.planner.membership import Membership
-from raftctl.planner.rehearsal import failures_in
+from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
 

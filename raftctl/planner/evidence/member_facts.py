@@ -12,8 +12,8 @@ from raftctl import __version__
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.sources import in_brief
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.local.memory import Memory
-from raftctl.planner.reports import ReportBook
 from raftctl.reports.facts import MemberFacts, MemberReport, RaftFacts, RecentFailover
 
 RECENT_SECONDS: Final = 3600.0

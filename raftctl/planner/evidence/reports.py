@@ -12,7 +12,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local.stalls import Stopwatch
-from raftctl.planner.switch_back import is_well
+from raftctl.planner.primary.switch_back import is_well
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, disk_stall, proof, receives
 from raftctl.reports.clients import drain_seconds
 from raftctl.reports.facts import MemberReport, MySQLState

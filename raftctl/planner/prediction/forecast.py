@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.engines import rules_for
-from raftctl.planner.estimates import about, backlog_text
-from raftctl.planner.explanation import Explanation, with_observations, work_seconds
+from raftctl.planner.prediction.estimates import about, backlog_text
+from raftctl.planner.prediction.explanation import Explanation, with_observations, work_seconds
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
 from raftctl.reports.facts import Forecast
 from raftctl.reports.observation import MySQLObservation

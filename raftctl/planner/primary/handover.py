@@ -12,10 +12,10 @@ from raftctl.backoff import doubled
 from raftctl.cluster.commands import BeginSwitchover, Motive
 from raftctl.cluster.settings.zones import is_too_near, rank
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.verdict import HANDOVER_SECONDS, Slow, Well, hands_over, judge, replicas_needed
 from raftctl.planner.local.vitals import is_far_above
-from raftctl.planner.membership import Membership
+from raftctl.planner.members.membership import Membership
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.verdict import HANDOVER_SECONDS, Slow, Well, hands_over, judge, replicas_needed
 from raftctl.planner.view import ClusterView
 from raftctl.reports.vitals import Part
 

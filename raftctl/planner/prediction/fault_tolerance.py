@@ -11,9 +11,9 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import by_zone, is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.engines import rules_for
-from raftctl.planner.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
-from raftctl.planner.forecast import forecast
-from raftctl.planner.rehearsal import failures_in
+from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.prediction.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
+from raftctl.planner.prediction.forecast import forecast
 from raftctl.planner.view import ClusterView, Seen, receives
 from raftctl.reports.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState, ZoneTolerance
 from raftctl.reports.observation import MySQLObservation

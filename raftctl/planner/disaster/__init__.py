@@ -1,0 +1,1 @@
+"""Continue after the majority is lost."""

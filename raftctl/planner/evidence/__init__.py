@@ -1,0 +1,1 @@
+"""What is known about the members, and how far it can be trusted."""

@@ -1,0 +1,1 @@
+"""Add, remove, change and rebuild members, and take them away on purpose. For both engines."""

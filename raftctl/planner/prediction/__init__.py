@@ -1,0 +1,1 @@
+"""What would happen if members were lost: for `explain`, and for the claims of `status`."""
