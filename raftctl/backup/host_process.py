@@ -17,13 +17,13 @@ from typing import Any, Final
 import msgspec
 
 from raftctl import __version__
-from raftctl.backup import base, maintenance
-from raftctl.backup.archiver import archive_continuously
 from raftctl.backup.jobs import Job, explained
 from raftctl.backup.link import Link
+from raftctl.backup.saving import base, maintenance
+from raftctl.backup.saving.archiver import archive_continuously
+from raftctl.backup.saving.verification import publish, reason_of
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Verification
-from raftctl.backup.verification import publish, reason_of
+from raftctl.backup.storage.stored import Verification
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.member_files.backup import load_settings, parse_settings

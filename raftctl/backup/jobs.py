@@ -8,12 +8,12 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from raftctl.backup import base, maintenance, verification
 from raftctl.backup.link import Link
-from raftctl.backup.restore_point import Plan, Target, plan_restore
+from raftctl.backup.restoring.restore_point import Plan, Target, plan_restore
+from raftctl.backup.saving import base, maintenance, verification
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Base, Verification
+from raftctl.backup.storage.stored import Base, Verification
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.copies import LONG_SECONDS

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.backup.programs import Child
-from raftctl.backup.repository import Repository
 from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
+from raftctl.backup.storage.repository import Repository
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import RefusedError
 from raftctl.member_files.backup import BackupSettings

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from raftctl.backup.restoring.side_server import require_no_manifest
 from raftctl.backup.scratch_server import Mysqld
-from raftctl.backup.side_server import require_no_manifest
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.distribution import find_or_fetch
 

@@ -12,8 +12,8 @@ import tempfile
 from importlib.util import find_spec
 from pathlib import Path
 
+from raftctl.backup.restoring.side_server import installed_mysqld
 from raftctl.backup.scratch_server import Mysqld
-from raftctl.backup.side_server import installed_mysqld
 from raftctl.client.selection import Selection
 from raftctl.hosts.local import cache_directory
 from raftctl.inventory.model import ClusterInventory

@@ -13,12 +13,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Route
 from raftctl.backup.jobs import Hurry, Job, StoreVerification, explained
-from raftctl.backup.restore_point import Target
+from raftctl.backup.restoring.restore_point import Target
 from raftctl.backup.scratch_server import Mysqld, Progress
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Verification
+from raftctl.backup.storage.catalog import Route
+from raftctl.backup.storage.stored import Verification
 from raftctl.bootstrap.backups import settings_for, with_own_access
 from raftctl.client.cluster import Cluster, open_cluster
 from raftctl.client.lookup import managed_cluster

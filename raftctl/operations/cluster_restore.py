@@ -20,12 +20,12 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from raftctl import __version__
-from raftctl.backup import cluster_jobs as jobs
-from raftctl.backup.catalog import timestamp
 from raftctl.backup.jobs import Job, PlanRestore
-from raftctl.backup.restore import Built, UnreadableTables
-from raftctl.backup.restore_point import Plan, Target
+from raftctl.backup.restoring import cluster_jobs as jobs
+from raftctl.backup.restoring.restore import Built, UnreadableTables
+from raftctl.backup.restoring.restore_point import Plan, Target
 from raftctl.backup.scratch_server import Progress
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.checks.startup import read_startup
 from raftctl.bootstrap.existing_cluster import check_members, check_passwords_in_use

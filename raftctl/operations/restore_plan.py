@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import timestamp
-from raftctl.backup.cluster_jobs import ArchiveVerdict
-from raftctl.backup.restore_point import Plan, Target
+from raftctl.backup.restoring.cluster_jobs import ArchiveVerdict
+from raftctl.backup.restoring.restore_point import Plan, Target
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.state import ClusterState

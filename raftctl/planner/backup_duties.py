@@ -250,7 +250,7 @@ def _kept(executed: GTIDSet, state: ClusterState, reports: Reports) -> GTIDSet:
     """A primary that has recovered from a crash has executed transactions that no replica has acknowledged.
 
     If no replica's controller answers, nobody can tell. Should a failover then cut what is archived, the archive begins
-    a new history (`backup/catalog.py`)."""
+    a new history (`backup/storage/catalog.py`)."""
     replicas = state.acknowledgers
     if not (state.engine.traits.counts_acks and state.required_acks and any(name in reports for name in replicas)):
         return executed

@@ -86,7 +86,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BaseOrigin(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a base backup was made, which decides who can restore it. See `backup/stored.py: Base`."""
+    """Where a base backup was made, which decides who can restore it. See `backup/storage/stored.py: Base`."""
 
     mysql: str
     primary_mysql: str = ""

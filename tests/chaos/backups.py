@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftctl.backup.catalog import timestamp
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.errors import HostError, RaftctlError
 from raftctl.hosts.held_process import HeldProcess
 from raftctl.mysql.connection.client import Connection, Endpoint, connect

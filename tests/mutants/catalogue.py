@@ -417,7 +417,7 @@ MUTANTS += [
     Mutant("R18: hand over during a pause", VERDICT, " and state.is_failover_automatic", "", VERDICTS),
     Mutant("R18: hand over again and again", HANDOVER, "< _proof_seconds(state)", "< -1e9", VERDICTS),
 ]
-CATALOG, RESTORES = "backup/catalog.py", "tests/unit/backup/test_catalog.py"
+CATALOG, RESTORES = "backup/storage/catalog.py", "tests/unit/backup/test_catalog.py"
 DUTIES, KEPT = "planner/backup_duties.py", "tests/unit/backup/test_backup_duties.py"
 MUTANTS += [
     Mutant(
@@ -433,11 +433,17 @@ MUTANTS += [
     Mutant("R19: expire what a history inherits", CATALOG, "yield inherited.base", "pass", RESTORES),
 ]
 DRILLS, TRIALS = "tests/unit/backup/test_drills.py", "tests/unit/backup/test_verifications.py"
-COMMIT_TIMES, WRONG_STAMPS = "backup/commit_times.py", "tests/unit/backup/test_commit_times.py"
+COMMIT_TIMES, WRONG_STAMPS = "backup/storage/commit_times.py", "tests/unit/backup/test_commit_times.py"
 STEP, STEP_MODEL = "planner/local/step.py", "tests/simulation/test_step_model.py"
 MUTANTS += [
     Mutant("R19: let a drill expire production's backups", CATALOG, "return is_related and ", "return ", DRILLS),
-    Mutant("R19: guess between two histories", "backup/restore_point.py", "elif newest[1:]:", "elif False:", DRILLS),
+    Mutant(
+        "R19: guess between two histories",
+        "backup/restoring/restore_point.py",
+        "elif newest[1:]:",
+        "elif False:",
+        DRILLS,
+    ),
     Mutant("R19: trust a stamp from the future", COMMIT_TIMES, " if time <= ended]", "]", WRONG_STAMPS),
     Mutant("R19: guess the side of a commit", COMMIT_TIMES, "elif doubt:", "elif False:", WRONG_STAMPS),
     Mutant("R19: expire in a damaged repository", CATALOG, " or self.verified(history).outcome.is_damage", "", TRIALS),

@@ -12,9 +12,10 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 
-from raftctl.backup import base, restore
-from raftctl.backup.archiver import Archiver
-from raftctl.backup.restore_point import Plan, Target, plan_restore
+from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.restore_point import Plan, Target, plan_restore
+from raftctl.backup.saving import base
+from raftctl.backup.saving.archiver import Archiver
 from raftctl.backup.site import Site
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.member_files.backup import BackupSettings

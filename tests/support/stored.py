@@ -9,8 +9,8 @@ import tempfile
 from msgspec.structs import replace
 
 from raftctl.backup.programs import in_memory
-from raftctl.backup.repository import Repository
-from raftctl.backup.stored import Base, Copy
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.stored import Base, Copy
 from tests.support.backups import PASSWORD, settings_in, silent
 from tests.support.programs.restic import create_repository
 

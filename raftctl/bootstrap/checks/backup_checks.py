@@ -6,9 +6,9 @@ import shlex
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from raftctl.backup.catalog import Catalog, ForeignRepository
 from raftctl.backup.programs import reserve_of
-from raftctl.backup.restic import RESTIC_ADVISED
+from raftctl.backup.storage.catalog import Catalog, ForeignRepository
+from raftctl.backup.storage.restic import RESTIC_ADVISED
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.backup_facts import BackupFacts
 from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning

@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftctl.backup.catalog import Catalog
 from raftctl.backup.programs import Stream, Tick
-from raftctl.backup.repository import Repository
-from raftctl.backup.restic import INHERITED, RepositoryError, Restic
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.restic import INHERITED, RepositoryError, Restic
 from raftctl.bootstrap.backups import RESTIC_MIN
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.bootstrap.vip_on_host import in_its_network

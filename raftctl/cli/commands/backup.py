@@ -150,7 +150,7 @@ def list_backups(options: Options, on: On = None, source: Source = None) -> None
 
     Example: raftctl backup list
     """
-    from raftctl.backup.search import ListBackups, Open
+    from raftctl.backup.restoring.search import ListBackups, Open
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
 
@@ -189,8 +189,8 @@ def find(
     """
     from msgspec.structs import replace
 
-    from raftctl.backup.restore_point import Target
-    from raftctl.backup.search import Find, Open
+    from raftctl.backup.restoring.restore_point import Target
+    from raftctl.backup.restoring.search import Find, Open
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
     from raftctl.mysql.binlog.statement_effects import parse_table
@@ -252,10 +252,10 @@ def verify(
     from msgspec.structs import replace
 
     from raftctl.backup.jobs import PlanRestore
-    from raftctl.backup.restore_point import Target
-    from raftctl.backup.search import Open
-    from raftctl.backup.side_server import Verify
-    from raftctl.backup.verification import outcome_of, reason_of
+    from raftctl.backup.restoring.restore_point import Target
+    from raftctl.backup.restoring.search import Open
+    from raftctl.backup.restoring.side_server import Verify
+    from raftctl.backup.saving.verification import outcome_of, reason_of
     from raftctl.cli.this_machine import places_for
     from raftctl.cli.views import backups as views
     from raftctl.operations.backup_places import name_of

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftctl.backup.catalog import timestamp
-from raftctl.backup.expiry_jobs import Expire, PlanExpiry
-from raftctl.backup.stored import Base
+from raftctl.backup.saving.expiry_jobs import Expire, PlanExpiry
+from raftctl.backup.storage.catalog import timestamp
+from raftctl.backup.storage.stored import Base
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import approved, warn
 from raftctl.cli.views.backups import id_of

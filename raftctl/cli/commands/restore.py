@@ -18,7 +18,7 @@ from raftctl.cli.views.progress import shown
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 
 if TYPE_CHECKING:
-    from raftctl.backup.restore_point import Plan, Target
+    from raftctl.backup.restoring.restore_point import Plan, Target
     from raftctl.cluster.gtid import GTIDSet
     from raftctl.mysql.binlog.statements import Name
     from raftctl.operations.backup_places import Place, Places
@@ -57,7 +57,7 @@ def restore(
     """
     from msgspec.structs import replace
 
-    from raftctl.backup.restore_point import Target
+    from raftctl.backup.restoring.restore_point import Target
     from raftctl.cli.this_machine import places_for
 
     if sum(map(bool, (to_time, before_gtid, latest))) != 1:
@@ -128,11 +128,11 @@ def _beside(
     """This does not ask: it only fills an empty directory."""
     from msgspec.structs import replace
 
-    from raftctl.backup.exposure import IsExposed
     from raftctl.backup.jobs import PlanRestore
-    from raftctl.backup.restore import UnreadableTables
-    from raftctl.backup.search import Open
-    from raftctl.backup.side_server import RestoreInto
+    from raftctl.backup.restoring.exposure import IsExposed
+    from raftctl.backup.restoring.restore import UnreadableTables
+    from raftctl.backup.restoring.search import Open
+    from raftctl.backup.restoring.side_server import RestoreInto
     from raftctl.cli.views import backups as views
     from raftctl.inventory.model import ConnectionType
     from raftctl.operations.backup_places import name_of
@@ -189,7 +189,7 @@ def _report_damage(places: Places, plan: Plan) -> None:
 
 def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name | None:
     """Return a table that the named transaction has changed."""
-    from raftctl.backup.search import Find
+    from raftctl.backup.restoring.search import Find
 
     if not target.before:
         return None

@@ -7,10 +7,10 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from raftctl.backup.catalog import timestamp
-from raftctl.backup.restore_point import Plan
-from raftctl.backup.search import Found, Listing, Match, rows_of
-from raftctl.backup.stored import Base
+from raftctl.backup.restoring.restore_point import Plan
+from raftctl.backup.restoring.search import Found, Listing, Match, rows_of
+from raftctl.backup.storage.catalog import timestamp
+from raftctl.backup.storage.stored import Base
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
 from raftctl.cli.this_machine import client_command

@@ -104,7 +104,7 @@ def _median(clocks: Collection[ClockOffset], *, so_far: float) -> ClockOffset:
 
 
 class PrimaryClockLog:
-    """Records when the primary's clock was wrong, for `backup/commit_times.py`. Times are the cluster's."""
+    """Records when the primary's clock was wrong, for `backup/storage/commit_times.py`. Times are the cluster's."""
 
     def __init__(self) -> None:
         self.errors: list[ClockError] = []

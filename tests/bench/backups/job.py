@@ -16,8 +16,9 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 import raftctl.backup.host_process  # noqa: F401 (for its memory)
-from raftctl.backup import base, maintenance, restore
 from raftctl.backup.programs import Child
+from raftctl.backup.restoring import restore
+from raftctl.backup.saving import base, maintenance
 from raftctl.backup.site import Site
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import dump_settings, parse_settings

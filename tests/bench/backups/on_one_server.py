@@ -14,11 +14,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.backup import restore
-from raftctl.backup.catalog import Route
-from raftctl.backup.restic import Restic
+from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.search import ListBackups
 from raftctl.backup.scratch_server import ScratchServer
-from raftctl.backup.search import ListBackups
+from raftctl.backup.storage.catalog import Route
+from raftctl.backup.storage.restic import Restic
 from raftctl.mysql import copies
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Endpoint

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.backup.repository import Repository
+from raftctl.backup.storage.repository import Repository
 from raftctl.bootstrap.backups import settings_for
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Endpoint, connect

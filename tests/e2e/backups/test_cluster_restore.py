@@ -13,7 +13,7 @@ import time
 
 import pytest
 
-from raftctl.backup.catalog import timestamp
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.bootstrap.on_host import run_on_host
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.sandbox.base import Target

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from raftctl.backup.catalog import timestamp
+from raftctl.backup.storage.catalog import timestamp
 from tests.support.backups import answer, as_root, sandbox_settings, wait_idle, write
 from tests.support.outside_source import load_zones
 from tests.support.sandboxes import mysqld_socket

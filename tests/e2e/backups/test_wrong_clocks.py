@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from raftctl.backup.catalog import timestamp
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.status.model import IssueCode
 from tests.support.backups import answer, restored_into, sandbox_settings, wait_idle, write
 from tests.support.faults.wrong_clock import Clocks

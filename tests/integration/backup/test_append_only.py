@@ -8,8 +8,8 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import archiver, maintenance
-from raftctl.backup.stored import Segment
+from raftctl.backup.saving import archiver, maintenance
+from raftctl.backup.storage.stored import Segment
 from raftctl.secret import Secret
 from tests.support.backups import PASSWORD, BackedUp, silent
 from tests.support.mysql_members import start_members

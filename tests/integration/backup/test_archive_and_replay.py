@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import archiver, base, restore
-from raftctl.backup.restic import RepositoryError
-from raftctl.backup.stored import Base, Copy
+from raftctl.backup.restoring import restore
+from raftctl.backup.saving import archiver, base
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import Base, Copy
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql.connection import variables

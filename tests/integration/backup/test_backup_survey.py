@@ -10,8 +10,8 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftctl.backup.repository import Repository
-from raftctl.backup.stored import BackupHistory, Base, Copy
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy
 from raftctl.bootstrap import repository
 from raftctl.bootstrap.backups import backup_files, settings_for
 from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS, check_repository

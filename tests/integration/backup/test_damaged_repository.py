@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError
-from raftctl.backup.stored import BackupHistory, Base, Copy, Segment
+from raftctl.backup.storage.restic import RESTIC_ADVISED, RepositoryError
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment
 from raftctl.secret import Secret
 from tests.support.backups import silent
 from tests.support.programs.rclone import append_only

@@ -7,7 +7,7 @@ import tracemalloc
 
 import pytest
 
-from raftctl.backup.search import Find
+from raftctl.backup.restoring.search import Find
 from raftctl.cli.views.backups import not_searched
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog import row_counts, transaction_effects, zstd
@@ -44,7 +44,7 @@ def test_every_way_to_change_a_table_is_found(mysqld_factory, tmp_path, monkeypa
         assert found("T.COPY") == [copied], "no base backup tells yet whether the server keeps the case of names"
 
         one.back_up()
-        monkeypatch.setattr("raftctl.backup.archiver.SEGMENT_BYTES", 1)
+        monkeypatch.setattr("raftctl.backup.saving.archiver.SEGMENT_BYTES", 1)
         big = ["INSERT INTO t.big (b) VALUES (REPEAT(RANDOM_BYTES(1024), 20000))"] * 3
         noise = "INSERT INTO t.big (b) SELECT RANDOM_BYTES(1024) FROM information_schema.COLLATIONS a, "
         noise += "information_schema.COLLATIONS b LIMIT 6000"

@@ -8,10 +8,10 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import repository as module
-from raftctl.backup.repository import Repository
-from raftctl.backup.restic import RepositoryError
-from raftctl.backup.stored import BackupHistory
+from raftctl.backup.storage import repository as module
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import BackupHistory
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.secret import Secret
 from raftctl.waiting import Patience

@@ -20,7 +20,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.side_server import RestoreInto, installed_mysqld
+from raftctl.backup.restoring.side_server import RestoreInto, installed_mysqld
 from raftctl.errors import HostError, RefusedError
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.connection.errors import ReadOnly

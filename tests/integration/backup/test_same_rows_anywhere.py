@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from raftctl.backup import restore
+from raftctl.backup.restoring import restore
 from raftctl.mysql import copies
 from raftctl.mysql.connection import variables
 from tests.support.backups import BackedUp

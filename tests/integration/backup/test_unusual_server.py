@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.backup.restore import require_fit
+from raftctl.backup.restoring.restore import require_fit
 from raftctl.errors import RefusedError
 from raftctl.mysql.accounts import create_admin
 from raftctl.sandbox.mysqld import greets

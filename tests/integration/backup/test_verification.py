@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from raftctl.backup import restore
-from raftctl.backup.restic import RepositoryError
+from raftctl.backup.restoring import restore
+from raftctl.backup.storage.restic import RepositoryError
 from raftctl.errors import RefusedError
 from raftctl.reports.backups import Outcome
 from tests.support.backups import BackedUp, flip_bits, packs

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import base
-from raftctl.backup.exposure import IsExposed
+from raftctl.backup.restoring.exposure import IsExposed
+from raftctl.backup.saving import base
 from raftctl.member_files import backup
 from raftctl.migrations import files as old_files
 from raftctl.mysql.connection.client import Endpoint, connect

@@ -6,8 +6,8 @@ import itertools
 
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Catalog
-from raftctl.backup.stored import BackupHistory, Base, Copy, Segment
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment
 from raftctl.reports.backups import Lineage
 from tests.support.builders.member_facts import UUIDS, gtids
 

@@ -8,8 +8,8 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.restore_point import Target
-from raftctl.backup.search import Open
+from raftctl.backup.restoring.restore_point import Target
+from raftctl.backup.restoring.search import Open
 from raftctl.cli.this_machine import places_for, scratch_directory
 from raftctl.cli.views.backups import commands_for_copy
 from raftctl.client.selection import Selection

@@ -7,9 +7,9 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Catalog, ForeignRepository
-from raftctl.backup.stored import BackupHistory, Copy, Segment
-from raftctl.backup.tags import from_tags, tags_of
+from raftctl.backup.storage.catalog import Catalog, ForeignRepository
+from raftctl.backup.storage.stored import BackupHistory, Copy, Segment
+from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.errors import LaterFormatError
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.reports.backups import Lineage, Order, Schedule

@@ -8,9 +8,10 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import job_clock, maintenance
-from raftctl.backup.commit_times import corrections, state_at
-from raftctl.backup.tags import from_tags, tags_of
+from raftctl.backup import job_clock
+from raftctl.backup.saving import maintenance
+from raftctl.backup.storage.commit_times import corrections, state_at
+from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.cluster.gtid import Interval
 from raftctl.errors import RefusedError
 from raftctl.hosts.boot import kernel_boot_id

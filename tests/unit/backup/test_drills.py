@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.restore_point import Target, plan_restore
-from raftctl.backup.stored import BackupHistory, Base, Copy, Segment
+from raftctl.backup.restoring.restore_point import Target, plan_restore
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment
 from raftctl.errors import RefusedError
 from raftctl.reports.backups import Lineage, Order
 from tests.support.builders.backup_life import DAY, OURS, Life

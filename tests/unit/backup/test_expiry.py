@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.expiry import is_overdue, removable, removable_of_all
-from raftctl.backup.stored import BackupHistory, Base, Copy
+from raftctl.backup.storage.expiry import is_overdue, removable, removable_of_all
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy
 from raftctl.bootstrap.backups import with_own_access
 from raftctl.bootstrap.checks.backup_checks import check_programs
 from raftctl.bootstrap.checks.backup_facts import BackupFacts

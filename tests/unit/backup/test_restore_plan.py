@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import event_statuses
-from raftctl.backup.restore_point import Target
+from raftctl.backup.restoring import event_statuses
+from raftctl.backup.restoring.restore_point import Target
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.watchers import scheduled_events
 from raftctl.errors import RefusedError

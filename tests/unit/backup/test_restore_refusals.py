@@ -13,11 +13,12 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup import cluster_jobs as jobs
-from raftctl.backup import restore, scratch_server, side_server
-from raftctl.backup.restic import RepositoryError
-from raftctl.backup.restore_point import Target, plan_restore
+from raftctl.backup import scratch_server
+from raftctl.backup.restoring import cluster_jobs as jobs
+from raftctl.backup.restoring import restore, side_server
+from raftctl.backup.restoring.restore_point import Target, plan_restore
 from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
+from raftctl.backup.storage.restic import RepositoryError
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.member_files import clone_mark
 from raftctl.mysql import restoring

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftctl.backup.catalog import Catalog
-from raftctl.backup.search import Find, listing_of
-from raftctl.backup.stored import BackupHistory, Base, Copy, Segment
+from raftctl.backup.restoring.search import Find, listing_of
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment
 from tests.support.builders.planner_builders import gtids
 
 

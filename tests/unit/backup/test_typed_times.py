@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from raftctl.backup.catalog import timestamp
+from raftctl.backup.storage.catalog import timestamp
 from raftctl.cli.times import local_time, parse_time
 from raftctl.cli.views.progress import for_a_log
 from raftctl.errors import UsageError

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.replay_risks import replay_risks
-from raftctl.backup.stored import ServerSettings, Verification
-from raftctl.backup.tags import from_tags, tags_of
-from raftctl.backup.verification import route_to
+from raftctl.backup.restoring.replay_risks import replay_risks
+from raftctl.backup.saving.verification import route_to
+from raftctl.backup.storage.stored import ServerSettings, Verification
+from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.reports.backups import Outcome, Schedule
 from tests.support.builders.backup_life import DAY, Life
 from tests.support.builders.member_facts import gtids

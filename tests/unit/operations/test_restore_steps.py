@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl import __version__
-from raftctl.backup import cluster_jobs as jobs
-from raftctl.backup.event_statuses import Events
 from raftctl.backup.jobs import PlanRestore
-from raftctl.backup.restore import Built
-from raftctl.backup.restore_point import Plan, Target
+from raftctl.backup.restoring import cluster_jobs as jobs
+from raftctl.backup.restoring.event_statuses import Events
+from raftctl.backup.restoring.restore import Built
+from raftctl.backup.restoring.restore_point import Plan, Target
 from raftctl.bootstrap.checks.startup import Startup
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet

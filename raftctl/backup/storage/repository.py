@@ -17,12 +17,12 @@ from urllib.parse import quote
 import msgspec
 
 from raftctl.backoff import Backoff
-from raftctl.backup import latest
-from raftctl.backup.catalog import Catalog
 from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
-from raftctl.backup.restic import RESTIC_ADVISED, RepositoryError, Restic
-from raftctl.backup.stored import AnyStored, BackupHistory, Base, Copy, Segment, ServerSettings, Verification
-from raftctl.backup.tags import from_tags, tags_of
+from raftctl.backup.storage import latest
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.restic import RESTIC_ADVISED, RepositoryError, Restic
+from raftctl.backup.storage.stored import AnyStored, BackupHistory, Base, Copy, Segment, ServerSettings, Verification
+from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import BackupSettings
 from raftctl.waiting import Deadline, Patience

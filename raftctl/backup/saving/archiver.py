@@ -16,16 +16,16 @@ from typing import IO, Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
-from raftctl.backup import server_settings
-from raftctl.backup.catalog import Catalog, ForeignRepository
-from raftctl.backup.commit_times import NOTICE_SECONDS
-from raftctl.backup.expiry import is_overdue
 from raftctl.backup.job_clock import cluster_time
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
-from raftctl.backup.restic import RepositoryError
+from raftctl.backup.saving import server_settings
 from raftctl.backup.site import Site
-from raftctl.backup.stored import BackupHistory, Segment
+from raftctl.backup.storage.catalog import Catalog, ForeignRepository
+from raftctl.backup.storage.commit_times import NOTICE_SECONDS
+from raftctl.backup.storage.expiry import is_overdue
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import BackupHistory, Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql.binlog.events import MalformedEvent

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftctl.backup.catalog import Catalog, Route, timestamp
-from raftctl.backup.stored import Base
+from raftctl.backup.storage.catalog import Catalog, Route, timestamp
+from raftctl.backup.storage.stored import Base
 from raftctl.reports.backups import Outcome
 
 

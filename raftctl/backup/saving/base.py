@@ -15,15 +15,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.backup import server_settings, verification
-from raftctl.backup.event_statuses import keep_list
 from raftctl.backup.link import Link
-from raftctl.backup.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.programs import require_room
-from raftctl.backup.restic import RepositoryError
+from raftctl.backup.restoring.event_statuses import keep_list
+from raftctl.backup.saving import server_settings, verification
+from raftctl.backup.saving.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Base, Copy, Verification
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import Base, Copy, Verification
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies

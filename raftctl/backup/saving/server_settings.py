@@ -16,10 +16,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl import untrusted_files
-from raftctl.backup.catalog import Catalog
 from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.site import Site
-from raftctl.backup.stored import ServerSettings
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.stored import ServerSettings
 from raftctl.cluster.codec import to_json
 from raftctl.mysql import copies
 

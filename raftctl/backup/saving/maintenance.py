@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from raftctl.backup.catalog import Catalog
 from raftctl.backup.link import Link
-from raftctl.backup.restic import RepositoryError
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Base
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import Base
 from raftctl.errors import RefusedError
 from raftctl.waiting import Deadline
 

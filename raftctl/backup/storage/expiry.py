@@ -11,8 +11,8 @@ from typing import IO, Final
 
 from msgspec.structs import replace
 
-from raftctl.backup.catalog import Catalog
-from raftctl.backup.stored import AnyStored, Base, Segment
+from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.stored import AnyStored, Base, Segment
 from raftctl.member_files.backup import BackupSettings
 
 OVERDUE_SECONDS: Final = 3 * 86400.0

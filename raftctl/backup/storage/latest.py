@@ -5,8 +5,8 @@ drill, or a successor and hosts that were thought lost. Nothing in the repositor
 
 from __future__ import annotations
 
-from raftctl.backup.catalog import Catalog, timestamp
-from raftctl.backup.stored import USUAL_KEEP_SECONDS
+from raftctl.backup.storage.catalog import Catalog, timestamp
+from raftctl.backup.storage.stored import USUAL_KEEP_SECONDS
 from raftctl.errors import RefusedError
 
 

@@ -18,19 +18,19 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from raftctl.backup import restore
-from raftctl.backup.archiver import Archiver
-from raftctl.backup.catalog import ForeignRepository, Route
-from raftctl.backup.event_statuses import Events, events_at
 from raftctl.backup.job_clock import cluster_time, remembered_boot
 from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
-from raftctl.backup.restore_point import Plan
+from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.event_statuses import Events, events_at
+from raftctl.backup.restoring.restore_point import Plan
+from raftctl.backup.restoring.side_server import installed_version
+from raftctl.backup.saving.archiver import Archiver
 from raftctl.backup.scratch_server import SERVER_STALL_SECONDS, Progress, ScratchServer, ServerFailed
-from raftctl.backup.side_server import installed_version
 from raftctl.backup.site import Site
-from raftctl.backup.stored import BackupHistory
+from raftctl.backup.storage.catalog import ForeignRepository, Route
+from raftctl.backup.storage.stored import BackupHistory
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import MySQLError, RaftctlError, RefusedError

@@ -8,12 +8,12 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup import latest
-from raftctl.backup.catalog import Catalog, Route, timestamp
-from raftctl.backup.commit_times import corrections, dated, state_at
-from raftctl.backup.replay_risks import replay_risks
-from raftctl.backup.repository import Repository
-from raftctl.backup.stored import Segment
+from raftctl.backup.restoring.replay_risks import replay_risks
+from raftctl.backup.storage import latest
+from raftctl.backup.storage.catalog import Catalog, Route, timestamp
+from raftctl.backup.storage.commit_times import corrections, dated, state_at
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.stored import Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has

@@ -12,7 +12,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from raftctl import __version__
-from raftctl.backup.stored import AnyStored
+from raftctl.backup.storage.stored import AnyStored
 from raftctl.cluster.codec import dec_hook, enc_hook
 from raftctl.errors import LaterFormatError
 

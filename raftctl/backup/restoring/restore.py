@@ -14,15 +14,15 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.catalog import Catalog, Piece, Route
 from raftctl.backup.programs import Stream, require_room
-from raftctl.backup.replay_risks import earlier_routes, replay_risks
-from raftctl.backup.repository import Repository
-from raftctl.backup.restic import RepositoryError
-from raftctl.backup.restore_point import doubtful
+from raftctl.backup.restoring.replay_risks import earlier_routes, replay_risks
+from raftctl.backup.restoring.restore_point import doubtful
+from raftctl.backup.saving.server_settings import zone_values
 from raftctl.backup.scratch_server import Mysqld, Progress, ScratchServer
-from raftctl.backup.server_settings import zone_values
-from raftctl.backup.stored import ServerSettings
+from raftctl.backup.storage.catalog import Catalog, Piece, Route
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import ServerSettings
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql import copies

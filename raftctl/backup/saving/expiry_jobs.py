@@ -10,14 +10,14 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.expiry import contains, date_of, removable_of_all
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import require_room
-from raftctl.backup.repository import LOCK_SECONDS
-from raftctl.backup.restic import RepositoryError
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
-from raftctl.backup.stored import AnyStored, Segment
+from raftctl.backup.storage.expiry import contains, date_of, removable_of_all
+from raftctl.backup.storage.repository import LOCK_SECONDS
+from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.stored import AnyStored, Segment
 from raftctl.errors import RefusedError
 
 _CLOCK_SECONDS: Final = 3600.0  # how far a host's clock may be ahead

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from raftctl.backup.catalog import Catalog, timestamp
-from raftctl.backup.stored import Segment
+from raftctl.backup.storage.catalog import Catalog, timestamp
+from raftctl.backup.storage.stored import Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.segments import GTIDCollector, Logged

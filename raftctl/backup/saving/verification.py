@@ -11,14 +11,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.backup import restore
-from raftctl.backup.catalog import Catalog, Route
 from raftctl.backup.link import Link
-from raftctl.backup.replay_risks import earlier_routes, replay_risks
-from raftctl.backup.repository import Repository
+from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.replay_risks import earlier_routes, replay_risks
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Base, Verification
+from raftctl.backup.storage.catalog import Catalog, Route
+from raftctl.backup.storage.repository import Repository
+from raftctl.backup.storage.stored import Base, Verification
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.binlog.events import MalformedEvent

@@ -8,14 +8,14 @@ from typing import IO, Final
 
 import msgspec
 
-from raftctl.backup import latest
-from raftctl.backup.catalog import Catalog, Piece, Window
-from raftctl.backup.commit_times import dated
 from raftctl.backup.jobs import Job
-from raftctl.backup.restic import Restic
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
-from raftctl.backup.stored import Base, Segment
+from raftctl.backup.storage import latest
+from raftctl.backup.storage.catalog import Catalog, Piece, Window
+from raftctl.backup.storage.commit_times import dated
+from raftctl.backup.storage.restic import Restic
+from raftctl.backup.storage.stored import Base, Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has

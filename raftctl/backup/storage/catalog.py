@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftctl.backup.stored import (
+from raftctl.backup.storage.stored import (
     AnyStored,
     BackupHistory,
     Base,

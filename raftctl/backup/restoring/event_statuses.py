@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.catalog import Route
 from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.site import Site
+from raftctl.backup.storage.catalog import Route
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql import scheduled_events as sql

@@ -13,10 +13,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from raftctl.backup import restore
-from raftctl.backup.catalog import Route
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import Child, in_memory
+from raftctl.backup.restoring import restore
 from raftctl.backup.scratch_server import (
     SOCKET_BYTES_MAX,
     Mysqld,
@@ -26,6 +25,7 @@ from raftctl.backup.scratch_server import (
     server_environment,
 )
 from raftctl.backup.site import Site
+from raftctl.backup.storage.catalog import Route
 from raftctl.errors import HostError, MySQLError, RefusedError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion

@@ -1,0 +1,1 @@
+"""The jobs that fill the repository, prove it, and remove what has expired."""

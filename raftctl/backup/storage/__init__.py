@@ -1,0 +1,1 @@
+"""The restic repository, and what it holds. Begin with `catalog.py`."""
