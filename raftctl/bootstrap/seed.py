@@ -16,7 +16,7 @@ from raftctl.bootstrap.primary import accepts_writes
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.watchers.errant import SEARCH_SECONDS, proof_mark
+from raftctl.controller.watchers.data.errant import SEARCH_SECONDS, proof_mark
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of

@@ -246,7 +246,7 @@ def _log_in(config: ControllerConfig, socket: str) -> Connection:
 
 def release_binlogs(config_path: Path) -> None:
     """Give the expiry of binary logs back to MySQL on this host, whose controller has stopped. Raises RaftctlError."""
-    from raftctl.controller.watchers.binlog_expiry import release  # it imports much of the controller
+    from raftctl.controller.watchers.binlogs.expiry import release  # it imports much of the controller
 
     if (config := load(config_path)).mysql is not None:
         with _log_in(config, config.mysql.socket) as conn:

@@ -48,13 +48,13 @@ from raftctl.controller.process.tasks import retried, start_task, until
 from raftctl.controller.publisher import Publisher
 from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
-from raftctl.controller.watchers.rehearsals import RehearsalWatch
-from raftctl.controller.watchers.router_metadata import RouterMetadataWatch
-from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
-from raftctl.controller.watchers.server_certificates import CertificateWatch
-from raftctl.controller.watchers.source_findings import SourceFindingsWatch
-from raftctl.controller.watchers.source_history import SourceHistoryWatch
-from raftctl.controller.watchers.sources import SourceWatch
+from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
+from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
+from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
+from raftctl.controller.watchers.sources.history import SourceHistoryWatch
+from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.durable_file import sync_directory
 from raftctl.hosts.services import local_services
 from raftctl.member_files import incarnation, restore_mark

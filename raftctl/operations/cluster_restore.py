@@ -42,7 +42,7 @@ from raftctl.cluster.commands import ForceMembers
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.controller.watchers import scheduled_events
+from raftctl.controller.watchers.applications import scheduled_events
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import to_stored
 from raftctl.hosts.activity import MysqldActivity

@@ -16,7 +16,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.controller import kept_files
 from raftctl.controller.mysqld import group_actions
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.watchers import errant, high_water, unsynced
+from raftctl.controller.watchers.data import errant, high_water, unsynced
 from raftctl.errors import HostError, MySQLError
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.activity import MysqldActivity

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from raftctl.controller.watchers.binlog_rotation import SHORT_BYTES, is_due
+from raftctl.controller.watchers.binlogs.rotation import SHORT_BYTES, is_due
 from tests.bench.choices import Choices
 from tests.bench.clusters import System
 from tests.bench.production import load

@@ -8,8 +8,8 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.watchers import scheduled_events
-from raftctl.controller.watchers.errant import PROOF
+from raftctl.controller.watchers.applications import scheduled_events
+from raftctl.controller.watchers.data.errant import PROOF
 from raftctl.mysql.accounts import unlogged_and_writable
 from raftctl.mysql.binlog.search import end_of_log
 from raftctl.sandbox.base import Target

@@ -7,7 +7,7 @@ import threading
 import pymysql
 import pytest
 
-from raftctl.controller.watchers.binlog_rotation import SHORT_BYTES
+from raftctl.controller.watchers.binlogs.rotation import SHORT_BYTES
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
 from tests.support.stage import CALM

@@ -648,7 +648,10 @@ MUTANTS += [
 ]
 INSTANCES, TRANSPORT = "raftnode/instances.py", "tests/unit/raftnode/test_transport.py"
 ADDRESSES, SOURCE_NAMES = "raftnode/addresses.py", "controller/mysqld/source_names.py"
-MOVED_NAMES, MOVED = "controller/watchers/moved_names.py", "tests/unit/controller/watchers/test_moved_names.py"
+MOVED_NAMES, MOVED = (
+    "controller/watchers/replication/moved_names.py",
+    "tests/unit/controller/watchers/test_moved_names.py",
+)
 LOGINS, HANGING = "planner/local/logins.py", "tests/unit/planner/local/test_logins.py"
 MUTANTS += [
     Mutant("R24: accept a caller from anywhere", INSTANCES, "return is_from_address and", "return", TRANSPORT),

@@ -90,7 +90,7 @@ def trust(config: Config, member: Annotated[str, typer.Argument(metavar="MEMBER"
     Reads the certificate as JSON from standard input. Prints the name of the file in which mysqld finds it."""
     from raftctl.cluster.codec import from_json
     from raftctl.cluster.state import ServerCertificate
-    from raftctl.controller.watchers.server_certificates import trust as trust_member
+    from raftctl.controller.watchers.replication.server_certificates import trust as trust_member
 
     typer.echo(trust_member(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate)))
 
@@ -102,7 +102,7 @@ def try_login(config: Config, member: Annotated[str, typer.Argument(metavar="MEM
     Reads the member's certificate as JSON from standard input."""
     from raftctl.cluster.codec import from_json
     from raftctl.cluster.state import ServerCertificate
-    from raftctl.controller.watchers.server_certificates import try_login as log_in
+    from raftctl.controller.watchers.replication.server_certificates import try_login as log_in
 
     log_in(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate))
 

@@ -19,7 +19,7 @@ from raftctl.cluster.state import HistoryEntry
 from raftctl.controller.credentials import DAY_SECONDS
 from raftctl.controller.node import Node
 from raftctl.controller.process import clock
-from raftctl.controller.watchers.gauges import GaugeWatch
+from raftctl.controller.watchers.health.gauges import GaugeWatch
 from raftctl.reports.facts import CertificateFacts, FaultTolerance, MySQLState, VipReport
 from raftctl.reports.group_view import GroupView
 from raftctl.reports.observation import MySQLObservation, SemiSync

@@ -69,10 +69,10 @@ from raftctl.controller.coordination.messages import (
 )
 from raftctl.controller.node import Node
 from raftctl.controller.process.log_lines import STRANGERS
-from raftctl.controller.watchers.rehearsals import RehearsalWatch
-from raftctl.controller.watchers.source_findings import SourceFindingsWatch
-from raftctl.controller.watchers.source_history import SourceHistoryWatch
-from raftctl.controller.watchers.sources import SourceWatch
+from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
+from raftctl.controller.watchers.sources.history import SourceHistoryWatch
+from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import MySQLError
 from raftctl.inventory.fields import parse_duration

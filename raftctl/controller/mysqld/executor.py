@@ -19,11 +19,11 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.source_names import host_for_clone
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.watchers.kept_data import KeptDataWatch
-from raftctl.controller.watchers.rehearsals import local_users
-from raftctl.controller.watchers.relaxed import RelaxedCommits
-from raftctl.controller.watchers.server_certificates import AuthorityFiles, authority_name
-from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
+from raftctl.controller.watchers.data.kept_data import KeptDataWatch
+from raftctl.controller.watchers.data.relaxed import RelaxedCommits
+from raftctl.controller.watchers.data.unsynced import UnsyncedRelayLog
+from raftctl.controller.watchers.replication.rehearsals import local_users
+from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles, authority_name
 from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit

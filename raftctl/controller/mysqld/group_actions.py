@@ -19,7 +19,7 @@ from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import Engine
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld_unit import pre_start_protocol
-from raftctl.controller.watchers.server_certificates import AuthorityFiles
+from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.migrations.files import may_have_unrecorded_groups

@@ -28,7 +28,7 @@ from raftctl.controller.coordination.messages import request_for
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld.rebuild_pauses import RebuildPauses
-from raftctl.controller.watchers.kept_data import KeptDataWatch
+from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark

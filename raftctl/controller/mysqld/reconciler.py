@@ -30,35 +30,36 @@ from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.process.tasks import rest, start_task, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchdog.protocol import WatchdogFiles
-from raftctl.controller.watchers import high_water, pulse
-from raftctl.controller.watchers.backups import BackupWatch
+from raftctl.controller.watchers.applications.client_usage import ClientUsageWatch
+from raftctl.controller.watchers.applications.refused_writers import RefusedWriters
+from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
+from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.applications.session_drain import SessionDrain
 from raftctl.controller.watchers.base import W, Watcher
-from raftctl.controller.watchers.binlog_expiry import BinlogExpiryWatch
-from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
-from raftctl.controller.watchers.blocked_applier import BlockedApplierWatch
-from raftctl.controller.watchers.client_usage import ClientUsageWatch
-from raftctl.controller.watchers.corruption import CorruptionWatch
-from raftctl.controller.watchers.disk import DiskWatch
-from raftctl.controller.watchers.errant import ErrantRepairWatch, ErrantWatch
-from raftctl.controller.watchers.failsafe import FailsafeWatch
-from raftctl.controller.watchers.fitness import FitnessWatch
-from raftctl.controller.watchers.flow_control import FlowControlWatch
-from raftctl.controller.watchers.gauges import GaugeWatch
-from raftctl.controller.watchers.kept_data import KeptDataWatch
-from raftctl.controller.watchers.logins import LoginWatch
-from raftctl.controller.watchers.moved_names import MovedNameWatch
-from raftctl.controller.watchers.progress import ProgressWatch, record_first_write
-from raftctl.controller.watchers.refused_writers import RefusedWriters
-from raftctl.controller.watchers.rehearsals import RehearsalWatch
-from raftctl.controller.watchers.relaxed import RelaxedWatch
-from raftctl.controller.watchers.router_metadata import RouterMetadataWatch
-from raftctl.controller.watchers.scheduled_events import ScheduledEventsWatch
-from raftctl.controller.watchers.server_certificates import CertificateWatch
-from raftctl.controller.watchers.session_drain import SessionDrain
-from raftctl.controller.watchers.source_findings import SourceFindingsWatch
-from raftctl.controller.watchers.source_history import SourceHistoryWatch
-from raftctl.controller.watchers.sources import SourceWatch
-from raftctl.controller.watchers.unsynced import RelayLogWatch
+from raftctl.controller.watchers.binlogs.backups import BackupWatch
+from raftctl.controller.watchers.binlogs.expiry import BinlogExpiryWatch
+from raftctl.controller.watchers.binlogs.rotation import BinlogRotationWatch
+from raftctl.controller.watchers.data import high_water
+from raftctl.controller.watchers.data.errant import ErrantRepairWatch, ErrantWatch
+from raftctl.controller.watchers.data.kept_data import KeptDataWatch
+from raftctl.controller.watchers.data.relaxed import RelaxedWatch
+from raftctl.controller.watchers.data.unsynced import RelayLogWatch
+from raftctl.controller.watchers.health import pulse
+from raftctl.controller.watchers.health.blocked_applier import BlockedApplierWatch
+from raftctl.controller.watchers.health.corruption import CorruptionWatch
+from raftctl.controller.watchers.health.disk import DiskWatch
+from raftctl.controller.watchers.health.fitness import FitnessWatch
+from raftctl.controller.watchers.health.gauges import GaugeWatch
+from raftctl.controller.watchers.health.logins import LoginWatch
+from raftctl.controller.watchers.health.progress import ProgressWatch, record_first_write
+from raftctl.controller.watchers.replication.failsafe import FailsafeWatch
+from raftctl.controller.watchers.replication.flow_control import FlowControlWatch
+from raftctl.controller.watchers.replication.moved_names import MovedNameWatch
+from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
+from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
+from raftctl.controller.watchers.sources.history import SourceHistoryWatch
+from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest

@@ -15,7 +15,7 @@ from raftctl.controller.process.tasks import in_own_thread, wait_for
 from raftctl.controller.vip.files import Note, VipFiles
 from raftctl.controller.vip.holder import Holder
 from raftctl.controller.watchers.base import Watcher
-from raftctl.controller.watchers.failsafe import FailsafeWatch
+from raftctl.controller.watchers.replication.failsafe import FailsafeWatch
 from raftctl.hosts.syn_hold import SynHold
 from raftctl.hosts.vip_survey import obstacles
 from raftctl.planner.local.vip import OwnPlace, claim_of

@@ -8,8 +8,8 @@ from typing import Final
 from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.controller.mysqld.variable_keeper import VariableKeeper
+from raftctl.controller.watchers.applications.client_usage import ClientUsageWatch
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.client_usage import ClientUsageWatch
 from raftctl.errors import MySQLError
 from raftctl.mysql import shared_variables as sql
 from raftctl.mysql.connection.client import Connection

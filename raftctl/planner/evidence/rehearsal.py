@@ -1,7 +1,7 @@
 """Rule R17: what follows from the rehearsals of a failover.
 
 Each controller regularly asks the other data members for their binary logs, as its mysqld would after a failover
-(`controller/watchers/rehearsals.py`). A *path* is one member following another one."""
+(`controller/watchers/replication/rehearsals.py`). A *path* is one member following another one."""
 
 from __future__ import annotations
 

@@ -276,7 +276,7 @@ class StallJudge:
     """Judges a primary since its last transaction. `commit_is_slow`: an empty transaction should test the commit.
 
     A statement that runs for long proves nothing: it may be at work. So the controller tries a write of its own
-    (`controller/watchers/progress.py`), and this class judges by that test."""
+    (`controller/watchers/health/progress.py`), and this class judges by that test."""
 
     def __init__(self) -> None:
         self.stall: Stall | None = None

@@ -16,7 +16,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Phase
 from raftctl.controller.coordination.cluster_clock import ClusterClock
-from raftctl.controller.watchers.binlog_expiry import HOLD, BinlogExpiryWatch, release
+from raftctl.controller.watchers.binlogs.expiry import HOLD, BinlogExpiryWatch, release
 from raftctl.mysql.binlog.expiry import SWITCH, read_switch
 from raftctl.mysql.observe.files import server_files
 from raftctl.reports.backups import BackupReport, Schedule, Summary

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from raftctl.controller.watchers import progress
+from raftctl.controller.watchers.health import progress
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.observe.probe import observe
 from raftctl.secret import Secret

@@ -12,7 +12,7 @@ from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
-from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
+from raftctl.controller.watchers.data.unsynced import UnsyncedRelayLog
 from raftctl.mysql import accounts
 from raftctl.mysql.accounts import drop_remote_account, replication_user
 from raftctl.mysql.connection.client import Endpoint

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.watchers.binlog_rotation import BinlogRotationWatch
+from raftctl.controller.watchers.binlogs.rotation import BinlogRotationWatch
 from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.files import server_files

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.watchers.high_water import SAVE_SECONDS
+from raftctl.controller.watchers.data.high_water import SAVE_SECONDS
 from raftctl.planner.evidence.high_water import Held
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class Mark:
     """It says: mysqld may have acknowledged writes that are not on disk.
 
-    It stands for `controller/watchers/unsynced.py`, without the sync once a second: safety must not depend on that."""
+    It stands for `controller/watchers/data/unsynced.py`, without the sync once a second: safety must not depend on that."""
 
     def __init__(self, mysqld: Mysqld, rules: Rules) -> None:
         self._mysqld = mysqld
@@ -51,7 +51,7 @@ class Mark:
 
 
 class HeldFile:
-    """It stands for `controller/watchers/high_water.py`.
+    """It stands for `controller/watchers/data/high_water.py`.
 
     `witnessed`: what mysqld had at the last look before the last save. It does not depend on the code under test."""
 

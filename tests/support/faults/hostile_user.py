@@ -33,8 +33,8 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld_unit import pre_start_protocol as protocol
 from raftctl.controller.mysqld_unit.pre_start import PreStartCheck
 from raftctl.controller.mysqld_unit.pre_start_server import PreStartServer
-from raftctl.controller.watchers import disk
-from raftctl.controller.watchers.server_certificates import AuthorityFiles
+from raftctl.controller.watchers.health import disk
+from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles
 from raftctl.errors import RaftctlError
 from raftctl.mysql.binlog.saved import save_transactions
 from raftctl.mysql.observe.files import ServerFiles

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftctl.backup.restoring import event_statuses
 from raftctl.backup.restoring.restore_point import Target
 from raftctl.cluster.state import Engine, MemberRole
-from raftctl.controller.watchers import scheduled_events
+from raftctl.controller.watchers.applications import scheduled_events
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import HOLD, RestoreMark, RestorePhase
 from raftctl.operations.restore_plan import (

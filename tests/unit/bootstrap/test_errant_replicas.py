@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import msgspec
 
 from raftctl.bootstrap.seed import find_empty_errant
-from raftctl.controller.watchers.errant import ErrantRepairWatch, proof_mark
+from raftctl.controller.watchers.data.errant import ErrantRepairWatch, proof_mark
 from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.mysql.observe.server_facts import ReplicationChannel, bare_facts

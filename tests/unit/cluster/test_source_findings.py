@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftctl.cluster.source_findings import Compared, SourceHistory, SourceRecord, Stamp
 from raftctl.cluster.state import SourceLogin
-from raftctl.controller.watchers.source_history import FILE
+from raftctl.controller.watchers.sources.history import FILE
 
 TABLES = ("a", "b", "c")
 COPIED = SourceHistory(copied=Stamp("uuid:7", 1))

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from raftctl.controller.watchers.errant import SEARCH_SECONDS, ErrantRepairWatch
-from raftctl.controller.watchers.scheduled_events import RETRY_SECONDS_MAX, ScheduledEventsWatch
+from raftctl.controller.watchers.applications.scheduled_events import RETRY_SECONDS_MAX, ScheduledEventsWatch
+from raftctl.controller.watchers.data.errant import SEARCH_SECONDS, ErrantRepairWatch
 from raftctl.mysql.binlog.row_changes import Proof
 from raftctl.mysql.connection.errors import AccessDenied
 from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids

@@ -13,7 +13,7 @@ import pytest
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.kept_files import COVERED, REQUEST, KeptCopy, Request
-from raftctl.controller.watchers.kept_data import KeptDataWatch
+from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.mysql.observe.files import ServerFiles
 
 

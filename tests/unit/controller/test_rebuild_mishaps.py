@@ -24,8 +24,8 @@ from raftctl.controller.kept_files import REQUEST, KeptCopy, Request
 from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.mysqld import rebuilder as rebuilding
 from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
-from raftctl.controller.watchers import kept_data
-from raftctl.controller.watchers.kept_data import KeptDataWatch
+from raftctl.controller.watchers.data import kept_data
+from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark

@@ -30,7 +30,7 @@ ABOUT_GROUP_REPLICATION = {
     "controller/mysqld/reconciler.py",
     "controller/mysqld_unit/pre_stop.py",
     "controller/vip/in_controller.py",
-    "controller/watchers/progress.py",
+    "controller/watchers/health/progress.py",
     "operations/force_members.py",
     "cli/commands/force_members.py",
     # showing a group

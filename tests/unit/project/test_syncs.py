@@ -17,7 +17,7 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.consensus.types import Entry, EntryKind, HardState
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchdog.watchdog import Watchdog, recall
-from raftctl.controller.watchers.disk import write_block
+from raftctl.controller.watchers.health.disk import write_block
 from raftctl.durable_file import write_durably
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.ssh import host

@@ -10,7 +10,7 @@ import pytest
 from raftctl.cluster.names import RELAXED
 from raftctl.controller.mysqld.rebuilder import ClonedData, CloneWatch
 from raftctl.controller.watchdog.protocol import WatchdogFiles
-from raftctl.controller.watchers.relaxed import RelaxedCommits
+from raftctl.controller.watchers.data.relaxed import RelaxedCommits
 from raftctl.errors import MySQLError
 from raftctl.mysql import kept_settings
 from raftctl.mysql.connection.errors import NotApplied, NotVerified
@@ -128,7 +128,7 @@ def test_after_a_loss_the_data_count_as_incomplete_and_are_not_cleared(standing,
             kept_settings.resume_fsyncs(admin, timeout=DEADLINE_S)
         else:
             with monkeypatch.context() as broken, pytest.raises(MySQLError):  # noqa: PT012
-                broken.setattr("raftctl.controller.watchers.relaxed.sync_file", fail)
+                broken.setattr("raftctl.controller.watchers.data.relaxed.sync_file", fail)
                 commits.sync(DEADLINE_S)
             with pytest.raises(OSError, match=f"Errno {errno.EIO}"):
                 commits.end(admin, spare=(), timeout=DEADLINE_S)

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.watchers import rehearsals
-from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.replication import rehearsals
+from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.errors import MySQLError
 from raftctl.planner.evidence.rehearsal import repair
 from raftctl.planner.local.proofs import Proofs

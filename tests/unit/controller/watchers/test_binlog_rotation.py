@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster.state import Engine, Phase
-from raftctl.controller.watchers import binlog_rotation
-from raftctl.controller.watchers.binlog_rotation import FILES_MAX, SHORT_BYTES, ActiveLog, BinlogRotationWatch, is_due
+from raftctl.controller.watchers.binlogs import rotation as binlog_rotation
+from raftctl.controller.watchers.binlogs.rotation import FILES_MAX, SHORT_BYTES, ActiveLog, BinlogRotationWatch, is_due
 from raftctl.mysql.observe.files import ServerFiles
 from tests.support.builders.planner_builders import a_report, a_source, a_state
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftctl.controller.watchers.disk import UNCOUNTED_SECONDS, DiskTest, write_block
+from raftctl.controller.watchers.health.disk import UNCOUNTED_SECONDS, DiskTest, write_block
 from tests.support.waiting import wait_until
 
 

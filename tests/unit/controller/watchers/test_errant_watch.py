@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.controller.watchers import errant
+from raftctl.controller.watchers.data import errant
 from raftctl.reports.facts import MySQLState
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
 from tests.support.builders.watched_mysqld import a_mysqld

@@ -13,7 +13,7 @@ from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.context import MysqldContext
-from raftctl.controller.watchers import fitness
+from raftctl.controller.watchers.health import fitness
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.observe.server_facts import bare_facts
 from raftctl.planner.local.memory import ProbeResult

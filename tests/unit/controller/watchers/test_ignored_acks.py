@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftctl.cluster.commands import ChangeAcks, GrowSyncSet, Lockout
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.watchers.progress import ProgressWatch
+from raftctl.controller.watchers.health.progress import ProgressWatch
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import Sessions
 from raftctl.planner.plans import Commits

@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.controller.dependencies import NameWatch
 from raftctl.controller.mysqld.source_names import host_for_clone, must_move, with_source_name
-from raftctl.controller.watchers import moved_names
+from raftctl.controller.watchers.replication import moved_names
 from raftctl.errors import MySQLError
 from raftctl.listener import listen_at, unmapped
 from raftctl.member_files.addresses import load_addresses

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.controller.coordination.cluster_log import ClusterLog
-from raftctl.controller.watchers.router_metadata import PASSING_SECONDS, RouterMetadataWatch
+from raftctl.controller.watchers.applications.router_metadata import PASSING_SECONDS, RouterMetadataWatch
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.reports.router_metadata import SCHEMA, Trouble

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from raftctl.cluster.state import ServerCertificate
-from raftctl.controller.watchers.server_certificates import AuthorityFiles
+from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles
 from raftctl.mysql.connection.certificates import authority_file
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.planner.group.settings import AUTHORITIES

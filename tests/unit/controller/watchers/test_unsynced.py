@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftctl.controller.watchers import unsynced as module
-from raftctl.controller.watchers.unsynced import UnsyncedRelayLog
+from raftctl.controller.watchers.data import unsynced as module
+from raftctl.controller.watchers.data.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import SANDBOX_BOOT, boot_id
 from raftctl.planner.local.memory import ProbeResult

@@ -12,11 +12,11 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.rebuilder import ClonedData
 from raftctl.controller.mysqld.reconciler import WATCHERS
 from raftctl.controller.process.tasks import Periodic
-from raftctl.controller.watchers import high_water
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.fitness import FitnessWatch
-from raftctl.controller.watchers.progress import ProgressWatch
-from raftctl.controller.watchers.rehearsals import RehearsalWatch
+from raftctl.controller.watchers.data import high_water
+from raftctl.controller.watchers.health.fitness import FitnessWatch
+from raftctl.controller.watchers.health.progress import ProgressWatch
+from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files.clone_mark import CloneMark
 from raftctl.member_files.state_file import StateFile

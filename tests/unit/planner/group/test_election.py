@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftctl.cluster.state import Engine, Pause
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.watchers.progress import ProgressWatch
+from raftctl.controller.watchers.health.progress import ProgressWatch
 from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout
 from raftctl.planner.group import decide_local
 from raftctl.planner.local import actions as do

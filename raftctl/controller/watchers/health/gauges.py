@@ -17,7 +17,7 @@ from raftctl.cluster.state import Member
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.disk import write_block
+from raftctl.controller.watchers.health.disk import write_block
 from raftctl.errors import MySQLError
 from raftctl.hosts import tcp_sockets
 from raftctl.hosts.tcp_sockets import Traffic

@@ -17,8 +17,8 @@ from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import OutsideSource
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.source_findings import SourceFindingsWatch
-from raftctl.controller.watchers.sources import TROUBLE_SECONDS, SourceWatch
+from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
+from raftctl.controller.watchers.sources.passwords import TROUBLE_SECONDS, SourceWatch
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.sources import history

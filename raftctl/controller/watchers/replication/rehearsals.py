@@ -20,7 +20,7 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.mysqld_unit.pre_start_protocol import remembered
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Watcher
-from raftctl.controller.watchers.progress import ProgressWatch
+from raftctl.controller.watchers.health.progress import ProgressWatch
 from raftctl.errors import MySQLError
 from raftctl.mysql.account_hosts import AccountHosts
 from raftctl.mysql.accounts import missing_grants, remote_users, replication_user

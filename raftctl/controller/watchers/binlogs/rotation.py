@@ -15,7 +15,7 @@ from typing import Final
 
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.disk import bytes_free
+from raftctl.controller.watchers.health.disk import bytes_free
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.observe.files import ServerFiles

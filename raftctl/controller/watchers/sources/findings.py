@@ -11,7 +11,7 @@ from raftctl.cluster.source_findings import Compared, SourceFindings
 from raftctl.controller.coordination.messages import Propose
 from raftctl.controller.process.tasks import until
 from raftctl.controller.watchers.base import Watcher
-from raftctl.controller.watchers.sources import TROUBLE_SECONDS, SourceWatch
+from raftctl.controller.watchers.sources.passwords import TROUBLE_SECONDS, SourceWatch
 from raftctl.migrations import source_files
 from raftctl.migrations.log import edge
 

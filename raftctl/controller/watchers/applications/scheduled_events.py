@@ -23,7 +23,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.controller.watchers.sources import SourceWatch
+from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql import scheduled_events as sql

@@ -12,8 +12,8 @@ import msgspec
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import Phase
-from raftctl.controller.watchers.backups import BackupWatch
 from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.controller.watchers.binlogs.backups import BackupWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.binlog import expiry

@@ -1,0 +1,1 @@
+"""What this member holds, may forget, or has alone."""

@@ -1,0 +1,1 @@
+"""Whether this mysqld and its host work, and how well."""

@@ -1,0 +1,1 @@
+"""Keep this member able to replicate with the others."""

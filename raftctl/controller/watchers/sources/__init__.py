@@ -1,0 +1,1 @@
+"""Follow servers outside the cluster (rule R22)."""
