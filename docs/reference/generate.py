@@ -59,7 +59,8 @@ _PATHS: Final = {
     "/v1/members/undrain": "end a drain",
     "/v1/pause": "stop automatic failover, for `seconds` or without an end",
     "/v1/resume": "allow automatic failover again",
-    "/v1/settings": "change the settings of the cluster; one that is left out keeps its value. `chosen` lists those that a person has set, and that no new default may move; without it, all that change",
+    "/v1/settings": "change the settings of the cluster; one that is left out keeps its value. `chosen` lists "
+    "those that a person has set, and that no new default may move; without it, all that change",
     "/v1/access": "the credentials of viewers and operators",
     "/v1/access/grant": "for `raftctl access grant`: accept a credential",
     "/v1/access/revoke": "revoke a credential",
@@ -113,11 +114,13 @@ With `engine: group`, it also changes {in_group}.
 It sets [MySQL variables](../operate/operations.md#mysql-variables) as `mysqld.NAME`.
 To change `backup`, `notify` or `hooks`, edit the inventory and run `bootstrap` again.
 
-`bootstrap` warns if the inventory names another value than the cluster has. It changes a running cluster's setting in one case:
-if an upgrade has brought a safer default. Its plan shows that change, which it makes only in a healthy cluster. It keeps:
+`bootstrap` warns if the inventory names another value than the cluster has. It changes a running cluster's setting
+only if an upgrade has brought a safer default. Its plan shows that change, which it makes only in a healthy cluster.
+It keeps:
 
 - a value that the inventory names, or named when the cluster was created;
-- a value that a person has set, with `raftctl config`, `force-members` or the [API](api.md), even if the setting had it already.
+- a value that a person has set, with `raftctl config`, `force-members` or the [API](api.md), even if the setting
+  had it already.
 
 ```yaml
 {(ROOT / "inventory.example.yaml").read_text()}```

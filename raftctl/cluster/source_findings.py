@@ -1,4 +1,4 @@
-"""What has been found out about an outside source (rule R22). `raftctl.cluster.rules.sources` has the log's rules for it."""
+"""What has been found out about an outside source (rule R22). `rules/sources.py` has the log's rules for it."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ class Stamp(msgspec.Struct, frozen=True):
 class Compared(msgspec.Struct, frozen=True):
     """The sum of all comparisons with a source. `serial` counts them, so the highest one is the latest.
 
-    `differing`: the tables that have differed, and have not been found equal since. `more_differ`: so have others, whose
-    names did not fit. `unproven`: the tables that no comparison has finished. None means that any table may be among
-    them: before the first comparison, and if their names did not fit."""
+    `differing`: the tables that have differed, and have not been found equal since.
+    `more_differ`: so have others, whose names did not fit.
+    `unproven`: the tables that no comparison has finished. None means that any table may be among them: before the
+    first comparison, and if their names did not fit."""
 
     serial: int = 0
     differing: tuple[str, ...] = ()

@@ -117,7 +117,7 @@ BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_
 class Settings(msgspec.Struct, frozen=True):
     """The cluster's settings for durability, failover and timing. Times are in seconds.
 
-    The defaults are those of a new cluster. `raftctl.cluster.settings.defaults` adapts some to its layout and engine."""
+    The defaults are those of a new cluster. `settings/defaults.py` adapts some to its layout and engine."""
 
     durability: str = "majority"  # majority | zone | all | async | a number of replica acknowledgements
     durability_policy: str = "strict"  # strict | available
@@ -220,7 +220,7 @@ class AccessRole(enum.StrEnum):
 
 
 class Credential(msgspec.Struct, frozen=True):
-    """What the log knows of a client certificate (`raftctl.cluster.rules.access`). `authority`: its CA's serial number."""
+    """What the log knows of a client certificate (`rules/access.py`). `authority`: its CA's serial number."""
 
     name: str
     uid: str

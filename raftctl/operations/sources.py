@@ -301,7 +301,7 @@ class Addition(SourceChange):
                 break
         if not self.row or self.row.state is not SourceState.FOLLOWING:
             causes = [self.row.error] if self.row and self.row.error else []
-            self._refuse_changed_history(SourceAccess(self._cluster, self._now, self._added).changed)
+            self._refuse_changed_history(SourceAccess(self._cluster, self._now, self._added).findings.changed)
             hint = f"the primary goes on trying. To give up, run `raftctl source remove {self._name}`"
             raise RaftctlError("the source is added, but its channel does not run", causes=causes, hint=hint)
 

@@ -1,4 +1,4 @@
-"""What members tell of their MySQL variables. `raftctl.cluster.settings.variables` has the rules for the shared ones."""
+"""What members tell of their MySQL variables. `cluster/settings/variables.py` has the rules for the shared ones."""
 
 from __future__ import annotations
 

@@ -6,13 +6,13 @@ the state, and what the release reads from its history."""
 import sys
 
 import msgspec
+from raftctl.cluster.zones import is_in_preferred_zone
 
 from raftctl.cluster import history_questions as ask
 from raftctl.cluster.apply import apply_entry
 from raftctl.cluster.codec import pack
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.versions import read_snapshot
-from raftctl.cluster.zones import is_in_preferred_zone
 
 
 def answers(state):

@@ -4,8 +4,8 @@ This runs twice a second, so it must be cheap. It reads only system variables an
 without locks. The queries pack all values into one JSON column, because PyMySQL is slow with many columns.
 
 A statement like CREATE USER locks the privilege tables while it waits for an acknowledgement. These queries then
-wait too, as all logins do. `controller/watchers/health/pulse.py` finds out whether that commit advances. It never does if
-the replicas are disconnected, because they cannot log in to acknowledge it."""
+wait too, as all logins do. `controller/watchers/health/pulse.py` finds out whether that commit advances. It never does
+if the replicas are disconnected, because they cannot log in to acknowledge it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Plan `raftctl force-members`: continue after the majority is lost (rule R10).
 
 The operator names the survivors. All other members are excluded. The plan says who becomes primary and what is lost.
-Naming members that do not vote promotes them (`planner.disaster.region`). Those that are not named only go on as readers.
+Naming members that do not vote promotes them (`region.py`). Those that are not named only go on as readers.
 
 raftctl cannot prove that an excluded member is gone, so the operator must confirm it. If an excluded member still
 answers, the plan is refused. Exception: with `--fence`, raftctl may stop that member's mysqld over SSH."""

@@ -1,8 +1,8 @@
 """Membership changes: check a request, then choose its steps. This module does no I/O.
 
 A request is one log entry (AddMember, BeginRemoval, BeginRebuild). The leader derives each next step from the log,
-Raft's configuration and the reports, so a new leader can continue after any step. `raftctl.cluster.rules.membership` has the
-order of the steps.
+Raft's configuration and the reports, so a new leader can continue after any step. `cluster/rules/membership.py`
+has the order of the steps.
 
 Semi-sync and Group Replication share these rules. Only the fields of `Membership` differ between the two."""
 

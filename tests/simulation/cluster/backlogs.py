@@ -27,7 +27,7 @@ class BacklogRules(Rules):
 
 
 class BacklogController(Controller):
-    """Its two marks are on disk. They stand for `controller/watchers/data/relaxed.py` and `member_files/clone_mark.py`."""
+    """Its two marks are on disk. They stand for `watchers/data/relaxed.py` and `member_files/clone_mark.py`."""
 
     relaxed_boot = None
     is_incomplete = False

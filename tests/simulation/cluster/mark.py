@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class Mark:
     """It says: mysqld may have acknowledged writes that are not on disk.
 
-    It stands for `controller/watchers/data/unsynced.py`, without the sync once a second: safety must not depend on that."""
+    It stands for `watchers/data/unsynced.py`, without the sync once a second: safety must not depend on that."""
 
     def __init__(self, mysqld: Mysqld, rules: Rules) -> None:
         self._mysqld = mysqld

@@ -17,7 +17,7 @@ ALLOWED = {
     "controller/coordination/cluster_clock.py": "compares it with the other members', which gives the cluster's time",
     "controller/coordination/distant_clocks.py": "compares it with those of unconnected members; it only warns",
     "controller/process/tasks.py": "lets controllers wake up together; a wrong clock only moves these moments",
-    "controller/watchers/applications/scheduled_events.py": "MySQL runs events by the wall clock; no failover depends on it",
+    "controller/watchers/applications/scheduled_events.py": "MySQL runs events by it; no failover depends on it",
     "controller/mysqld/group_actions.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",
     "controller/credentials.py": "certificates expire by the wall clock; it only warns",
     "controller/watchers/replication/server_certificates.py": "the same for mysqld's certificate",
