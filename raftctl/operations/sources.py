@@ -18,7 +18,7 @@ from raftctl.client.wording import count
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.request_bodies import RemoveSourceRequest, SetSourceRequest, TrySourceRequest
-from raftctl.cluster.rules.sources import SOURCES_MAX, findings_of, has_one_writer, is_too_large
+from raftctl.cluster.rules.sources import SOURCES_MAX, findings_of, has_one_writer
 from raftctl.cluster.state import Member, OutsideSource, Phase, SourceLogin
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.mysql.connection.variables import gtid_executed
@@ -147,7 +147,6 @@ class Addition(SourceChange):
         self._replaces = old.uid if old else ""
         facts = self._check(new, password, primary)
         new = replace(new, server_id=int(facts.variables["server_id"]), server_uuid=facts.variables["server_uuid"])
-        self._require_room(new)
         what = ", ".join(new.databases) or "all databases"
         plan = [f"follow {what} of {new.address} on the primary, now {primary}. Accounts are not replicated"]
         steps = [Step(lambda: self._set(new))]
@@ -168,15 +167,6 @@ class Addition(SourceChange):
             return [*steps, Step(lambda: self._copy(copier, new), plan=lines), follow, compare]
         self._weigh([], judge.surroundings(new), accepts=accept_differences)
         return [*steps, follow]
-
-    def _require_room(self, new: OutsideSource) -> None:
-        """`_state` has the sources without their authorities, so the members tell those."""
-        sources = {
-            name: replace(one, login=SourceAccess(self._cluster, self._now, one).login)
-            for name, one in self._state.sources.items()
-        }
-        if is_too_large(replace(self._state, sources=sources), new):
-            self._refuse([TOO_LARGE], "give ssl-ca only the source's own authority, or cut over from another source")
 
     def _weigh(self, problems: list[str], judged: Findings, *, accepts: bool) -> None:
         """Refuse with all findings at once. No flag lifts `problems`."""

@@ -44,7 +44,7 @@ def findings_of(state: ClusterState, channel: str) -> SourceFindings:
     return state.findings.get(source.name, SourceFindings()) if source else SourceFindings()
 
 
-def is_too_large(state: ClusterState, new: OutsideSource) -> bool:
+def _is_too_large(state: ClusterState, new: OutsideSource) -> bool:
     """Whether the logins, authorities and names of databases would exceed SOURCES_BYTES_MAX with the source `new`.
 
     A change that adds nothing is always allowed, such as a new password or the end of a copy."""
@@ -64,7 +64,7 @@ def _set(state: ClusterState, command: c.SetSource) -> ClusterState | Rejection:
     sources = state.sources | {new.name: new}
     if not (is_name(new.name) and _UID.fullmatch(new.uid)) or len(sources) > SOURCES_MAX:
         return Rejection.INVALID_SOURCE
-    if is_too_large(state, new):
+    if _is_too_large(state, new):
         return Rejection.SOURCES_TOO_LARGE
     if not has_one_writer(state, state.settings) or (command.copied and not state.engine.traits.uses_channel):
         return Rejection.WRONG_ENGINE

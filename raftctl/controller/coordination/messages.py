@@ -46,11 +46,19 @@ def refused(refusals: list[Refusal]) -> OperationResult:
     )
 
 
+_EXPLAINED: Final = {
+    Rejection.NEEDS_UPGRADE: (NEEDS_RISE, RAISE_IT),
+    Rejection.SOURCES_TOO_LARGE: (
+        "the cluster has no space for this source's certificates and names of databases; nothing has changed",
+        "put only the source's own authority into the file of ssl-ca, or cut over from another source first",
+    ),
+}
+
+
 def rejected(rejection: Rejection) -> OperationResult:
     reason = rejection.value
-    if rejection is Rejection.NEEDS_UPGRADE:
-        return OperationResult(applied=False, reason=reason, text=NEEDS_RISE, hint=RAISE_IT)
-    return OperationResult(applied=False, reason=reason, text=f"the cluster rejected the change: {reason}")
+    text, hint = _EXPLAINED.get(rejection, (f"the cluster rejected the change: {reason}", ""))
+    return OperationResult(applied=False, reason=reason, text=text, hint=hint)
 
 
 def no_quorum(text: str) -> OperationResult:
