@@ -38,6 +38,7 @@ from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState
 from tests.simulation.cluster.mysqld import REFUSED, Violation
 from tests.simulation.cluster.world import Rules
 from tests.simulation.cluster.zone_checks import acknowledgers, check_kept, check_not_passive, check_two_zones
+from tests.simulation.state_keys import essence, without
 
 replace = msgspec.structs.replace
 NAMES = ("db1", "db2", "db3", "db4", "db5")
@@ -126,24 +127,12 @@ class Tables:
     _answers: dict[Server, GTIDSet] = dataclasses.field(default_factory=dict)
 
     def number_of(self, state: ClusterState) -> int:
-        """Return the number of a state, ignoring its version and history."""
-        state = replace(state, version=1, history=())
-        key = (
-            *(
-                state.phase,
-                state.epoch,
-                state.primary,
-                state.previous_primary,
-                state.target,
-                state.early,
-                str(state.required_gtids),
-            ),
-            *(state.sync_set, state.required_acks, state.source_acks, state.locked, state.failover_cause),
-            *(state.settings.durability, state.settings.durability_policy, tuple(state.rebuilds.items())),
-            *(state.settings.acknowledge_from, state.passive, *(member.zone for member in state.members.values())),
-            *sorted((member, str(held)) for member, held in state.held.items()),
-        )
-        number = self._state_numbers.setdefault(key, len(self.states))
+        """Return the number of a state. This model has no marks of rule R16, so the last promotion does not count.
+
+        All transactions have the first server's UUID, so only that server can seem to have writes of its own."""
+        proven = tuple(name for name in state.proven_replicas if name == NAMES[0])
+        state = replace(without(essence(state), "promoted_epoch"), proven_replicas=proven)
+        number = self._state_numbers.setdefault(to_json(state), len(self.states))
         if number == len(self.states):
             self.states.append(state)
         return number

@@ -21,7 +21,6 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import FailoverRequest
 from raftctl.cluster.rules.group import name_of_group
 from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
@@ -41,6 +40,7 @@ from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.reports.observation import MySQLObservation
 from tests.simulation.cluster.mysqld import Violation
 from tests.simulation.exhaustive_model import NAMES, UUIDS, gtids, mask_of
+from tests.simulation.state_keys import essence, without
 from tests.support.builders.planner_builders import a_member, a_replica, a_semi_sync, a_state
 
 replace = msgspec.structs.replace
@@ -51,6 +51,7 @@ NUMBERS = 8  # transactions of one name
 STRAYS = 4  # the first server's own name; earlier ones are names of groups
 SILENT = SurvivorProbe(facts_error="no answer", mysql_error="no answer", host_error="no route")
 ABOUT_CLIENTS = (do.FreeAccounts, do.FreeApplier, do.FreeWriters)  # no client locks anything here
+OF_SEMI_SYNC = ("proven_replicas", "aborted_version")  # a group reads the second only for a drain, and has none here
 ROUNDS = 60
 STEPS = 60
 
@@ -150,7 +151,7 @@ class GroupRules:
 class Log:
     """Gives numbers to cluster states, reports and proofs, and remembers the decisions.
 
-    Versions and history of a state do not count. `has_marks`: rule R16 is modelled, with the entries that it reads."""
+    `has_marks`: rule R16 is modelled. Only then do the last promotion and the accepted losses of a state count."""
 
     rules: GroupRules
     has_marks: bool = False
@@ -166,8 +167,8 @@ class Log:
         self.rules, self._plans, self._decided = rules, {}, {}
 
     def number_of(self, state: ClusterState) -> int:
-        read = (Event.PROMOTE, Event.LOSS_ACCEPTED) if self.has_marks else ()
-        state = replace(state, version=1, history=tuple(entry for entry in state.history if entry.kind in read))
+        unread = () if self.has_marks else ("promoted_epoch", "losses")
+        state = without(essence(state), *OF_SEMI_SYNC, *unread)
         return self._number(self.states, state, to_json(state))
 
     def proofs_number(self, proofs: Proofs) -> int:
