@@ -9,7 +9,6 @@ from raftctl.bootstrap.existing_cluster import ineffective_settings
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import ClusterState, Engine, Phase, Settings
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.messages import OperationResult
@@ -34,21 +33,21 @@ def inventory(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("written", "shown", "version"),
+    ("written", "shown"),
     [
-        ("", "memory", 3),
-        ("acknowledge_from: disk", "disk", 2),
-        ("engine: group", None, 2),
-        ("engine: group, acknowledge_from: memory", None, 2),
-        ("durability: async", "disk", 2),
-        ("durability: async, acknowledge_from: memory", "memory", 2),
+        ("", "memory"),
+        ("acknowledge_from: disk", "disk"),
+        ("engine: group", None),
+        ("engine: group, acknowledge_from: memory", None),
+        ("durability: async", "disk"),
+        ("durability: async, acknowledge_from: memory", "memory"),
     ],
 )
-def test_a_new_cluster_begins_at_the_version_that_it_needs(inventory, written, shown, version):
+def test_a_new_cluster_begins_with_the_value_that_is_shown(inventory, written, shown):
     cluster = inventory(f"failover: {{when_slow: warn}}, {written}")
     assert written_settings(cluster).get("acknowledge_from") == shown
     state, outcome = apply(ClusterState(), replace(an_init(), settings=cluster.settings), 1)
-    assert (outcome.applied, state.cluster_version) == (True, version)
+    assert (outcome.applied, state.settings) == (True, cluster.settings)
 
 
 @pytest.mark.parametrize("written", ["acknowledge_from: ram", "engine: group, acknowledge_from: disk"])
@@ -75,49 +74,37 @@ def test_a_value_that_the_inventory_names_is_compared(inventory):
     assert line.startswith("acknowledge_from stays 'disk'")
 
 
-def test_only_a_change_to_memory_raises_the_version_and_it_stays():
+def test_a_change_to_memory_outlasts_a_restart_and_can_be_taken_back():
     log, restarted = InstantLog(), ClusterLog()
-    log.change(failover_cooldown=5.0)
-    assert log.state.cluster_version == 2
     log.change(acknowledge_from="memory")
     restarted.load_snapshot(log.take_snapshot())
-    assert restarted.state == log.state
-    assert (log.state.cluster_version, log.state.settings.acknowledge_from) == (3, "memory")
-    assert log.set(log.view(db3="silent"), acknowledge_from="disk").applied
-    assert log.set(log.view(db3="silent"), acknowledge_from="memory").applied
-    assert [entry.kind for entry in log.state.history].count("raise-version") == 1
+    assert (restarted.state, log.state.settings.acknowledge_from) == (log.state, "memory")
+    log.change(acknowledge_from="disk")
+    assert log.state.settings.acknowledge_from == "disk"
 
 
 @pytest.mark.parametrize(
-    ("state", "db3", "changes", "reason"),
+    ("state", "changes", "reason"),
     [
-        (a_state(), "old", {}, "needs-upgrade"),
-        (a_state(), "silent", {}, "needs-upgrade"),
-        (a_state(), 0, {"acknowledge_from": "ram"}, "invalid-settings"),
-        (a_state(), 0, {"durability": "7"}, "invalid-settings"),
-        (replace(a_state(), engine=Engine.GROUP), 0, {}, "invalid-settings"),
-        (a_change(Phase.FAILOVER), 0, {}, "wrong-phase"),
+        (a_state(), {"acknowledge_from": "ram"}, "invalid-settings"),
+        (a_state(), {"durability": "7"}, "invalid-settings"),
+        (replace(a_state(), engine=Engine.GROUP), {}, "invalid-settings"),
+        (a_change(Phase.FAILOVER), {}, "wrong-phase"),
     ],
 )
-def test_a_change_that_fails_leaves_the_log_as_it_was(state, db3, changes, reason):
+def test_a_change_that_fails_leaves_the_state_as_it_was(state, changes, reason):
     log = InstantLog(state)
-    assert log.set(log.view(db3=db3), **{"acknowledge_from": "memory"} | changes).reason == reason
-    assert log.entries == []
+    assert log.set(**{"acknowledge_from": "memory"} | changes).reason == reason
+    assert log.state == state
 
 
-def test_a_second_beginning_with_memory_does_not_reach_the_log():
-    log = InstantLog()
-    assert log.append(replace(an_init(), settings=MEMORY)).rejection is Rejection.ALREADY_INITIALIZED
-    assert log.entries == []
-
-
-def test_force_members_keeps_the_setting_and_the_version():
-    state = a_state(settings=MEMORY, cluster_version=3)
+def test_force_members_keeps_the_setting():
+    state = a_state(settings=MEMORY)
     force = c.ForceMembers(
         incarnation=2, survivors=("db2",), learners=(), target="db2", certificate=state.required_gtids
     )
     state, _ = apply(state, force, 1)
-    assert (state.incarnation, state.settings, state.cluster_version) == (2, MEMORY, 3)
+    assert (state.incarnation, state.settings) == (2, MEMORY)
 
 
 @pytest.mark.parametrize(("named", "expected"), [({}, "memory"), ({"acknowledge_from": "disk"}, "disk")])

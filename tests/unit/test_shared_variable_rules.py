@@ -32,7 +32,7 @@ def test_the_inventory_takes_the_spellings_of_my_cnf() -> None:
     section = "{mysqld: {Tmp-Table-Size: 2G, slave_net_timeout: 9, general_log: OFF, sql_mode: '', a.b: none}}"
     settings = parse_inventory(inventory(section)).clusters["orders"].settings
     expected = {"tmp_table_size": "2G", "replica_net_timeout": "9", "general_log": "OFF", "sql_mode": "", "a.b": "none"}
-    assert (settings.mysqld, some_settings(mysqld=expected).needs_version) == (expected, 5)
+    assert settings.mysqld == expected
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ async def test_the_leader_refuses_them_too(tmp_path: Path) -> None:
 
 
 def test_a_fatal_value_is_taken_back_unless_a_member_runs_with_it() -> None:
-    state = a_state(settings=some_settings(mysqld={"a": "2", "b": "2", "c": "2"}), settings_number=3, cluster_version=5)
+    state = a_state(settings=some_settings(mysqld={"a": "2", "b": "2", "c": "2"}), settings_number=3)
     waits = VariablesReport(3, {"a": "1", "b": None})
     failed = replace(waits, fatal=("a", "b"))
 

@@ -13,8 +13,9 @@ from raftctl import __version__
 from raftctl.bootstrap.existing_cluster import newest_state, refuse_later_cluster
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.codec import from_json, unpack
+from raftctl.cluster.codec import from_json
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.request_bodies import RaiseRequest
 from raftctl.cluster.state import MemberRole
 from raftctl.cluster.versions import CLUSTER_VERSION, wrap
 from raftctl.consensus.types import Entry, EntryKind
@@ -24,7 +25,7 @@ from raftctl.errors import LaterFormatError
 from raftctl.formats import FORMAT
 from raftctl.member_files import clone_mark, config, incarnation
 from raftctl.planner.refusal import Reason
-from raftctl.planner.requests import raise_version
+from raftctl.planner.requests import plan_request
 from raftctl.raftnode.wal import Wal
 from raftctl.raftnode.wal_records import FORMAT_VERSION, encode_record, read_log
 from raftctl.sandbox import layout
@@ -32,57 +33,39 @@ from tests.support.builders.member_facts import healthy, with_state
 from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view
 
 NEXT = CLUSTER_VERSION + 1
-STATE = a_state(
-    members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)], cluster_version=CLUSTER_VERSION
-)
+STATE = a_state(members=[a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)])
+BEFORE = replace(STATE, cluster_version=CLUSTER_VERSION - 1)
 RAISE = c.RaiseVersion(version=NEXT, program="9.1.0")
 
 
-def decided(knows, **view):
-    reports = [replace(a_report(name, state=STATE), knows_version=number) for name, number in knows.items()]
-    return raise_version(STATE, a_view(STATE, reports=reports, **view), NEXT, by="ann")
+def decided(knows, state=BEFORE, **view):
+    reports = [replace(a_report(name, state=state), knows_version=number) for name, number in knows.items()]
+    return plan_request(state, a_view(state, reports=reports, **view), RaiseRequest(by="ann"))
 
 
-def test_the_version_rises_only_as_far_as_it_is_needed():
-    state, _ = apply(STATE, decided({"db1": NEXT + 1, "db2": NEXT + 1, "w1": NEXT + 2}), 1)
-    assert (state.cluster_version, state.raised_by) == (NEXT, __version__)
+def test_the_version_rises_only_to_that_of_the_leader():
+    state, _ = apply(BEFORE, decided({"db1": CLUSTER_VERSION, "db2": NEXT, "w1": NEXT + 1}).command, 1)
+    assert (state.cluster_version, state.raised_by) == (CLUSTER_VERSION, __version__)
 
 
 @pytest.mark.parametrize("member", STATE.members)
 def test_one_old_or_silent_member_keeps_the_version(member):
-    upgraded = dict.fromkeys(STATE.members, NEXT)
+    upgraded = dict.fromkeys(STATE.members, CLUSTER_VERSION)
     for refusals in (
-        decided(upgraded | {member: CLUSTER_VERSION}),
+        decided(upgraded | {member: CLUSTER_VERSION - 1}),
         decided(upgraded, missing=[member]),
         decided(upgraded, ages={member: 60.0}),
     ):
         assert [(one.reason, one.member) for one in refusals] == [(Reason.NEEDS_UPGRADE, member)]
 
 
-def test_the_version_never_falls():
-    assert apply(STATE, replace(RAISE, version=CLUSTER_VERSION - 1), 1)[1].rejection is Rejection.NOTHING_TO_DO
+def test_a_version_that_has_risen_needs_no_member():
+    assert decided({}, STATE, missing=["db2"]).command is None
 
 
-class Later(c.PauseFailover, frozen=True, kw_only=True, tag="later"):
-    @property
-    def needs_version(self):
-        return NEXT
-
-
-class Proposals(list):
-    async def propose(self, data, timeout):
-        self.append(unpack(unpack(data, dict)["content"], dict)["command"])
-
-
-async def test_a_command_of_a_later_version_reaches_the_log_only_after_the_rise():
-    log, proposed = ClusterLog(), Proposals()
-    log.attach(proposed)
-    log.state = STATE
-    assert (await log.propose(Later(reason=""))).rejection is Rejection.NEEDS_UPGRADE
-    await log.propose(RAISE)
-    log.state = replace(STATE, cluster_version=NEXT)
-    await log.propose(Later(reason=""))
-    assert proposed == ["raise-version", "later"]
+@pytest.mark.parametrize("version", [CLUSTER_VERSION - 1, CLUSTER_VERSION])
+def test_the_version_never_falls(version):
+    assert apply(STATE, replace(RAISE, version=version), 1)[1].rejection is Rejection.NOTHING_TO_DO
 
 
 def test_a_program_that_is_too_old_stops_at_the_rise_and_names_the_release(monkeypatch):

@@ -9,6 +9,7 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.history import HISTORY_LIMIT
 from raftctl.cluster.state import ClusterState, Phase
 from tests.support.builders.planner_builders import a_change, a_promote, a_state, applied, gtids
 from tests.support.builders.settings import some_settings
@@ -35,3 +36,11 @@ def rejection(state: ClusterState, command: c.AnyCommand) -> Rejection | None:
     after, outcome = apply(state, command, 1)
     assert outcome.applied or after is state
     return outcome.rejection
+
+
+def flooded(state: ClusterState) -> ClusterState:
+    """Return the state after a warning has repeated so often that the history has nothing else."""
+    warning = c.Record(kind="hook", member="db1", epoch=state.epoch)
+    after = applied(state, *[warning] * (HISTORY_LIMIT + 1))
+    assert {entry.kind for entry in after.history} == {warning.kind}
+    return after

@@ -44,13 +44,12 @@ class InstantLog(ClusterLog):
         return asyncio.run(self.propose(command))
 
     def view(self, *, listening: float = 0.0, **serials: Any) -> ClusterView:
-        """Every member confirms the newest timers, unless `serials` has another serial for it, "old" or "silent"."""
+        """Every member confirms the newest timers, unless `serials` has another serial for it, or "silent"."""
         view, members = a_view(self.state), {}
         for name, seen in view.members.items():
             serial = serials.get(name, self.timers.serial)
-            told = {} if serial == "old" else {"timers": serial, "knows_version": CLUSTER_VERSION}
             if serial != "silent":
-                members[name] = replace(seen, report=replace(seen.report, **told))
+                members[name] = replace(seen, report=replace(seen.report, timers=serial, knows_version=CLUSTER_VERSION))
         return replace(view, members=members, listening_seconds=listening, lease_timeout=self.timers.lease_timeout)
 
     def set(self, **changes: Any) -> OperationResult:

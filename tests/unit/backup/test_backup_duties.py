@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.cluster.events import Event
-from raftctl.cluster.state import HistoryEntry, Phase
+from raftctl.cluster import commands as c
+from raftctl.cluster.state import Phase
 from raftctl.planner.backup_duties import lineage_of, order_for
 from raftctl.reports.backups import BackupReport, Duty, JobStatus, Lineage, Schedule, Summary
 from raftctl.reports.facts import Fitness, MySQLState
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, primary_mysqld, replica_mysqld
+from tests.support.builders.planner_builders import applied
 
 STATE = cluster_state()
 ON = BackupReport(now=0.0, since=0.0, schedule=Schedule(), interval_seconds=60.0)
@@ -46,8 +47,9 @@ def test_replica_archives_what_it_gets_from_a_primary_without_a_controller():
 
 
 def test_base_backup_after_a_rebuild_is_one_of_the_rebuilt_member():
-    entry = HistoryEntry(index=9, at_ms=5000, kind=Event.COMPLETE_REBUILD, epoch=1, by="db1", member="db2")
-    state, summary = replace(STATE, history=(entry,)), Summary(archived=gtids(0), complete_to=0.0, rebuilt=0.0)
+    end = c.CompleteRebuild(based_on=STATE.version, at_ms=5000, member="db2")
+    state = applied(replace(STATE, rebuilds={"db2": "uuid"}), end)
+    summary = Summary(archived=gtids(0), complete_to=0.0, rebuilt=0.0)
     assert who(Duty.BASE, state=state) == ["db2"]
     assert [name for name, order in orders(state).items() if order.owes_base(summary)] == ["db2"]
     assert orders(state, db2=None, db3=job(now=3600.0))["db3"].owes_base(summary)
@@ -125,10 +127,9 @@ def test_transactions_are_lost_only_if_every_member_lacks_them():
 
 
 def test_failover_that_may_lose_writes_ends_the_lineage_and_a_rebuild_does_not():
-    def after(**detail):
-        entry = HistoryEntry(index=9, at_ms=0, kind=Event.LOSS_ACCEPTED, epoch=4, by="dba", detail=detail)
-        return lineage_of(replace(STATE, history=(entry,)), "one")
-
-    before = lineage_of(STATE, "one")
-    assert (after().continues(before), after(failover=4).continues(before)) == (True, False)
-    assert before.continues(after(failover=4)), "the entry has left the history"
+    rebuild = c.BeginRebuild(based_on=STATE.version, member="db2", server_uuid="uuid")
+    rebuilt = lineage_of(applied(STATE, rebuild, c.AcceptRebuild(member="db2")), "one")
+    failover = c.BeginFailover(based_on=STATE.version, cause=c.Cause.REQUESTED, accepts_loss=True)
+    before, lossy = lineage_of(STATE, "one"), lineage_of(applied(STATE, failover), "one")
+    assert (rebuilt.continues(before), lossy.continues(before)) == (True, False)
+    assert before.continues(lossy), "an upgraded cluster may not know of a loss long ago"

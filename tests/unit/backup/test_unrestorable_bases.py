@@ -8,13 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cli.views.nagios import Level, judge
-from raftctl.cluster.events import Event
-from raftctl.cluster.state import HistoryEntry, MemberRole
+from raftctl.cluster import commands as c
+from raftctl.cluster.state import MemberRole
 from raftctl.planner.backup_duties import Unrestorable, order_for, why_unrestorable
 from raftctl.reports.backups import BaseOrigin, Duty, Lineage
 from raftctl.status.entry import Topic
 from tests.support.builders.backup_reports import summary, with_backups
 from tests.support.builders.member_facts import UUIDS, cluster_state, healthy
+from tests.support.builders.planner_builders import applied
 from tests.unit.cluster.test_notifications import status
 
 OLD, NEW = "8.0.40", "8.4.3-3"
@@ -69,8 +70,8 @@ def test_a_key_holder_is_not_lost_while_another_member_hears_it(unheard, expecte
 @pytest.mark.parametrize("state", [STATE, WITH_ASYNC])
 @pytest.mark.parametrize("origin", [PLAIN, ENCRYPTED])
 def test_one_base_backup_is_enough_at_every_stage_of_an_upgrade(state, origin):
-    rebuild = HistoryEntry(index=9, at_ms=5000, kind=Event.COMPLETE_REBUILD, epoch=1, by="db1", member="db3")
-    state = replace(state, history=(rebuild,))
+    end = c.CompleteRebuild(based_on=state.version, at_ms=5000, member="db3")
+    state = applied(replace(state, rebuilds={"db3": "uuid"}), end)
 
     def owing(reports, known):
         orders = {name: order_for(name, state, reports, Lineage(cluster_id="one")) for name in reports}

@@ -14,7 +14,7 @@ from raftctl.cli.app import Output
 from raftctl.cli.options import Options
 from raftctl.client.selection import Selection
 from raftctl.cluster.rules.access import AccessList, Validity
-from raftctl.cluster.state import ACCESS_VERSION, AccessRole, Credential, HistoryEntry, Pause
+from raftctl.cluster.state import AccessRole, Credential, HistoryEntry, Pause
 from raftctl.errors import HostError, RaftctlError
 from raftctl.web.board import Board
 from tests.support.builders.fake_fleet import FakeFleet, fake_fleet
@@ -238,7 +238,7 @@ def keep_credentials(fleet: FakeFleet, name: str) -> dict[str, Credential]:
         del known[body["name"]]
         return 200, {"index": 1}
 
-    fleet.add(name, with_state(healthy(), cluster_version=ACCESS_VERSION))
+    fleet.add(name, healthy())
     fleet.everyone(name, "POST /v1/access/grant", grant)
     fleet.everyone(name, "POST /v1/access/revoke", revoke)
     fleet.everyone(

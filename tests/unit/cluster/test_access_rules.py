@@ -8,21 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl import tls
-from raftctl.cluster.commands import GrantAccess, Rejection, RevokeAccess
+from raftctl.cluster.commands import GrantAccess, Rejection
 from raftctl.cluster.names import is_valid
 from raftctl.cluster.rules.access import CREDENTIALS_MAX, validity, what_is_wrong
-from raftctl.cluster.state import ACCESS_VERSION, AccessRole, Credential
+from raftctl.cluster.state import AccessRole, Credential
 from tests.support.builders.apply_builders import STEADY, a_forced_membership, rejection
 from tests.support.builders.planner_builders import applied
 
 ALICE = Credential("alice", "a" * 32, AccessRole.OPERATOR, expires_ms=1000, authority="0A")
-EMPTY = replace(STEADY, cluster_version=ACCESS_VERSION)
-GRANTED = applied(EMPTY, GrantAccess(credential=ALICE))
-
-
-def test_credentials_need_their_cluster_version() -> None:
-    for command in (GrantAccess(credential=ALICE), RevokeAccess(name="alice")):
-        assert rejection(replace(STEADY, cluster_version=3), command) is Rejection.NEEDS_UPGRADE
+GRANTED = applied(STEADY, GrantAccess(credential=ALICE))
 
 
 @pytest.mark.parametrize(
@@ -36,7 +30,7 @@ def test_credentials_need_their_cluster_version() -> None:
     ids=str,
 )
 def test_an_invalid_credential_is_rejected(wrong: dict[str, Any]) -> None:
-    assert rejection(EMPTY, GrantAccess(credential=replace(ALICE, **wrong))) is Rejection.INVALID_CREDENTIAL
+    assert rejection(STEADY, GrantAccess(credential=replace(ALICE, **wrong))) is Rejection.INVALID_CREDENTIAL
 
 
 @pytest.mark.parametrize("name", ["a", "operator", "alice@example.com", "a" * 48])
@@ -55,7 +49,7 @@ def test_a_name_has_one_credential() -> None:
 
 def test_only_expired_credentials_make_room() -> None:
     many = [replace(ALICE, name=f"job{n}", uid=f"{n:032x}", expires_ms=10 + n) for n in range(CREDENTIALS_MAX)]
-    full = replace(EMPTY, credentials={one.name: one for one in many})
+    full = replace(STEADY, credentials={one.name: one for one in many})
     assert rejection(full, GrantAccess(credential=ALICE, at_ms=9)) is Rejection.TOO_MANY_CREDENTIALS
     after = applied(full, GrantAccess(credential=ALICE, at_ms=10))
     assert after.credentials.keys() ^ full.credentials.keys() == {"alice", "job0"}

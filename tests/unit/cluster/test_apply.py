@@ -7,7 +7,8 @@ import msgspec
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
-from raftctl.cluster.state import HISTORY_LIMIT, ClusterState, MemberRole, Phase, ServerCertificate
+from raftctl.cluster.history import HISTORY_LIMIT
+from raftctl.cluster.state import ClusterState, MemberRole, Phase, ServerCertificate
 from tests.support.builders.apply_builders import (
     AVAILABLE,
     FAILOVER,

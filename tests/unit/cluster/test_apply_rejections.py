@@ -37,11 +37,11 @@ FIVE = ("db1", "db2", "db3", "db4", "db5")
 
 OTHER = some_settings(failover_cooldown=1.0)
 VIEWERS = [Credential(f"v{i}", f"{i:032x}", AccessRole.VIEWER, 2 * 10**12, "01") for i in range(CREDENTIALS_MAX + 1)]
-FULL = msgspec.structs.replace(STEADY, cluster_version=4, credentials={one.name: one for one in VIEWERS[1:]})
+FULL = msgspec.structs.replace(STEADY, credentials={one.name: one for one in VIEWERS[1:]})
 REJECTIONS = {
     "a source whose name is a path": (
         Rejection.INVALID_SOURCE,
-        a_state(cluster_version=5),
+        STEADY,
         c.SetSource(source=OutsideSource("../x", "0123abcd", SourceLogin("old", 3306, "move"))),
     ),
     "a credential too many": (Rejection.TOO_MANY_CREDENTIALS, FULL, c.GrantAccess(credential=VIEWERS[0])),

@@ -11,11 +11,10 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.state import Engine, MemberRole, OutsideSource, Phase, SourceLogin
-from raftctl.cluster.versions import CLUSTER_VERSION
 from tests.support.builders.planner_builders import a_member, a_state
 
 MEMBERS = [*map(a_member, ("db1", "db2", "db3")), a_member("w1", role=MemberRole.WITNESS)]
-STEADY = a_state(members=MEMBERS, cluster_version=CLUSTER_VERSION)
+STEADY = a_state(members=MEMBERS)
 GROUP = replace(STEADY, engine=Engine.GROUP)
 SOURCE = OutsideSource("old", "0123abcd", SourceLogin("old.example.com", 3306, "mover"))
 NOW = {"based_on": STEADY.version}

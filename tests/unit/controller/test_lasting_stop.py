@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.history_questions import is_by_a_person
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Pause, Phase
@@ -47,7 +46,7 @@ def reasons(plan):
 def test_the_primary_is_handed_over_by_a_switchover_that_is_no_persons_choice():
     command = plan_handover(STEADY, view_of(STEADY), "db1").command
     assert (type(command), command.target) == (c.BeginSwitchover, "db2")
-    assert not is_by_a_person(applied(STEADY, command).history[-1])
+    assert (command.motive, applied(STEADY, command).switch_back.chosen) == (c.Motive.AUTOMATIC, "")
 
 
 def test_a_groups_primary_is_handed_over():

@@ -12,8 +12,9 @@ from unittest import mock
 
 import pytest
 
+from raftctl.cluster import commands as c
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Phase
+from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination import messages
 from raftctl.controller.coordination.calls import MemberQuestions
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -29,7 +30,7 @@ from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.primary.lease import Lease
-from tests.support.builders.planner_builders import a_change, a_replica, a_state, gtids
+from tests.support.builders.planner_builders import a_change, a_replica, a_state, applied, gtids
 from tests.support.builders.settings import some_settings
 from tests.unit.controller.test_fencing_retries import reconciler_of
 
@@ -95,8 +96,8 @@ class Executor:
 async def test_what_is_saved_nowhere_is_not_deleted(
     saved: str, left: str, given_up: bool, forced: bool, cloned: bool, tmp_path: Path
 ) -> None:
-    request = HistoryEntry(1, 0, "begin-rebuild", 1, "dba" if given_up else "raftctl", "db2")
-    state = a_state(rebuilds={"db2": "uuid"}, incarnation=1 + forced, history=(request,))
+    request = c.BeginRebuild(based_on=10, member="db2", server_uuid="uuid", is_accepted=given_up)
+    state = applied(a_state(incarnation=1 + forced), request)
     executor = Executor(saved=saved, left=left)
     failure = await rebuild(state, executor, tmp_path)
     assert executor.cloned == cloned

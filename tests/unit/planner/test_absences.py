@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.history_questions import announced_stops
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
@@ -180,13 +179,14 @@ def test_the_end_of_a_stop(seconds, uptime, mysql, ends):
     report = a_report("db2", state=state, seen=a_replica(uptime_seconds=uptime), mysql=mysql)
     end = end_of_stop(state, view_of(state, reports=[report]), round(1000 * seconds))
     assert (end is not None) is ends
-    assert bool(announced_stops(then(state, end) if end else state)) is not ends
+    assert bool((then(state, end) if end else state).stops) is not ends
 
 
 def test_a_late_end_does_not_end_the_next_stop():
     state = stopping(cluster(), "db2")
     end = end_of_stop(state, view_of(state), 10**9)
-    assert list(announced_stops(then(stopping(then(state, end), "db2"), end))) == ["db2"]
+    after, outcome = apply(stopping(then(state, end), "db2"), end, 9)
+    assert (list(after.stops), outcome.rejection) == (["db2"], c.Rejection.NOTHING_TO_DO)
 
 
 class SlowLog(InstantLog):

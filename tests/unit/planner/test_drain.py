@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 from msgspec.structs import replace
 
@@ -13,7 +11,6 @@ from raftctl.cluster.commands import Rejection
 from raftctl.cluster.request_bodies import DrainRequest, FailoverRequest, SwitchoverRequest, UndrainRequest
 from raftctl.cluster.rules.maintenance import expired
 from raftctl.cluster.state import Drain, Engine, MemberRole, Pause, Phase
-from raftctl.controller.coordination.leader import commit
 from raftctl.planner.group.settings import member_weight
 from raftctl.planner.local import actions as do
 from raftctl.planner.refusal import Reason
@@ -23,7 +20,6 @@ from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, describe
 from raftctl.reports.facts import MySQLState
-from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.leader_views import WITNESSED, fenced, reasons
 from tests.support.builders.planner_builders import (
     a_change,
@@ -39,12 +35,12 @@ from tests.support.builders.planner_builders import (
 )
 from tests.support.builders.settings import some_settings
 
-STEADY = a_state(cluster_version=3)
+STEADY = a_state()
 WITH_ASYNC = a_state(members=[*STEADY.members.values(), a_member("db4", role=MemberRole.ASYNC)])
 
 
 def drained(state, *names):
-    return replace(state, cluster_version=3, drains=dict.fromkeys(names, Drain("", "ann", 0)))
+    return replace(state, drains=dict.fromkeys(names, Drain("", "ann", 0)))
 
 
 def ask(state, request, *missing):
@@ -216,19 +212,3 @@ def test_it_ends_by_itself_unless_it_is_extended(begin) -> None:
         extended = applied(state, begin(state, seconds, 60_000))
         assert apply(extended, end, 9)[1].rejection is Rejection.STALE
         assert (expired(extended, 10**15) is None) == (seconds == 0)
-
-
-@pytest.mark.parametrize("begin", [pause, drain])
-def test_the_cluster_version_rises_only_if_every_member_knows_it(begin) -> None:
-    log = InstantLog()
-    command = begin(log.state, 60, 0)
-    refused = asyncio.run(commit(log, command, lambda: log.view(db2="old")))
-    assert (refused.reason, log.entries) == (Reason.NEEDS_UPGRADE, [])
-    assert asyncio.run(commit(log, command, log.view)).applied
-    assert log.state.cluster_version == 3
-
-
-def test_a_pause_without_an_end_keeps_the_way_back() -> None:
-    log = InstantLog()
-    assert asyncio.run(commit(log, c.PauseFailover(reason=""), log.view)).applied
-    assert log.state.cluster_version == 2

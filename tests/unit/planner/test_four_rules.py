@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.accepted_loss import failover_acceptance, rebuild_acceptance
-from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
@@ -70,7 +68,7 @@ def test_nobody_is_promoted_without_what_the_primary_has_committed_unless_a_pers
     view = fenced(committed="A:1-101")
     assert [refusal.reason for refusal in choose(FAILOVER, view)] == [Reason.WOULD_LOSE_WRITES]
     for epoch, is_promoted in ((FAILOVER.epoch, True), (FAILOVER.epoch - 1, False)):
-        accepted = applied(FAILOVER, failover_acceptance("db1", epoch, by="dba", why=""))
+        accepted = replace(applied(replace(FAILOVER, epoch=epoch), c.AcceptLoss(epoch=epoch)), epoch=FAILOVER.epoch)
         assert isinstance(choose(accepted, view), c.Promote) == is_promoted
 
 
@@ -122,14 +120,14 @@ def test_a_stall_causes_a_failover_unless_a_person_has_caused_it(where, seconds,
 
 
 def test_accepting_a_loss_in_a_failover_does_not_allow_erasing_the_old_primary():
-    state = applied(replace(FAILOVER, rebuilds={"db1": "uuid"}), failover_acceptance("db1", 2, by="dba", why=""))
-    assert not accepts_rebuild(state, "db1")
-    assert accepts_rebuild(applied(state, rebuild_acceptance(state, "db1", by="dba")), "db1")
+    state = applied(replace(FAILOVER, rebuilds={"db1": "uuid"}), c.AcceptLoss(epoch=2, by="dba"))
+    assert state.accepted_rebuilds == ()
+    assert applied(state, c.AcceptRebuild(member="db1", by="dba")).accepted_rebuilds == ("db1",)
 
 
 @pytest.mark.parametrize(("is_cloned", "given_up"), [(False, "A:101-105"), (True, "")])
 def test_only_data_from_before_an_accepted_loss_count_as_given_up(is_cloned, given_up):
-    accepted = applied(FAILOVER, failover_acceptance("db1", FAILOVER.epoch, by="dba", why=""))
+    accepted = applied(FAILOVER, c.AcceptLoss(epoch=FAILOVER.epoch, by="dba"))
     after, water = applied(accepted, choose(accepted, fenced())), HighWater(Held(promoted=(1, 1)))
     if is_cloned:
         water.replaced(after)

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.accepted_loss import FLAG, failover_acceptance
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.state import HISTORY_LIMIT, Engine
+from raftctl.cluster.rules.losses import FLAG
+from raftctl.cluster.state import Engine
 from raftctl.planner.evidence.high_water import Held, HighWater, committed, would_lose
 from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import consider_failover
+from tests.support.builders.apply_builders import flooded
 from tests.support.builders.planner_builders import a_promote, a_report, a_source, a_state, a_view, applied, gtids
 
 
@@ -40,10 +41,10 @@ NO_PROMOTION = {
 }
 PROMOTION = {
     "a promotion": PROMOTED,
-    "an accepted loss": promoted(applied(FAILOVER, failover_acceptance("db1", 2, by="dba", why=""))),
+    "an accepted loss": promoted(applied(FAILOVER, c.AcceptLoss(epoch=2, by="dba"))),
     "force-members": applied(STEADY, FORCE),
     "a promotion, then a cancelled switchover": cancelled(PROMOTED),
-    "a promotion that has left the history": replace(PROMOTED, history=PROMOTED.history[-1:] * HISTORY_LIMIT),
+    "a promotion that has left the history": flooded(PROMOTED),
 }
 LATER = NO_PROMOTION | PROMOTION
 

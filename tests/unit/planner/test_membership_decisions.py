@@ -11,7 +11,7 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.state import ClusterState, HistoryEntry, Member, MemberRole, Phase
+from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync import membership_rules as rules
@@ -509,4 +509,4 @@ def test_the_name_of_a_removed_member_can_be_used_again() -> None:
 
 
 def requested_rebuild():
-    return msgspec.structs.replace(REBUILDING, history=(HistoryEntry(1, 0, "begin-rebuild", 1, "dba", "db3"),))
+    return applied(REBUILDING, c.AcceptRebuild(member="db3", by="dba"))

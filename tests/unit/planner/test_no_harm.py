@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.history_questions import accepts_rebuild
 
 from raftctl.cluster import commands as c
+from raftctl.cluster.apply import remember
 from raftctl.cluster.request_bodies import RebuildRequest
 from raftctl.cluster.state import Drain, HistoryEntry, MemberRole, Pause, Phase
 from raftctl.planner.backup_duties import last_rebuild
@@ -28,33 +28,34 @@ from raftctl.planner.view import ANNOUNCED_SECONDS, Seen
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.status.mishaps import failovers_after
+from tests.support.builders.apply_builders import a_forced_membership, flooded
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_channel,
     a_context,
     a_member,
+    a_promote,
     a_replica,
     a_report,
     a_semi_sync,
     a_state,
     a_view,
+    an_init,
     applied,
     gtids,
 )
 from tests.support.builders.settings import some_settings
 
 STEADY = a_state()
-REQUESTED = applied(STEADY, c.BeginRebuild(based_on=STEADY.version, member="db2", server_uuid=UUIDS["B"], by="ann"))
+REQUESTED = applied(
+    STEADY, c.BeginRebuild(based_on=STEADY.version, member="db2", server_uuid=UUIDS["B"], is_accepted=True)
+)
 CANCEL = RebuildRequest(name="db2", cancel=True, by="ann")
 
 
 def with_db2(state, seen=None, **facts):
     report = a_report("db2", state=state, seen=seen)
     return a_view(state, reports=[replace(report, mysql=replace(report.mysql, **facts))])
-
-
-def entry(kind, member="", *, before="db1", after="db1", index=0, **detail):
-    return HistoryEntry(index, 0, kind, 1, "raftctl", member, before=before, after=after, detail=detail)
 
 
 # --- rebuilds ---
@@ -69,13 +70,13 @@ def test_a_cancelled_rebuild_ends_and_can_be_requested_again():
     assert membership_rules.advance(REQUESTED, a_view(REQUESTED)) is None
     preparing = with_db2(REQUESTED, incomplete=True, prepares_rebuild=True)
     cancelled = applied(REQUESTED, plan_request(REQUESTED, preparing, CANCEL).command)
-    assert (accepts_rebuild(REQUESTED, "db2"), accepts_rebuild(cancelled, "db2")) == (True, False)
+    assert (REQUESTED.accepted_rebuilds, cancelled.accepted_rebuilds) == (("db2",), ())
     silent = a_view(cancelled, missing=["db2"])
     assert [one.reason for one in plan_request(REQUESTED, silent, CANCEL)] == [Reason.NOT_REPORTING]
     assert membership_rules.advance(cancelled, silent) is None
     assert membership_rules.advance(cancelled, preparing) is None, "that attempt may still erase"
     ended = applied(cancelled, membership_rules.advance(cancelled, a_view(cancelled)))
-    assert (ended.rebuilds, last_rebuild(ended, {})) == ({}, ("", 0.0))
+    assert (ended.rebuilds, last_rebuild(ended)) == ({}, ("", 0.0))
     assert plan_request(ended, a_view(ended), CANCEL).command is None
     again = applied(ended, plan_request(ended, a_view(ended), RebuildRequest(name="db2")).command)
     assert membership_rules.advance(again, a_view(again)) is None
@@ -93,25 +94,32 @@ def test_a_rebuild_that_the_member_needs_stays(state, facts, reason):
     assert [one.reason for one in plan_request(state, with_db2(state, **facts), CANCEL)] == [reason]
 
 
-DEPOSED = (entry("begin-failover", before="db2", after=""), entry("promote", "db1", before="", sync_set=["db1", "db3"]))
-BEGAN = entry("init-cluster", before="")
+# Each step is a command, and the primary after it.
+BEGAN = (an_init(), "db1")
+LED = (
+    (a_promote(STEADY, sync_set=("db1", "db2", "db3")), "db2"),
+    (c.BeginFailover(based_on=0, cause=c.Cause.REQUESTED), ""),
+)
+DEPOSED = (*LED, (a_promote(STEADY, target="db1", sync_set=("db1", "db3")), "db1"))
 
 
 @pytest.mark.parametrize(
-    ("history", "errant", "is_rebuilt"),
+    ("steps", "errant", "is_rebuilt"),
     [
         ((BEGAN,), "B:1", False),
-        ((entry("lockout", "db2"),), "B:1", False),
-        ((BEGAN, *DEPOSED, entry("grow-sync-set", "db2")), "B:1", False),
-        ((DEPOSED[0], entry("promote", "db1", before="", sync_set=["db1", "db2"])), "B:1", False),
-        ((BEGAN, *DEPOSED, entry("admit", "db2")), "B:1", True),
-        ((BEGAN, entry("force-members", "db1")), "B:1", True),
+        (((c.Lockout(based_on=0, member="db2", why=""), "db1"),), "B:1", False),
+        ((BEGAN, *DEPOSED, (c.GrowSyncSet(based_on=0, member="db2"), "db1")), "B:1", False),
+        ((*LED, (a_promote(STEADY, target="db1", sync_set=("db1", "db2")), "db1")), "B:1", False),
+        ((BEGAN, *DEPOSED, (c.Admit(based_on=0, member="db2"), "db1")), "B:1", True),
+        ((BEGAN, (a_forced_membership(target="db1"), "db1")), "B:1", True),
         ((BEGAN,), "B:1,C:1", True),
         ((), "B:1", True),
     ],
 )
-def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(history, errant, is_rebuilt):
-    state = a_state(sync_set=("db1", "db3"), history=history)
+def test_only_what_somebody_wrote_to_a_replica_waits_for_a_person(steps, errant, is_rebuilt):
+    state = a_state(sync_set=("db1", "db3"))
+    for command, primary in steps:
+        state = remember(replace(state, primary=primary), command, was_primary=state.primary, index=0)
     off = a_semi_sync(replica_enabled=False, replica_status=False)
     seen = a_replica(executed=f"A:1-100,{errant}", channel=None, semi_sync=off)
     plan = decide_local(state, "db2", seen, a_context(primary_executed=gtids("A:1-100")))
@@ -123,7 +131,12 @@ OUTSIDE = a_state(sync_set=("db1", "db3"))
 PAUSED, DRAINED = {"paused": Pause("work", "ann", 0)}, {"drains": {"db2": Drain("work", "ann", 0)}}
 WITH_A_READER = [a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")]
 AVAILABLE = some_settings(durability_policy="available")
-CANCELLATION = c.Record(kind="rebuild-cancelled", member="db2", epoch=1, why="requested by ann", by="ann")
+CANCELLATION = (
+    c.BeginRebuild(based_on=10, member="db2", server_uuid=UUIDS["B"]),
+    c.CancelRebuild(member="db2", by="ann"),
+    c.CompleteRebuild(based_on=11, member="db2", is_cancelled=True),
+)
+CANCELLED = applied(OUTSIDE, *CANCELLATION)
 
 
 def errant_replica(state, name="db2", *, receiver="ON", error=1062, errant="B:1", harmless="", version="8.4.6"):
@@ -154,7 +167,7 @@ def errant_replica_is_rebuilt(state, **facts):
 @pytest.mark.parametrize("state", [STEADY, OUTSIDE], ids=["in the sync set", "outside"])
 def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it(state):
     state = applied(state, rebuild_by_the_leader(state))
-    assert not accepts_rebuild(state, "db2"), "what only db2 has must be kept"
+    assert not state.accepted_rebuilds, "what only db2 has must be kept"
     assert under_way(state, a_view(state)) == [Absence("db2", Kind.REBUILD)]
     if "db2" in state.sync_set:
         plan, report = errant_replica(state)
@@ -177,7 +190,8 @@ def test_an_errant_replica_is_rebuilt_once_a_conflict_has_stopped_it(state):
         pytest.param(a_state(data=2, settings=AVAILABLE), {}, id="it has the only second copy"),
         pytest.param(replace(OUTSIDE, **PAUSED), {}, id="paused"),
         pytest.param(replace(OUTSIDE, **DRAINED), {}, id="drained"),
-        pytest.param(applied(OUTSIDE, CANCELLATION), {}, id="cancelled"),
+        pytest.param(CANCELLED, {}, id="cancelled"),
+        pytest.param(flooded(CANCELLED), {}, id="cancelled, and no longer in the history"),
         pytest.param(replace(OUTSIDE, leaving="db2"), {}, id="being removed"),
         pytest.param(replace(OUTSIDE, phase=Phase.PREPARING, target="db3"), {}, id="in a switchover"),
         pytest.param(a_state(members=WITH_A_READER), {}, id="async"),
@@ -399,5 +413,5 @@ def test_a_primary_that_was_stopped_with_its_replicas_is_awaited_while_its_host_
 def test_a_command_tells_only_of_the_failovers_in_its_time():
     kinds = [("begin-failover", "db1"), ("begin-switchover", "db2"), ("group-elected", "")]
     kinds += [("group-elected", "db1"), ("begin-failover", "db2")]
-    history = [entry(kind, before=before, index=index) for index, (kind, before) in enumerate(kinds)]
+    history = [HistoryEntry(index, 0, kind, 1, "", before=before) for index, (kind, before) in enumerate(kinds)]
     assert [one.index for one in failovers_after(0, history)] == [3, 4]

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from raftctl.cluster.commands import BeginSwitchover
+from raftctl.cluster import commands as c
+from raftctl.cluster.apply import remember
 from raftctl.cluster.request_bodies import RebuildRequest
-from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Pause
+from raftctl.cluster.state import Drain, Pause
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.group.settings import member_weight
@@ -16,8 +17,9 @@ from raftctl.planner.primary.switch_back import is_overruled, renewal, wait_seco
 from raftctl.planner.requests import plan_request
 from raftctl.reports.facts import Fitness, MySQLState, PathFailure, Shared
 from raftctl.reports.observation import ReplicationOptions
+from tests.support.builders.apply_builders import a_forced_membership, flooded
 from tests.support.builders.member_facts import cluster_state, gtids, healthy, healthy_group, replace
-from tests.support.builders.planner_builders import applied
+from tests.support.builders.planner_builders import a_promote, applied
 from tests.support.builders.settings import some_settings
 
 PREFERS_A = some_settings(failover_prefer_zone="a", failover_cooldown=0.0)
@@ -40,18 +42,34 @@ def down(report):
     return mysql(report, state=MySQLState.DOWN)
 
 
-def entry(kind, *, by="raftctl", at_ms=0, **fields):
-    return HistoryEntry(1, at_ms, kind, 1, by, **fields)
-
-
-def move(old, new, by="raftctl", at_ms=0):
-    return entry("begin-switchover", by=by, before=old, member=new, at_ms=at_ms), entry("promote", after=new)
-
-
 AWAY = placed(cluster_state(), "bac", settings=PREFERS_A)  # db1 is the primary, db2 is in the preferred zone
-BACK, LEFT = move("db1", "db2"), move("db2", "db1", "dba")
-FAILED = entry("begin-failover", before="db2"), entry("promote", after="db1")
-ABORTED = BACK[0], entry("abort-switchover", after="db1")
+
+
+def move(old, new, motive=c.Motive.AUTOMATIC):
+    begin = c.BeginSwitchover(based_on=0, target=new, motive=motive)
+    return (begin, old, ""), (a_promote(AWAY, target=new), "", new)
+
+
+def failover(at_ms=0):
+    begin = c.BeginFailover(based_on=0, at_ms=at_ms, cause=c.Cause.MYSQLD_DEAD)
+    return (begin, "db2", ""), (a_promote(AWAY, target="db1"), "", "db1")
+
+
+def after(steps):
+    """Each step is a command, the primary before it and the primary after it."""
+    state = AWAY
+    for command, old, new in steps:
+        state = remember(replace(state, primary=new), command, was_primary=old, index=0)
+    return state
+
+
+def changing(**changes):
+    return c.ChangeSettings(replaces=0, settings=replace(PREFERS_A, **changes))
+
+
+BACK, LEFT, FAILED = move("db1", "db2"), move("db2", "db1", c.Motive.REQUESTED), failover()
+ABORT = c.AbortSwitchover(based_on=0, why="")
+ABORTED = BACK[0], (ABORT, "", "db1")
 
 
 def switches_at(answers, member="", fault=None, during=range(200), **changes):
@@ -63,7 +81,7 @@ def switches_at(answers, member="", fault=None, during=range(200), **changes):
             if report := fault(report) if name == member and now in during else report:
                 book.add(report, state, now)
         view = book.view(now=now, version_since=0.0, failover_since=0.0, hung_up={})
-        if isinstance(command := rules_for(state.engine).decide(state, view).command, BeginSwitchover):
+        if isinstance(command := rules_for(state.engine).decide(state, view).command, c.BeginSwitchover):
             assert command.target == "db2"
             return now
     return None
@@ -79,9 +97,9 @@ def switches_at(answers, member="", fault=None, during=range(200), **changes):
         ({"settings": some_settings()}, None),
         ({"paused": Pause("", "dba", 0)}, None),
         ({"drains": {"db2": Drain("", "dba", 0)}}, None),
-        ({"history": LEFT}, None),
-        ({"history": ABORTED}, 20),
-        ({"history": (*BACK, *FAILED) * 2}, 40),
+        ({"switch_back": after(LEFT).switch_back}, None),
+        ({"switch_back": after(ABORTED).switch_back}, 20),
+        ({"switch_back": after((*BACK, *FAILED) * 2).switch_back}, 40),
         ({"member": "db2", "fault": down, "during": [8]}, 19),
         ({"member": "db2", "fault": lambda _: None, "during": range(4, 8)}, 18),
         ({"member": "db2", "fault": lambda r: replace(r, forgot=True)}, None),
@@ -99,24 +117,27 @@ def test_when_the_primary_returns(answers, case, second):
 
 
 @pytest.mark.parametrize(
-    ("history", "overruled", "wait"),
+    ("state", "overruled", "wait"),
     [
-        (FAILED, False, 10),
-        (LEFT, True, 10),
-        (move("db2", "db1", "planned stop of db2"), False, 10),
-        ((LEFT[0], entry("abort-switchover", after="db2"), *FAILED), False, 10),
-        ((*LEFT, entry("group-elected", after="db2"), *FAILED), False, 10),
-        ((*ABORTED, *LEFT, entry("zone-preferred")), False, 10),
-        ((*LEFT, entry("change-settings", detail={"failover_prefer_zone": "c -> a"})), False, 10),
-        ((*LEFT, entry("change-settings", detail={"durability": "all -> zone"})), True, 10),
-        ((entry("force-members", by="dba", member="db1", after="db1"),), True, 10),
-        ((entry("hook", before="db1"),) * HISTORY_LIMIT, True, 10),
-        (ABORTED * 100, False, 6 * 3600),
-        ((*ABORTED, *BACK, replace(FAILED[0], at_ms=90_000_000), FAILED[1]), False, 10),
+        (after(FAILED), False, 10),
+        (after(LEFT), True, 10),
+        (after(move("db2", "db1")), False, 10),
+        (after((LEFT[0], (ABORT, "", "db2"), *FAILED)), False, 10),
+        (after((*LEFT, *ABORTED)), True, 20),
+        (after((*LEFT, *move("db1", "db3", c.Motive.REQUESTED)[:1], (ABORT, "", "db1"))), True, 10),
+        (after((*LEFT, (c.FollowGroup(based_on=0, primary="db2"), "db1", "db2"), *FAILED)), False, 10),
+        (after((*move("db1", "db2", c.Motive.REQUESTED), *FAILED)), False, 10),
+        (applied(after((*ABORTED, *LEFT)), c.PreferZone()), False, 10),
+        (applied(replace(after(LEFT), settings=replace(PREFERS_A, failover_prefer_zone="c")), changing()), False, 10),
+        (applied(after(LEFT), changing(durability="all")), True, 10),
+        (after([(a_forced_membership(target="db1"), "db2", "db1")]), True, 10),
+        (flooded(after(LEFT)), True, 10),
+        (flooded(after(FAILED)), False, 10),
+        (after(ABORTED * 100), False, 6 * 3600),
+        (after((*ABORTED, *BACK, *failover(at_ms=90_000_000))), False, 10),
     ],
 )
-def test_what_any_leader_reads_from_the_history(history, overruled, wait):
-    state = replace(AWAY, history=history)
+def test_what_any_leader_knows_of_earlier_changes(state, overruled, wait):
     assert (is_overruled(state), wait_seconds(state)) == (overruled, wait)
     assert (renewal(state, by="dba") is not None) == (overruled or wait > 10)
 

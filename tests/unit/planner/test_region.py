@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ForceMembers, Rejection
-from raftctl.cluster.state import ZONES_VERSION, Engine, MemberRole
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import UsageError
 from raftctl.planner.disaster.forced import ForceReason, judge_again, judge_force
 from raftctl.planner.disaster.region import members_in, plan_swap
@@ -27,7 +27,7 @@ MEMBERS = {
     **{name: replace(member(name, role=MemberRole.ASYNC), zone="far", vote=False) for name in FAR},
     "w1": replace(member("w1", role=MemberRole.WITNESS), zone="d"),
 }
-STATE = cluster_state(members=MEMBERS, cluster_version=ZONES_VERSION)
+STATE = cluster_state(members=MEMBERS)
 
 
 def alive(name, executed=100, *, state=STATE, delay=0, unfit=""):

@@ -9,8 +9,9 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.history import HISTORY_LIMIT
 from raftctl.cluster.settings.timers import times_of
-from raftctl.cluster.state import HISTORY_LIMIT, Phase
+from raftctl.cluster.state import Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.watchdog.protocol import Renewal
 from raftctl.controller.watchdog.watchdog import Watch
@@ -80,12 +81,6 @@ def test_the_primary_and_its_watchdog_give_up_a_long_lease() -> None:
     assert (lease.is_over(103.0, ttl=2.0), watch.fencing_is_due(103.0)) == (True, True)
 
 
-def test_new_timers_in_a_log_of_version_2_are_rejected_as_by_1_0_0() -> None:
-    log = Log()
-    outcome = log.append(c.ChangeSettings(replaces=0, settings=some_settings(election_timeout=5.0)))
-    assert (outcome.rejection, log.state) == (Rejection.INVALID_SETTINGS, a_state())
-
-
 def test_the_timers_outlast_the_history_and_a_restart() -> None:
     log, restarted = Log(), ClusterLog()
     log.change(election_timeout=5.0)
@@ -108,19 +103,11 @@ def test_undo_knows_the_settings_before_the_last_change(last: dict[str, Any]) ->
     assert (log.state.settings_before, log.state.settings_number) == (before, 3)
 
 
-@pytest.mark.parametrize("serial", ["old", "silent"])
-def test_every_member_must_be_able_to_follow(serial: str) -> None:
-    log = Log()
-    assert log.set(log.view(db3=serial), election_timeout=5.0, durability="all").reason == "needs-upgrade"
-    assert log.entries == []
-    assert log.set(log.view(db3=serial), durability="all").applied
-
-
 def test_undo_may_go_back_to_timers_beyond_the_limits() -> None:
     log = Log(a_state(settings=some_settings(election_timeout=120.0)))
     log.change(election_timeout=5.0)
     log.change(election_timeout=120.0)
-    assert (log.state.settings.election_timeout, log.state.cluster_version) == (120.0, 3)
+    assert log.state.settings.election_timeout == 120.0
 
 
 @pytest.mark.parametrize("times", [(3600.0, 0.3), (0.001, 0.0001), (1.0, 0.9), (2.0, 0.0), (float("nan"), 0.3)])

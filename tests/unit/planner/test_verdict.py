@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.stored_results import WHEN_SLOW
 
-from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover
-from raftctl.cluster.events import Event
-from raftctl.cluster.state import HistoryEntry, Pause, Phase
+from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover, CompletePromotion, Motive
+from raftctl.cluster.state import Pause, Phase
 from raftctl.planner import semi_sync
 from raftctl.planner.evidence.verdict import is_worth_waiting, judge
 from raftctl.planner.group.settings import QUEUE_MAX, may_fall_behind
@@ -23,7 +21,16 @@ from raftctl.reports.group_view import GroupView
 from raftctl.reports.vitals import Gauge, Part, Pulse
 from tests.support.builders import member_facts
 from tests.support.builders.leader_views import FAILOVER, SWITCHOVER, WITNESSED, fenced
-from tests.support.builders.planner_builders import a_channel, a_context, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.planner_builders import (
+    a_channel,
+    a_context,
+    a_replica,
+    a_report,
+    a_source,
+    a_state,
+    a_view,
+    applied,
+)
 from tests.support.builders.settings import some_settings
 
 SETTINGS = some_settings(when_slow="switchover", acknowledge_from="memory")
@@ -179,15 +186,19 @@ def test_no_replica_that_lags_takes_over():
 @pytest.mark.parametrize(
     ("earlier", "well_seconds", "slow_seconds", "moves"),
     [
-        ([WHEN_SLOW], 10, 30, False),
-        ([WHEN_SLOW], 10, 10**6, False),
-        ([WHEN_SLOW], HELPED_SECONDS, 30, True),
-        ([WHEN_SLOW, "raftctl", WHEN_SLOW], HELPED_SECONDS, 30, False),
-        ([WHEN_SLOW, "ann"], 10, 30, True),
+        ([Motive.SLOW_PRIMARY], 10, 30, False),
+        ([Motive.SLOW_PRIMARY], 10, 10**6, False),
+        ([Motive.SLOW_PRIMARY], HELPED_SECONDS, 30, True),
+        ([Motive.SLOW_PRIMARY, Motive.AUTOMATIC, Motive.SLOW_PRIMARY], HELPED_SECONDS, 30, False),
+        ([Motive.SLOW_PRIMARY, Motive.REQUESTED], 10, 30, True),
     ],
 )
 def test_a_second_handover_needs_proof_that_the_first_has_helped(earlier, well_seconds, slow_seconds, moves):
-    state = replace(STATE, history=tuple(HistoryEntry(1, 0, Event.BEGIN_SWITCHOVER, 1, by) for by in earlier))
+    state = STATE
+    for motive in earlier:
+        state = applied(state, BeginSwitchover(based_on=state.version, target="db2", motive=motive))
+        state = applied(state, AbortSwitchover(based_on=state.version, why=""))
+        state = applied(state, CompletePromotion(based_on=state.version))
     view = measured(state, db1=[replace(SLOW, raised_seconds=slow_seconds)])
     decided = semi_sync.decide(state, replace(view, version_seconds=well_seconds + slow_seconds))
     assert isinstance(decided.command, BeginSwitchover) is moves

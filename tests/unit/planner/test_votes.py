@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.request_bodies import AddRequest, RemoveRequest, SetRequest
 from raftctl.cluster.rules.membership import with_primary
 from raftctl.cluster.state import Engine, MemberRole
@@ -29,13 +28,13 @@ def member(name, zone=""):
 
 
 def cluster(*others, **changes):
-    return a_state(members=[*map(member, (*THREE, *others))], **{"cluster_version": 4} | changes)
+    return a_state(members=[*map(member, (*THREE, *others))], **changes)
 
 
 def zoned(**zones):
     settings = some_settings(durability="zone", durability_policy="available")
     members = [member(name, zone) for name, zone in zones.items()]
-    return a_state(members=members, settings=settings, required_acks=1, cluster_version=4)
+    return a_state(members=members, settings=settings, required_acks=1)
 
 
 def view(state, voters=(), missing=()):
@@ -93,16 +92,6 @@ def test_a_change_of_votes_leaves_a_majority_that_answers():
 def test_the_only_voter_keeps_its_vote_until_another_has_one():
     assert step(cluster("r1"), voters=("r1",), missing=THREE) is None
     assert step(cluster("r1"), voters=("r1", "db1")).voters == ("r1", "db1", "db2")
-
-
-def test_only_a_real_change_of_a_vote_needs_the_new_version():
-    state = cluster("w1", cluster_version=3)
-    for request in (SetRequest(name="w1", vote=False), AddRequest(member=member("r1"), vote=False)):
-        assert set(reasons(ask(state, request))) == {Reason.NEEDS_UPGRADE}
-        assert "vote" in from_json(to_json(request), dict), "an older leader refuses unknown fields only at the top"
-    assert rejection(state, c.SetMember(based_on=10, member="w1", vote=False)) is c.Rejection.NEEDS_UPGRADE
-    assert ask(state, SetRequest(name="w1", vote=True, zone="c")).command.needs_version == 2
-    assert "vote" not in from_json(to_json(AddRequest(member=member("db4"))), dict)
 
 
 @pytest.mark.parametrize(

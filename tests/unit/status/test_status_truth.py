@@ -5,16 +5,17 @@ from __future__ import annotations
 import re
 
 import pytest
-from raftctl.cluster.history_questions import RECENT_SECONDS, recent_failover
 
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import summary_text
-from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.state import HistoryEntry, Phase
+from raftctl.cluster import commands as c
+from raftctl.cluster.events import Severity
+from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api.role import is_healthy_replica
 from raftctl.monitoring.prometheus import alert_of
 from raftctl.mysql.connection.errors import without_passwords
 from raftctl.planner.advised import refused_commands
+from raftctl.planner.evidence.member_facts import RECENT_SECONDS, recent_failover
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import Blocker, MySQLState, RecentFailover, Wait
 from raftctl.reports.observation import ReceiverState
@@ -24,6 +25,7 @@ from raftctl.status.headline import Writes, headline
 from raftctl.status.model import IssueCode
 from raftctl.status.steps import IN_THE_CAUSE, commands_in
 from tests.support.builders import member_facts as f
+from tests.support.builders.planner_builders import a_promote, a_state, applied
 
 GTID = f"{f.UUIDS['db1']}:101"
 FLUSH_HOSTS = (
@@ -263,28 +265,33 @@ def test_a_command_that_the_leader_would_refuse_is_not_advised():
 # --- a recent failover --------------------------------------------------------------------------------
 
 
+BEGINS = c.BeginFailover(based_on=10, at_ms=1000, cause=c.Cause.MYSQLD_DEAD, why="dead")
+SWITCHES = c.BeginSwitchover(based_on=10, at_ms=1000, target="db2", why="dead")
+ELECTS = c.FollowGroup(based_on=10, at_ms=1000, primary="db2", why="dead")
+
+
 @pytest.mark.parametrize(
-    ("kind", "before", "seconds", "is_told"),
+    ("engine", "commands", "seconds", "is_told"),
     [
-        (Event.BEGIN_FAILOVER, "db1", 10, True),
-        (Event.GROUP_ELECTED, "db1", 10, True),
-        (Event.GROUP_ELECTED, "", 10, False),
-        (Event.BEGIN_SWITCHOVER, "db1", 10, False),
-        (Event.BEGIN_FAILOVER, "db1", RECENT_SECONDS + 1, False),
+        (Engine.SEMI_SYNC, [BEGINS], 10, True),
+        (Engine.GROUP, [ELECTS], 10, True),
+        (Engine.GROUP, [SWITCHES, f.replace(ELECTS, based_on=11)], 10, False),
+        (Engine.SEMI_SYNC, [SWITCHES], 10, False),
+        (Engine.SEMI_SYNC, [BEGINS], RECENT_SECONDS + 1, False),
     ],
 )
-def test_a_failover_is_mentioned_for_a_while(kind, before, seconds, is_told):
-    entry = HistoryEntry(index=9, at_ms=1000, kind=kind, epoch=2, before=before, after="", why="dead", by="")
-    found = recent_failover(f.cluster_state(history=(entry,)), 1000 + round(1000 * seconds))
+def test_a_failover_is_mentioned_for_a_while(engine, commands, seconds, is_told):
+    found = recent_failover(applied(a_state(engine=engine), *commands), 1000 + round(1000 * seconds))
     assert found == (RecentFailover("db1", 10, "dead") if is_told else None)
     status = status_of({name: f.replace(one, recent_failover=found) for name, one in f.healthy().items()})
     assert (status.health, status.recent_failover, "failover" in summary_text(status)) == ("ok", found, is_told)
 
 
-@pytest.mark.parametrize(("between", "named"), [(Event.PROMOTE, "db1"), (Event.COMPLETE_PROMOTION, "db2")])
-def test_a_failover_that_turns_to_another_target_is_still_from_the_first_primary(between, named):
-    history = tuple(
-        HistoryEntry(index=9, at_ms=1000, kind=kind, epoch=2, before=before, after="", why="", by="")
-        for kind, before in ((Event.BEGIN_FAILOVER, "db1"), (between, ""), (Event.BEGIN_FAILOVER, "db2"))
-    )
-    assert recent_failover(f.cluster_state(history=history), 2000) == RecentFailover(named, 1, "")
+@pytest.mark.parametrize(("is_complete", "named"), [(False, "db1"), (True, "db2")])
+def test_a_failover_that_turns_to_another_target_is_still_from_the_first_primary(is_complete, named):
+    state = applied(a_state(), BEGINS)
+    state = applied(state, a_promote(state))
+    if is_complete:
+        state = applied(state, c.CompletePromotion(based_on=state.version))
+    state = applied(state, f.replace(BEGINS, based_on=state.version))
+    assert recent_failover(state, 2000) == RecentFailover(named, 1, "dead")

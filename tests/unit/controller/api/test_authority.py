@@ -20,7 +20,8 @@ from raftctl.bootstrap.credentials.cluster_ca import (
 )
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import Record, RevokeAccess
-from raftctl.cluster.state import HISTORY_LIMIT, ServerCertificate
+from raftctl.cluster.history import HISTORY_LIMIT
+from raftctl.cluster.state import ServerCertificate
 from raftctl.controller.api.authority import MAY_CALL
 from raftctl.controller.coordination.messages import (
     Facts,

@@ -6,10 +6,8 @@ import asyncio
 import itertools
 
 import pytest
-from raftctl.cluster.history_questions import saved_as_unacknowledged
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.state import ClusterState, HistoryEntry
 from raftctl.controller.coordination import history as module
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import (
@@ -129,12 +127,3 @@ def test_a_gtid_set_with_very_many_gaps_does_not_stall_the_controller() -> None:
     history = History("db1", ClusterLog())
     history.add(Event.ERRANT_TRANSACTIONS, gaps)
     assert [record.why for record in history.waiting] == [gaps]
-
-
-def test_writes_that_a_forced_primary_lacks_do_not_stay_known_as_unacknowledged():
-    cut = HistoryEntry(1, 0, Event.UNACKNOWLEDGED_REMOVED, 2, "db1", "db1", detail={"saved": "/file"})
-    told = HistoryEntry(2, 0, Event.ERRANT_SAVED, 2, "db1", "db1", detail={"saved": "/file"})
-    assert saved_as_unacknowledged(ClusterState(incarnation=2, history=(cut,)), "db1") == "/file"
-    assert not saved_as_unacknowledged(ClusterState(incarnation=2, history=(cut,)), "db2")
-    assert not saved_as_unacknowledged(ClusterState(incarnation=2, history=(cut, told)), "db1")
-    assert not saved_as_unacknowledged(ClusterState(history=(cut,)), "db1")

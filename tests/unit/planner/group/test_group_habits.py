@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Pause, Phase
+from raftctl.cluster.apply import remember
+from raftctl.cluster.state import ClusterState, Engine, Pause, Phase
 from raftctl.controller.mysqld_unit.pre_stop import primaries_to_close
 from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
@@ -26,6 +27,7 @@ from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import (
     a_change,
     a_context,
+    a_promote,
     a_replica,
     a_report,
     a_source,
@@ -240,9 +242,10 @@ def test_an_applier_that_makes_progress_is_not_rebuilt() -> None:
 
 @pytest.mark.parametrize(("attempts", "seconds"), [(1, 30.0), (2, 30.0), (3, 60.0), (50, 600.0)])
 def test_attempts_to_bootstrap_the_group_back_off(attempts: int, seconds: float) -> None:
-    kinds = ["promote", "promote", "complete-promotion", *["begin-failover", "promote"] * attempts]
-    history = tuple(HistoryEntry(index, 0, kind, 1, "raftctl") for index, kind in enumerate(kinds))
-    state = a_change(Phase.PROMOTING, engine=Engine.GROUP, primary="db1", locked=("db2", "db3"), history=history)
+    state = a_change(Phase.PROMOTING, engine=Engine.GROUP, primary="db1", locked=("db2", "db3"))
+    begins, founds = c.BeginFailover(based_on=0, cause=c.Cause.PROMOTION_STUCK), a_promote(state, target="db1")
+    for command in (founds, founds, c.CompletePromotion(based_on=0), *[begins, founds] * attempts):
+        state = remember(state, command, was_primary="db1", index=0)
     reports = [a_report(m, state=state, seen=outside(m)) for m in ALL]
     assert rules.decide(state, a_view(state, reports=reports, version_seconds=seconds)).command is None
     again = rules.decide(state, a_view(state, reports=reports, version_seconds=seconds + 1)).command

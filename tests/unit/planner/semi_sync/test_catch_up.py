@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from raftctl.cluster.accepted_loss import failover_acceptance
 
+from raftctl.cluster.commands import AcceptLoss
 from raftctl.cluster.names import RELAXED
 from raftctl.cluster.state import Phase
 from raftctl.controller.api.role import RoleAnswer, replica_verdict
@@ -135,7 +135,7 @@ def test_data_decide_first_then_the_backlog_then_priority(db2, db3, chosen):
 
 def test_a_member_with_spoiled_data_counts_as_fenced_only_for_an_accepted_loss_and_gets_no_reads():
     state, seen = a_change(Phase.FAILOVER), a_replica(channel=a_channel(receiver="OFF"))
-    accepted = applied(state, failover_acceptance("db1", state.epoch, by="dba", why=""))
+    accepted = applied(state, AcceptLoss(epoch=state.epoch, by="dba"))
     context = a_context(stopped_epoch=state.epoch, data=Data.INCOMPLETE)
     assert [promised_epoch(one, "db3", seen, context) for one in (state, accepted)] == [0, state.epoch]
     facts = replace(a_report("db3", state=STEADY).mysql, incomplete=True)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.settings.zones import commits_leave_zone
-from raftctl.cluster.state import ZONES_VERSION, MemberRole, Phase
+from raftctl.cluster.state import MemberRole, Phase
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.switchover import advance_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import maintain
@@ -35,7 +35,7 @@ def zoned(policy="available", durability="zone", **changes):
     members = [replace(a_member(name), zone=zone) for name, zone in ZONES.items()]
     members.append(replace(a_member("w1", role=MemberRole.WITNESS), zone="c"))
     settings = some_settings(durability=durability, durability_policy=policy)
-    usual = {"passive": ("db2",), "required_acks": 1, "cluster_version": ZONES_VERSION}
+    usual = {"passive": ("db2",), "required_acks": 1}
     return a_state(members=members, settings=settings, **(usual | changes))
 
 
