@@ -42,6 +42,7 @@ _NOT_ON_HOSTS: Final = (
     "cli/commands/sandbox.py",
     "cli/commands/demo.py",
     "cli/sandbox_programs.py",
+    "migrations/sandboxes.py",
 )
 
 _PACKING: Final = threading.Lock()
