@@ -142,6 +142,29 @@ def _facts(info: Any, path: str) -> Iterator[str]:
             yield f"{path} is {type(info).__name__.removesuffix('Type').lower()}"
 
 
+def defaults_of(kind: Any) -> dict[str, str]:
+    """Return the default of each field in and below this type, as JSON, by `Class.field`."""
+    return dict(_defaults(types.type_info(kind)))
+
+
+def _defaults(info: Any) -> Iterator[tuple[str, str]]:
+    match info:
+        case types.UnionType():
+            for one in info.types:
+                yield from _defaults(one)
+        case types.StructType():
+            for field in info.fields:
+                yield from _defaults(field.type)
+                if not field.required:
+                    value = field.default_factory() if field.default is msgspec.NODEFAULT else field.default
+                    encoded = msgspec.json.encode(value, enc_hook=codec.enc_hook, order="sorted")
+                    yield f"{info.cls.__name__}.{field.encode_name}", encoded.decode()
+        case types.DictType():
+            yield from _defaults(info.value_type)
+        case types.CollectionType():
+            yield from _defaults(info.item_type)
+
+
 def example(kind: Any) -> Any:
     """Return a value of this type in which nothing is empty, and no two texts or numbers are equal."""
     return _example(types.type_info(kind), itertools.count(11))
@@ -318,7 +341,7 @@ def _has_versions(state):
 
 def command_of(entry):
     data = find("versions:unwrap")(entry.data) if _has_versions(find("ClusterState")()) else entry.data
-    return codec.unpack(data, find("AnyCommand"))
+    return codec.unpack(getattr(data, "content", data), find("AnyCommand"))  # from 1.6.0 on, it returns the envelope
 
 
 def apply_entry(state, entry):

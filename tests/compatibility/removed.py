@@ -17,6 +17,14 @@ def _controller_command(name: str, *flags: str, arguments: int = 0) -> tuple[str
     )
 
 
+def _below(field: str) -> tuple[str, ...]:
+    """Return the lines about this field of `GET /v1/member`, and about its parts."""
+    recorded = lines(LAST_RELEASE, "surface") | lines(LAST_RELEASE, "answers")
+    return tuple(
+        line for line in recorded if line.startswith((f"answer /v1/member.{field}", f"GET /v1/member.{field}"))
+    )
+
+
 REMOVED = {
     "controller gate": _controller_command("gate"),
     "controller hand-over": _controller_command("hand-over", "--stop", "--timeout VALUE"),
@@ -33,6 +41,9 @@ REMOVED = {
     "report.mysql.stranded": ("GET /v1/member.report.mysql.stranded",),
     "state.floor": ("GET /v1/member.state.floor", "controller log-state.floor"),
     "state.roster": ("GET /v1/member.state.roster", "controller log-state.roster"),
+    "report.source_histories": _below("report.source_histories"),
+    "group.waiting_commits": _below("report.mysql.observation.group.waiting_commits"),
+    "group.waiting_probes": _below("report.mysql.observation.group.waiting_probes"),
     # No record shows these.
     "check -c CLUSTER": (),
     "gate-open": (),

@@ -21,9 +21,7 @@ from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials.files import prepare
 from raftctl.client.known_servers import known_servers
 from raftctl.cluster.codec import enc_hook, pack, to_json, unpack
-from raftctl.cluster.commands import AnyCommand
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState
 from raftctl.controller.coordination.known_members import MembersFile
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.errors import CorruptLogError
@@ -31,6 +29,9 @@ from raftctl.inventory.load import load_inventory
 from raftctl.member_files import config, incarnation
 from raftctl.member_files.forced_log import logged_state
 from raftctl.migrations import format1_files, format1_log
+from raftctl.migrations.log import seeding
+from raftctl.migrations.log.version5.commands import AnyCommand
+from raftctl.migrations.log.version5.state import ClusterState
 from raftctl.mysql.binlog.saved import saved_in
 from raftctl.raftnode.wal_records import read_log
 from raftctl.sandbox import layout
@@ -125,7 +126,7 @@ def test_every_type_of_command_opens_whole(stored: Stored) -> None:
 
 def test_a_snapshot_in_which_every_field_is_set_opens_whole(stored: Stored) -> None:
     data = stored.written["snapshot.msgpack"]
-    state = _decoder(stored)(data, ClusterState)
+    state = seeding.as_today(_decoder(stored)(data, ClusterState))
     stored.assert_whole(msgspec.msgpack.decode(pack(state)), msgspec.msgpack.decode(data))
 
 

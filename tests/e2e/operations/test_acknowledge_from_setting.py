@@ -15,7 +15,7 @@ from tests.support.stage import CALM, start_stage
 pytestmark = [pytest.mark.mysql]
 
 
-def test_the_version_rises_on_request(distribution: MySQLDistribution) -> None:
+def test_the_setting_changes_on_request_and_can_be_undone(distribution: MySQLDistribution) -> None:
     with start_stage(namespaces=False, settings=(*CALM, "acknowledge_from=disk", "failover.when_slow=warn")) as stage:
 
         def answer(*arguments: str) -> dict:
@@ -23,24 +23,23 @@ def test_the_version_rises_on_request(distribution: MySQLDistribution) -> None:
             assert done.returncode == 0, done.stdout + done.stderr
             return json.loads(done.stdout)
 
-        def now() -> tuple[str | None, int | None]:
-            status = stage.wait_healthy()
-            return status.durability.acknowledge_from, status.cluster_version
+        def now() -> str | None:
+            return stage.wait_healthy().durability.acknowledge_from
 
         document = yaml.safe_load(stage.sandbox.inventory.read_text())
         for key in ("acknowledge_from", "failover"):
             del document["all"]["children"][CLUSTER]["vars"]["raftctl"][key]
         stage.sandbox.inventory.write_text(yaml.safe_dump(document, sort_keys=False))
-        assert (now(), answer("config", "show")["differs"]) == (("disk", 2), [])
+        assert (now(), answer("config", "show")["differs"]) == ("disk", [])
         answer("config", "set", "acknowledge_from=memory", "--yes")
         assert answer("bootstrap", "--dry-run")["plan"] == [f"nothing to do: {CLUSTER} is set up"]
-        assert now() == ("memory", 3)
+        assert now() == "memory"
 
         changed = answer("config", "set", "acknowledge_from=disk", "raft.election_timeout=4s", "--yes")
-        assert (changed["not_yet_synced"], now()) == ([], ("disk", 3))
+        assert (changed["not_yet_synced"], now()) == ([], "disk")
         replica = next(name for name in stage.sandbox.layout.names if name != stage.healthy_primary())
         stage.sandbox.kill(replica, Target.CONTROLLER)
         stage.sandbox.start(replica, Target.CONTROLLER)
         stage.wait_healthy()
         undone = answer("config", "undo", "--yes")["settings"]
-        assert (undone["raft.election_timeout"], now()) == ("3s", ("memory", 3))
+        assert (undone["raft.election_timeout"], now()) == ("3s", "memory")

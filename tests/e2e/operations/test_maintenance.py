@@ -163,7 +163,7 @@ def test_a_group_elects_another_member(group):
     primary, drained, other = roles(group)
     succeeds(group, "member", "set", drained, "priority=10", "--yes")
     succeeds(group, "member", "drain", drained)
-    assert (gets_reads(group, drained), group.status().cluster_version) == (False, 3)
+    assert not gets_reads(group, drained)
     assert f"undrain {drained}" in refusal(group, "member", "drain", other)
     wait_until(lambda: run(group, drained, "SELECT @@group_replication_member_weight") == 0, what="the weight")
     with group.writing() as writer:

@@ -10,7 +10,7 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.primary import GroupRefusal, choose_primary, find_group, kept_priorities, kept_settings
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Engine, Settings
+from raftctl.cluster.state import Engine
 from raftctl.errors import RefusedError
 from raftctl.inventory.load import parse_inventory
 from raftctl.member_files.config import Secrets
@@ -69,7 +69,7 @@ def test_a_group_keeps_its_name_and_settings() -> None:
     assert (group.members, group.xcom_addresses) == (("db1", "db2", "db3"), {})
     kept = kept_settings(CLUSTER, group)
     assert kept == msgspec.structs.replace(
-        Settings(when_slow="switchover"), group_name=NAME, group_member_expel_timeout=5, group_consistency="AFTER"
+        CLUSTER.settings, group_name=NAME, group_member_expel_timeout=5, group_consistency="AFTER"
     )
     assert [m.priority for m in kept_priorities(CLUSTER.members().values(), group)] == [20, 20, 7, 0, 0]
 
