@@ -76,25 +76,6 @@ class Message(msgspec.Struct, frozen=True):
         return [msgspec.to_builtins(event) | msgspec.to_builtins(self.situation) for event in self.events]
 
 
-class ToldIssue(msgspec.Struct, frozen=True, array_like=True):
-    """An issue of `status` that has been told, and has not ended. `member` is "" for the whole cluster."""
-
-    code: str
-    member: str
-    since_ms: int
-
-
-class Bookmark(msgspec.Struct, frozen=True, kw_only=True):
-    """What a receiver has been told. The history stores it, so that the next leader goes on from there.
-
-    `index`: of the last history entry that is dealt with. `serial`: grows with each message. `at_ms`: of the last."""
-
-    index: int
-    serial: int
-    at_ms: int
-    problems: tuple[ToldIssue, ...] = ()
-
-
 def make_id(*parts: object) -> str:
     return hashlib.sha256("\0".join(map(str, parts)).encode()).hexdigest()[:12]
 

@@ -1,21 +1,18 @@
 """Turn the issues of `status` and the entries of the history into events, and find which have been told.
 
-All steps of a change of primary become one event. A history entry of the kind `notified` has the marks of all
-receivers."""
+All steps of a change of primary become one event. `ClusterState.notified` has the marks of all receivers."""
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.history import HISTORY_LIMIT
 from raftctl.cluster.rules.maintenance import utc
-from raftctl.cluster.state import HistoryEntry
-from raftctl.notifications.model import FAILOVER, SWITCHOVER, Bookmark, Occurrence, Situation, ToldIssue, make_id, span
+from raftctl.cluster.state import Bookmark, ClusterState, HistoryEntry, ToldIssue
+from raftctl.notifications.model import FAILOVER, SWITCHOVER, Occurrence, Situation, make_id, span
 from raftctl.status.catalogue import entry_of
 from raftctl.status.entry import Urgency
 from raftctl.status.history import (
@@ -53,7 +50,7 @@ _AS_ISSUES: Final = frozenset(
     {
         *(Event.LOCKOUT, Event.SHRINK_SYNC_SET, Event.ADMIT, Event.GROW_SYNC_SET, Event.CHANGE_ACKS),
         *(Event.PAUSE, Event.RESUME, Event.HELD_BACK, Event.UNFIT, Event.FIT_AGAIN, Event.OUTSIDER_COUNTED),
-        *(Event.ERRANT_TRANSACTIONS, Event.ERRANT_TRANSACTIONS_GONE),
+        *(Event.ERRANT_TRANSACTIONS, Event.ERRANT_TRANSACTIONS_GONE, Event.LEARN_FINDINGS),
     }
 )
 _UNTOLD: Final = _ROUTINE | _AS_ISSUES | (STEPS - {Event.BEGIN_FAILOVER})
@@ -212,30 +209,13 @@ def _single(entry: HistoryEntry) -> Occurrence | None:
 # --- what has been told -------------------------------------------------------------------------------
 
 
-def as_detail(marks: Mapping[str, Bookmark]) -> dict[str, str | int | float | bool]:
-    """Receivers with the same mark share a key."""
-    names: dict[str, list[str]] = {}
-    for name, mark in marks.items():
-        names.setdefault(msgspec.json.encode(mark).decode(), []).append(name)
-    return {",".join(sharing): text for text, sharing in names.items()}
-
-
-def stored_marks(history: Sequence[HistoryEntry], receivers: Iterable[str], at_ms: int) -> dict[str, Bookmark]:
+def stored_marks(state: ClusterState, receivers: Iterable[str], at_ms: int) -> dict[str, Bookmark]:
     """Return where to go on. A new receiver is told the present problems, but not what is over."""
-    entry = next((entry for entry in reversed(history) if entry.kind == Event.NOTIFIED), None)
-    stored: dict[str, Bookmark] = {}
-    for names, text in entry.detail.items() if entry else ():
-        with contextlib.suppress(msgspec.DecodeError):  # from another release
-            stored |= dict.fromkeys(names.split(","), msgspec.json.decode(str(text), type=Bookmark))
+    history, stored = state.history, state.notified
     start = max([_before(history, at_ms - FIRST_LOOK_BACK_MS), *(mark.index for mark in stored.values())])
     new, oldest = Bookmark(index=start, serial=start, at_ms=at_ms), _before(history, at_ms - LOOK_BACK_MS)
     marks = {name: stored.get(name, new) for name in receivers}
     return {name: msgspec.structs.replace(mark, index=max(mark.index, oldest)) for name, mark in marks.items()}
-
-
-def needs_marks(history: Sequence[HistoryEntry]) -> bool:
-    """Whether the history has no marks, or will drop them soon."""
-    return all(entry.kind != Event.NOTIFIED for entry in reversed(history[-HISTORY_LIMIT // 2 :]))
 
 
 def _before(history: Sequence[HistoryEntry], at_ms: int) -> int:

@@ -14,9 +14,9 @@ import msgspec
 
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.rules.maintenance import utc
-from raftctl.cluster.state import HistoryEntry, MemberRole
+from raftctl.cluster.state import Bookmark, HistoryEntry, MemberRole, ToldIssue
 from raftctl.notifications import occurrences
-from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Bookmark, Message, Occurrence, Situation, ToldIssue
+from raftctl.notifications.model import FAILOVER, RANK, SWITCHOVER, Message, Occurrence, Situation
 from raftctl.notifications.occurrences import AWAY, BRIEF_SECONDS, CRITICAL, RETURNING, URGENT, Key, events_after
 from raftctl.reports.facts import STALLED_SECONDS
 from raftctl.status.advice import problems

@@ -1,6 +1,6 @@
 """Watch the cluster, and put what is to be told into the receivers' outboxes.
 
-The leader tells everything but a lost quorum. It stores in the history what has been delivered, so the next leader
+The leader tells everything but a lost quorum. It stores in the log what has been delivered, so the next leader
 repeats the rest. Nothing else in the controller waits for this task, and an error in it ends nothing else."""
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from raftctl.cluster.commands import Record
+from raftctl.cluster.commands import NoteDeliveries
 from raftctl.cluster.events import Event
+from raftctl.cluster.rules import bookmarks
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.node import Node
@@ -39,7 +40,7 @@ LOOK_SECONDS: Final = 5.0  # without news; this finds what the members do not re
 LEADERLESS_SECONDS: Final = 2.0  # between two looks, once there has been no leader for a while
 CHANGE_SECONDS: Final = 1.5  # a change of primary is not disturbed by questions for this long
 START_SECONDS: Final = 15.0  # hosts that start together have this long to find each other
-GATHER_SECONDS: Final = 2.0  # one history entry stands for the deliveries that end within this time
+GATHER_SECONDS: Final = 2.0  # one entry of the log stands for the deliveries that end within this time
 RETRY_SECONDS: Final = 10.0
 _CALM: Final = (Phase.STEADY, Phase.PREPARING)
 EPOCHS_MAX: Final = 20  # for which the outage is remembered
@@ -127,7 +128,7 @@ class Notifier:
         if not node.log.wall.is_settled():
             return
         if not self._schedulers:
-            stored = occurrences.stored_marks(node.state.history, self._outboxes, node.log.now_ms())
+            stored = occurrences.stored_marks(node.state, self._outboxes, node.log.now_ms())
             self._schedulers = {
                 name: Scheduler(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()
             }
@@ -147,7 +148,7 @@ class Notifier:
             before = scheduler.mark
             if message := scheduler.step(look):
                 self._outboxes[name].add(message, before)
-        if occurrences.needs_marks(look.history):
+        if not node.state.notified:
             self._store.set()
 
     def _news(self, now: float) -> object:
@@ -196,7 +197,7 @@ class Notifier:
             noticed=self._outages.noticed,
         )
 
-    # --- the marks in the history ----------------------------------------------------------------------
+    # --- the marks in the cluster state ----------------------------------------------------------------
 
     def _delivered(self, receiver: str, message: Message) -> None:
         self._unstored[receiver] = message
@@ -209,7 +210,7 @@ class Notifier:
             while clock.now() < until and any(box.is_trying for box in self._outboxes.values()):  # noqa: ASYNC110
                 await asyncio.sleep(ROUND_SECONDS / 5)
             self._store.clear()
-            is_needed = self._unstored or occurrences.needs_marks(self._node.state.history)
+            is_needed = self._unstored or not self._node.state.notified
             if is_needed and self._schedulers and self._node.leader.is_current:
                 await self._store_marks()
                 await asyncio.sleep(RETRY_SECONDS)  # a receiver that catches up must not fill the history
@@ -220,9 +221,7 @@ class Notifier:
         why = f"notifications go to {', '.join(told)}"
         if sent:
             why = f"sent to {', '.join(sent)}: {model.title(max(sent.values(), key=lambda one: len(one.events)))}"
-        epoch, detail = node.state.epoch, occurrences.as_detail(told)
-        record = Record(kind=Event.NOTIFIED, member=node.name, epoch=epoch, why=why, detail=detail)
-        if (await node.commit(record)).applied:
+        if (await node.commit(NoteDeliveries(member=node.name, marks=bookmarks.bounded(told), why=why))).applied:
             self._unstored = {name: one for name, one in self._unstored.items() if sent.get(name) is not one}
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import Bookmark, ClusterState
 from raftctl.controller.coordination.hooks import Hooks
 from raftctl.controller.notifications import apprise_process
 from raftctl.controller.notifications.apprise_process import DEADLINE_SECONDS
@@ -27,7 +27,7 @@ from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.notify import ON_EVENT, load_receivers
 from raftctl.notifications import model
-from raftctl.notifications.model import Bookmark, Message
+from raftctl.notifications.model import Message
 from raftctl.secret import Secret
 
 Job = tuple[Secret, Message | None]  # without a message, the URL is only checked

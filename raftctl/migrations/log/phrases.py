@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Mapping
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.state import HistoryEntry
+from raftctl.cluster.state import Bookmark, HistoryEntry
 
 BY_RAFTCTL: Final = "raftctl"  # the author of what nobody has requested
 BY_WHEN_SLOW: Final = "failover.when_slow"  # the author of a switchover from a slow primary
@@ -34,3 +37,20 @@ def marked(entry: HistoryEntry) -> HistoryEntry:
     else:
         return entry
     return replace(entry, detail=detail | mark)
+
+
+def as_detail(marks: Mapping[str, Bookmark]) -> dict[str, str | int | float | bool]:
+    """Return the details of an entry of the kind `notified`. Receivers with the same mark share a key."""
+    names: dict[str, list[str]] = {}
+    for name, mark in marks.items():
+        names.setdefault(msgspec.json.encode(mark).decode(), []).append(name)
+    return {",".join(sharing): text for text, sharing in names.items()}
+
+
+def marks_in(entry: HistoryEntry) -> dict[str, Bookmark]:
+    """Read `as_detail`. A receiver whose mark is unreadable counts as new."""
+    marks: dict[str, Bookmark] = {}
+    for names, text in entry.detail.items():
+        with contextlib.suppress(msgspec.DecodeError):
+            marks |= dict.fromkeys(names.split(","), msgspec.json.decode(str(text), type=Bookmark))
+    return marks

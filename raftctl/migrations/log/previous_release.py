@@ -63,7 +63,7 @@ def as_record(state: ClusterState, command: c.AnyCommand) -> c.Record:
 
 
 def _in_words(state: ClusterState, command: c.AnyCommand) -> c.AnyCommand:
-    """Put the fields of `_IN_WORDS` into the author and the reason, where the planner's own words may not do that."""
+    """Put the fields that 1.5.0 reads from the history where it looks, if the planner's own words may not do that."""
     match command:
         case c.BeginSwitchover(motive=Motive.REQUESTED):
             return replace(command, by=_person(command.by))
@@ -78,6 +78,8 @@ def _in_words(state: ClusterState, command: c.AnyCommand) -> c.AnyCommand:
             return replace(command, by=phrases.BY_CANCELLATION)
         case c.ChangeSettings():
             return replace(command, by=phrases.BY_RAFTCTL if command.takes_back else _person(command.by))
+        case c.NoteDeliveries():  # only its details have the marks, so they must not be shortened
+            return replace(as_record(state, command), detail=phrases.as_detail(command.marks))
         case c.AddMember():
             return replace(command, by=_person(command.by))
         case _:

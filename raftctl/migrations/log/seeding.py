@@ -39,6 +39,7 @@ from raftctl.migrations.log.phrases import (
     BY_WHEN_SLOW,
     FROM_PRIMARY,
     marked,
+    marks_in,
 )
 from raftctl.migrations.log.version5 import state as old
 
@@ -216,6 +217,8 @@ def _of_member(entry: HistoryEntry) -> c.AnyCommand | None:
             )
         case Event.PLANNED_STOP_ENDED:
             return c.EndStop(member=name, announcement=entry.detail.get("announcement", 0))
+        case Event.NOTIFIED:
+            return c.NoteDeliveries(member=name, marks=marks_in(entry))
         case _:
             return None
 

@@ -31,7 +31,7 @@ def member_facts(
         version=__version__,
         raft=raft,
         report=replace(report, unheard=unheard),
-        state=replace(state, history=(), credentials={}, sources=in_brief(state)),
+        state=replace(state, history=(), credentials={}, notified={}, sources=in_brief(state)),
         primary_held=of_primary.transactions if of_primary else GTIDSet(),
         executed_earlier=earlier.observation.gtid_executed if earlier and earlier.observation else None,
         primary_long_ago=book.executed_long_ago(state.primary),
