@@ -52,7 +52,6 @@ from raftctl.controller.watchers.applications.router_metadata import RouterMetad
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
-from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
 from raftctl.controller.watchers.sources.history import SourceHistoryWatch
 from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.durable_file import sync_directory
@@ -126,9 +125,6 @@ class Node:
             missed=self._poke,  # check whether this replica still hears the primary's mysqld
             clock=clock.now,
             wall=self.log.wall,
-            sending=lambda body: (
-                self.reconciler.watcher(SourceFindingsWatch).sending(body) if self.reconciler else body
-            ),
         )
         self._dispatcher: Dispatcher = Dispatcher(
             me=self.name,
@@ -137,7 +133,7 @@ class Node:
             reporter=self._reporter,
             requests=self.requests,
             questions=self.questions,
-            heard=self._heard,
+            heard=lambda report: self.reconciler.heard(report) if self.reconciler else None,
         )
         hooks = Hooks.of(config)
         self._publisher = self._make_publisher(hooks)
@@ -482,11 +478,6 @@ class Node:
     async def commit(self, command: AnyCommand) -> OperationResult:
         """Commit `command` as the leader. A failure is returned in the result, not raised."""
         return await result_of(self.leader.commit(command))
-
-    def _heard(self, report: MemberReport, body: bytes) -> None:
-        if self.reconciler is not None:
-            self.reconciler.heard(report)
-            self.reconciler.watcher(SourceFindingsWatch).received(body)
 
     async def _serve(self, member: str, request: messages.MemberRequest) -> OperationResult:
         return await result_of(self.leader.serve(member, request))

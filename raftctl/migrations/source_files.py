@@ -8,15 +8,13 @@ The controller stands on this module, so it imports only lower layers."""
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.source_findings import Compared, SourceFindings, Stamp
 from raftctl.cluster.state import ClusterState
 from raftctl.member_files.state_file import StateFile
@@ -42,14 +40,6 @@ class _Compared(msgspec.Struct, frozen=True):
 
 class _Comparisons(msgspec.Struct, frozen=True):
     by_channel: dict[str, _Compared] = {}
-
-
-class _Report(msgspec.Struct, frozen=True):
-    source_histories: dict[str, _History] = {}
-
-
-class _ReportMessage(msgspec.Struct, frozen=True):
-    report: _Report
 
 
 _HISTORIES: Final = StateFile("source-histories.json", _Histories)
@@ -101,21 +91,9 @@ class SourceFiles:
         self._histories = self._comparisons = None
 
 
-def with_findings(body: bytes, state: ClusterState, uncommitted: Mapping[str, SourceFindings]) -> bytes:
-    """Add the sources' histories to an encoded report."""
-    if has_risen(state) or not (histories := _as_histories(uncommitted)):
-        return body
-    message: dict[str, Any] = unpack(body, dict)
-    return pack(message | {"report": message["report"] | {"source_histories": histories}})
-
-
-def findings_in(body: bytes, state: ClusterState) -> dict[str, SourceFindings]:
-    """Return the sources' histories in a peer's encoded report, by channel."""
-    if state.sources and not has_risen(state):
-        with contextlib.suppress(msgspec.DecodeError):
-            message: _ReportMessage = unpack(body, _ReportMessage)
-            return _as_findings(message.report.source_histories)
-    return {}
+def for_peers(state: ClusterState, uncommitted: Mapping[str, SourceFindings]) -> dict[str, SourceFindings]:
+    """Return `MemberReport.source_histories`. That field goes with this module."""
+    return {} if has_risen(state) else _as_findings(_as_histories(uncommitted))
 
 
 def _as_findings(histories: Mapping[str, _History]) -> dict[str, SourceFindings]:

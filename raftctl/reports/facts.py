@@ -7,6 +7,7 @@ import enum
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
 from raftctl.reports.backups import BackupReport
 from raftctl.reports.clocks import ClockFacts, ClockStamp
@@ -311,6 +312,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     relaxed: bool | None = None
     variables: VariablesReport | None = None
     clientele: ClientUsage | None = None
+    source_histories: dict[str, SourceFindings] = {}  # by channel; empty once the cluster version has risen
     pulse: Pulse | None = None
     gauges: tuple[Gauge, ...] = ()
     schema_change: str = ""  # a table that is being altered. Only a primary that may be slow looks for one

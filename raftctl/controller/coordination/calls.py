@@ -234,7 +234,7 @@ class Dispatcher:
     reporter: Reporter
     requests: LeaderRequests
     questions: MemberQuestions
-    heard: Callable[[MemberReport, bytes], None]  # gets each report, also as it was encoded
+    heard: Callable[[MemberReport], None]
 
     def received(self, peer: str, body: bytes) -> None:
         if peer in self.known.guests:
@@ -247,7 +247,7 @@ class Dispatcher:
         match message:
             case messages.ReportMessage(report, member_list):
                 self.reporter.heard(peer, report)
-                self.heard(report, body)
+                self.heard(report)
                 newest = self.known.newest
                 if member_list < newest.number:
                     newer = messages.MemberListMessage(newest.number, newest.members)

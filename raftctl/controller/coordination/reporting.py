@@ -41,7 +41,6 @@ class Reporter:
     missed: Callable[[], None]
     clock: Callable[[], float]
     wall: ClusterClock = dataclasses.field(default_factory=ClusterClock)
-    sending: Callable[[bytes], bytes] = bytes  # may add to an encoded report
 
     def __post_init__(self) -> None:
         self._due = asyncio.Event()
@@ -88,7 +87,7 @@ class Reporter:
         self.lease.asked(report.seq, now)
         if receivers := self._receivers(report, now):
             stamped = msgspec.structs.replace(_for_peers(report), clock=self.wall.stamp())
-            body = self.sending(messages.encode(messages.ReportMessage(stamped, self.known.newest.number)))
+            body = messages.encode(messages.ReportMessage(stamped, self.known.newest.number))
             for peer in receivers:
                 self.raft.send_app(peer, body)
         self.heard(self.me, report)

@@ -222,6 +222,7 @@ class MysqldReconciler:
             schema_change=self.watcher(GaugeWatch).schema_change,
             variables=self.watcher(VariablesWatch).report,
             clientele=self.watcher(ClientUsageWatch).report,
+            source_histories=self.watcher(SourceFindingsWatch).report,
             vip=self.watcher(VipWatch).report,
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),

@@ -14,6 +14,7 @@ from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.sources.passwords import TROUBLE_SECONDS, SourceWatch
 from raftctl.migrations import source_files
 from raftctl.migrations.log import edge
+from raftctl.reports.facts import MemberReport
 
 COMMIT_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.05
@@ -54,11 +55,12 @@ class SourceFindingsWatch(Watcher):
         )
         return self._committed(channel).compared == compared.bounded()
 
-    def sending(self, report: bytes) -> bytes:
-        return source_files.with_findings(report, self._context.log.state, self._uncommitted)
+    @property
+    def report(self) -> dict[str, SourceFindings]:
+        return source_files.for_peers(self._context.log.state, self._uncommitted)
 
-    def received(self, report: bytes) -> None:
-        for channel, found in source_files.findings_in(report, self._context.log.state).items():
+    def heard(self, report: MemberReport) -> None:
+        for channel, found in report.source_histories.items():
             self.learn(channel, found)
 
     async def check(self) -> None:
