@@ -57,15 +57,15 @@ class Outcome(msgspec.Struct, frozen=True):
 
 def apply(state: ClusterState, command: c.AnyCommand, index: int) -> tuple[ClusterState, Outcome]:
     """Apply the command of the log entry at `index`; return state and outcome."""
-    rejection = _general_rejection(state, command)
-    result = rejection or _handler(state, command)(state, command)
+    rejection, short = _general_rejection(state, command), history.with_short_texts(command)
+    result = rejection or _handler(state, command)(state, short)
     if isinstance(result, Rejection):
         return state, Outcome(result)
     if isinstance(command, (c.Decision, c.InitCluster, c.ForceMembers, c.ChangeSettings)):
         held = {m: gtids for m, gtids in result.held.items() if m in result.sync_set}
         passive = () if result.is_async else tuple(m for m in result.passive if m in result.sync_set)
         result = replace(result, version=state.version + 1, held=held, passive=passive)
-    result = remember(result, command, was_primary=state.primary, index=index)
+    result = remember(result, short, was_primary=state.primary, index=index)
     result = replace(result, history=history.extended(state, result, command, index))
     assert_invariants(result, before=state)
     return result, Outcome()

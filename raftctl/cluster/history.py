@@ -22,6 +22,7 @@ ENTRY_BYTES_MAX: Final = 4000  # without its GTID set
 GTID_BYTES_MAX: Final = 2 << 20  # of all entries together
 _WHY_BYTES: Final = 2400  # of an entry that is too large
 _NAME_BYTES: Final = 300
+_TEXT_BYTES: Final = {"by": _NAME_BYTES, "why": _WHY_BYTES, "reason": _WHY_BYTES}
 _GTIDS: Final = "certificate"
 
 
@@ -31,7 +32,15 @@ def extended(before: ClusterState, after: ClusterState, command: c.AnyCommand, i
     if isinstance(command, c.BeginFailover) and command.accepts_loss:
         new.append(entry_of(after, after, command.acceptance(after.epoch), index))
     entries = (*before.history, *new)[-HISTORY_LIMIT:]
-    return _with_few_gtids(entries) if _GTIDS in new[0].detail or isinstance(command, c.RaiseVersion) else entries
+    if isinstance(command, c.RaiseVersion):  # the lower version may have had other limits
+        return _with_few_gtids(tuple(map(_bounded, entries)))
+    return _with_few_gtids(entries) if _GTIDS in new[0].detail else entries
+
+
+def with_short_texts(command: c.AnyCommand) -> c.AnyCommand:
+    """Cut the author and the reason, for the fields of the state that quote them."""
+    limits = {name: size for name, size in _TEXT_BYTES.items() if name in command.__struct_fields__}
+    return replace(command, **{name: _cut(getattr(command, name), size) for name, size in limits.items()})
 
 
 def _with_few_gtids(entries: tuple[HistoryEntry, ...]) -> tuple[HistoryEntry, ...]:

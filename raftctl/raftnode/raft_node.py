@@ -46,7 +46,7 @@ from raftctl.raftnode.wire import AppMessage, PeerMessage, ReadIndexReply, ReadI
 __all__ = ["COMPACT_AFTER_BYTES", "MAX_COMMAND_BYTES", "NodeStopped", "ProposalLost", "RaftNode", "RaftStatus"]
 
 MAX_COMMAND_BYTES: Final = 1 << 20
-MAX_SNAPSHOT_BYTES: Final = 8 << 20
+MAX_SNAPSHOT_BYTES: Final = 14 << 20  # a snapshot travels in one message, of at most MAX_MESSAGE_BYTES
 COMPACT_AFTER_BYTES: Final = 512 << 10  # small, because a restarted controller applies the whole log at once
 INQUIRY_SECONDS: Final = 1.5  # a little longer than one connection attempt
 

@@ -20,6 +20,7 @@ from raftctl.cluster.codec import enc_hook
 from raftctl.cluster.commands import Cause, Motive, Proof
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.history import with_short_texts
 from raftctl.cluster.rules import losses
 from raftctl.cluster.settings.defaults import with_chosen
 from raftctl.cluster.state import (
@@ -129,7 +130,7 @@ def _after_entry(state: ClusterState, entry: HistoryEntry) -> ClusterState:
         then = replace(then, switch_back=SwitchBack()) if "failover_prefer_zone" in entry.detail else then
     # Any decision lets `remember` drop what has ended, such as the acceptance of a rebuild that is no longer requested.
     command = _of_primary(entry) or _of_member(entry) or c.StopWrites(based_on=0, at_ms=entry.at_ms)
-    then = remember(then, command, was_primary=entry.before, index=entry.index)
+    then = remember(then, with_short_texts(command), was_primary=entry.before, index=entry.index)
     if isinstance(command, c.AcceptLoss):  # it was an entry of its own, which the promotion could overtake
         for other in state.history:
             if other.kind == Event.PROMOTE and other.epoch == entry.epoch and other.index < entry.index:
