@@ -5,15 +5,18 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from raftctl.cluster import commands as c
 from raftctl.cluster.events import Event, Severity
-from raftctl.cluster.state import HISTORY_LIMIT, Drain, HistoryEntry, Phase
+from raftctl.cluster.history import HISTORY_LIMIT
+from raftctl.cluster.state import Bookmark, ClusterState, Drain, HistoryEntry, Phase, ToldIssue
 from raftctl.notifications import model, occurrences
-from raftctl.notifications.model import Bookmark, Message, ToldIssue
+from raftctl.notifications.model import Message
 from raftctl.notifications.occurrences import events_after
 from raftctl.notifications.scheduler import Look, QuorumScheduler, Scheduler
 from raftctl.reports.facts import STALLED_SECONDS, CertificateFacts, MySQLState
 from raftctl.status.model import Issue, IssueCode
 from tests.support.builders import member_facts as f
+from tests.support.builders.planner_builders import a_state, applied
 from tests.support.builders.zoned_facts import IN_ONE_ZONE, TWO_AND_TWO, answers_in, status_without, zoned
 
 replace = msgspec.structs.replace
@@ -84,7 +87,10 @@ def test_a_lost_primary_is_two_messages() -> None:
     story = Story()
     assert story.show(HEALTHY, 5) == []
     assert story.show(WITHOUT_DB1, 0.5, FAILOVER) == [["failover", "member-unreachable"]]
-    history = (*FAILOVER, entry(16, Event.FENCE_FROM_OUTSIDE, member="db1", why="not reached: no route"))
+    history = (
+        *FAILOVER,
+        entry(16, Event.FENCE_FROM_OUTSIDE, member="db1", why="not reached: no route", detail={"fenced": False}),
+    )
     assert story.show(WITHOUT_DB1, 600, history, step=5) == []
     history += (entry(17, Event.UNACKNOWLEDGED_REMOVED, member="db1"), entry(18, Event.ADMIT, member="db1"))
     assert story.show(DB1_JOINS, 20, history) == []
@@ -227,7 +233,7 @@ def test_an_election_in_a_group_is_a_failover_unless_it_was_asked_for() -> None:
 def test_a_failed_hook_is_told_and_an_event_of_a_later_release_is_info() -> None:
     history = [
         entry(11, Event.HOOK, why="after_promote: exit status 0"),
-        entry(12, Event.HOOK, why="after_promote: exit status 1: no DNS"),
+        entry(12, Event.HOOK, why="after_promote: exit status 1: no DNS", detail={"failed": True}),
         entry(13, "from-a-later-release"),
     ]
     found = [(event.kind, event.severity) for event in events_after(history, 10, {})]
@@ -237,9 +243,10 @@ def test_a_failed_hook_is_told_and_an_event_of_a_later_release_is_info() -> None
 def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_id() -> None:
     first = Story()
     first.show(WITHOUT_DB1, 5, FAILOVER)
-    detail = occurrences.as_detail({"mail": first.scheduler.mark, "chat": START, "hook": first.scheduler.mark})
-    history = (*FAILOVER, entry(16, Event.NOTIFIED, detail=detail))
-    stored = occurrences.stored_marks(history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
+    marks = {"mail": first.scheduler.mark, "chat": START, "hook": first.scheduler.mark}
+    history = (*FAILOVER, entry(16, Event.NOTIFIED))
+    state = ClusterState(history=history, notified=marks)
+    stored = occurrences.stored_marks(state, ["mail", "chat", "hook", "new"], T0_MS + 9000)
     stories = {name: Story(Scheduler(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
     assert {name: story.show(WITHOUT_DB1, 5, history) for name, story in stories.items()} == {
         "mail": [],
@@ -251,11 +258,19 @@ def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_
     assert stories["mail"].show(DB1_IS_BACK, 5, history) == [["-member-unreachable"]]
 
 
-def test_without_a_usable_mark_only_the_last_minute_is_told() -> None:
-    history = (*FAILOVER, entry(16, Event.NOTIFIED, detail={"chat": "from a later release"}))
-    assert [occurrences.stored_marks(history, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 16]
-    filler = (entry(17, Event.REJOINED),) * (HISTORY_LIMIT // 2)
-    assert [occurrences.needs_marks(one) for one in (FAILOVER, history, history + filler)] == [True, False, True]
+def test_without_a_mark_only_the_last_minute_is_told() -> None:
+    state = ClusterState(history=FAILOVER)
+    assert [occurrences.stored_marks(state, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 15]
+
+
+def test_the_marks_outlast_the_history_and_the_next_ones_replace_them() -> None:
+    mark = replace(START, problems=(ToldIssue("disk-full", "db3", T0_MS),))
+    state = applied(a_state(), c.NoteDeliveries(member="db1", marks={"chat": mark}, why="sent to chat"))
+    assert [(one.kind, one.member, one.why) for one in state.history] == [(Event.NOTIFIED, "db1", "sent to chat")]
+    assert events_after(state.history, 0, {}) == []
+    state = applied(state, *[c.Record(kind=Event.HOOK, member="db1", epoch=1, at_ms=T0_MS)] * HISTORY_LIMIT)
+    assert occurrences.stored_marks(state, ["chat"], T0_MS) == {"chat": mark}
+    assert applied(state, c.NoteDeliveries(member="db2", marks={"mail": START})).notified == {"mail": START}
 
 
 def test_a_problem_that_a_later_release_has_told_ends() -> None:

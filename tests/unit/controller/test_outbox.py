@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 
 from raftctl.cluster.events import Severity
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import Bookmark, ClusterState
 from raftctl.controller.notifications import receivers
 from raftctl.controller.notifications.receivers import Receiver, receivers_of
 from raftctl.inventory.notify_settings import Receivers
-from raftctl.notifications.model import Bookmark, Message, trial
+from raftctl.notifications.model import Message, trial
 from tests.support.programs.hook_programs import a_program, hooks_of, lines_of
 
 FIRST, SECOND, THIRD = (trial("orders", "db1", ms) for ms in range(3))
