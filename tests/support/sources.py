@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
+import signal
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
-from tests.support.outside_source import OutsideSource
+from tests.support.outside_source import USER, OutsideSource
 from tests.support.sandboxes import mysqld_socket
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
@@ -49,6 +51,26 @@ def writing_to(source: OutsideSource, database: str, *, pause: float = 0.02) -> 
         finally:
             stop.set()
         writer.result()
+
+
+@contextlib.contextmanager
+def lost_afterwards(source: OutsideSource) -> Iterator[None]:
+    """The source forgets what it commits in the block. It comes back with its account locked."""
+    server, earlier = source.server, source.server.datadir.with_name("earlier")
+    set_account(source, "LOCK")
+    server.kill(signal.SIGTERM)
+    shutil.copytree(server.datadir, earlier)
+    server.start()
+    set_account(source, "UNLOCK")
+    yield
+    server.kill()
+    shutil.rmtree(server.datadir)
+    earlier.rename(server.datadir)
+    server.start()
+
+
+def set_account(source: OutsideSource, status: str) -> None:
+    source.sql("SET sql_log_bin = 0", f"ALTER USER {USER} ACCOUNT {status}")
 
 
 def wait_for_state(stage: Stage, state: str) -> ClusterStatus:

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import json
-import shutil
-import signal
 from collections.abc import Iterator
 
 import pytest
@@ -14,8 +11,15 @@ import pytest
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
 from tests.support import moves
-from tests.support.outside_source import PRIVILEGES, USER, OutsideSource, outside_source
-from tests.support.sources import assert_same_rows, create_ledger, wait_followed, writing_to
+from tests.support.outside_source import PRIVILEGES, USER, outside_source
+from tests.support.sources import (
+    assert_same_rows,
+    create_ledger,
+    lost_afterwards,
+    set_account,
+    wait_followed,
+    writing_to,
+)
 from tests.support.stage import CALM, Stage, start_stage
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
@@ -124,26 +128,6 @@ def test_a_heartbeat_does_not_prevent_the_cutover_and_a_disabled_event_stays_off
         offered = json.loads(move.cut_over("-o json").stdout)["enable_events"]
     assert offered == ["ALTER DEFINER = `root`@`localhost` EVENT `shop`.`runs` ENABLE;"]
     assert int(move.here("SELECT COUNT(*) FROM shop.t")) == len(move.source.sql("TABLE shop.t"))
-
-
-@contextlib.contextmanager
-def lost_afterwards(source: OutsideSource) -> Iterator[None]:
-    """The source forgets what it commits in the block. It comes back with its account locked."""
-    server, earlier = source.server, source.server.datadir.with_name("earlier")
-    set_account(source, "LOCK")
-    server.kill(signal.SIGTERM)
-    shutil.copytree(server.datadir, earlier)
-    server.start()
-    set_account(source, "UNLOCK")
-    yield
-    server.kill()
-    shutil.rmtree(server.datadir)
-    earlier.rename(server.datadir)
-    server.start()
-
-
-def set_account(source: OutsideSource, status: str) -> None:
-    source.sql("SET sql_log_bin = 0", f"ALTER USER {USER} ACCOUNT {status}")
 
 
 def test_a_source_that_has_lost_transactions_stays_stopped(move: Move) -> None:
