@@ -70,7 +70,9 @@ def test_a_running_cluster_keeps_its_value(inventory, running, durability):
 
 def test_a_value_that_the_inventory_names_is_compared(inventory):
     cluster = inventory("acknowledge_from: memory")
-    (line,) = ineffective_settings(cluster, ClusterState(members=cluster.members()))
+    (line,) = ineffective_settings(
+        cluster, ClusterState(settings=Settings(acknowledge_from="disk"), members=cluster.members())
+    )
     assert line.startswith("acknowledge_from stays 'disk'")
 
 

@@ -44,3 +44,11 @@ def flooded(state: ClusterState) -> ClusterState:
     after = applied(state, *[warning] * (HISTORY_LIMIT + 1))
     assert {entry.kind for entry in after.history} == {warning.kind}
     return after
+
+
+def in_turn(state: ClusterState, *commands: c.AnyCommand) -> ClusterState:
+    """Apply the commands, each as if it were made for the state that it meets."""
+    for command in commands:
+        is_decision = isinstance(command, c.Decision)
+        state = applied(state, msgspec.structs.replace(command, based_on=state.version) if is_decision else command)
+    return state

@@ -143,7 +143,7 @@ def test_a_reason_cannot_control_the_terminal_through_check(orders, raftctl):
 
 @pytest.fixture
 def grant(orders, raftctl, tmp_path):
-    orders.serve(with_state(healthy(), cluster_version=4))
+    orders.serve(healthy())
     (orders.directory / ".raftctl/orders/ca.key").write_bytes(orders.authority.key)
     orders.everyone("GET /v1/access", (200, AccessList((1, 1), {}, {})))
     return lambda name: raftctl("access", "grant", name, "--role", "viewer", "--out", str(tmp_path / "out"), "--yes")
@@ -175,6 +175,7 @@ def test_a_grant_overwrites_nothing(orders, grant, tmp_path):
     assert ([file.read_text() for file in out.iterdir()], orders.posts()) == (["mine"], [])
 
 
-def test_an_older_leader_grants_nothing(grant, tmp_path):
+def test_a_cluster_whose_version_is_too_low_grants_nothing(orders, grant, tmp_path):
+    orders.everyone("POST /v1/access/grant", (409, {"reason": "needs-upgrade"}))
     assert "(needs-upgrade)" in grant("alice").stderr
-    assert not (tmp_path / "out").exists()
+    assert not (tmp_path / "out/client.crt").exists()

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from raftctl.planner.prediction.explanation import Explanation
+from raftctl.planner.prediction.explanation import explain_zone
+from raftctl.planner.prediction.zone_layout import healthy_view
 from tests.support.builders.fake_controllers import FakeCluster, Reply
 from tests.support.builders.member_facts import cluster_state, healthy, leaderless, replace, with_state
 from tests.support.builders.zoned_facts import answers_in, zoned
@@ -160,11 +161,12 @@ def test_a_refused_explanation_says_why(ready, raftctl):
     assert done.stderr.splitlines() == ["error: a failover is under way (wrong-phase)", "hint: wait for its end"]
 
 
-def test_a_zone_must_exist_and_the_leader_must_know_of_zones(orders, raftctl):
-    orders.serve(answers_in(zoned(["a&b /", "b", "c"])))
-    orders.everyone("GET /v1/explain?zone=a%26b%20%2F", (200, Explanation("db1", "primary", True, ())))
-    done = raftctl("explain", "--zone", "a&b /")
-    assert (done.returncode, done.stdout, "(needs-upgrade)" in done.stderr) == (1, "", True)
+def test_a_zone_must_exist(orders, raftctl):
+    state = zoned(["a&b /", "b", "c"])
+    orders.serve(answers_in(state))
+    orders.everyone("GET /v1/explain?zone=a%26b%20%2F", (200, explain_zone(state, healthy_view(state), "a&b /")))
+    done = raftctl("explain", "--zone", "a&b /", "-o", "json")
+    assert (done.returncode, json.loads(done.stdout)["members"]) == (0, ["db1"])
     assert [raftctl("explain", "--zone", *more).returncode for more in (["x"], [""], ["b", "db1"])] == [2, 2, 2]
 
 

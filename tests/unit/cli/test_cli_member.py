@@ -200,7 +200,5 @@ def test_a_rebuild_that_a_failover_called_off_is_not_said_to_be_done(ready, raft
     assert "`member rebuild db3` was cancelled (not-achieved)\ncause: db3 has become the primary" in done.stderr
 
 
-def test_a_vote_is_true_or_false_and_needs_upgraded_members(ready, raftctl):
+def test_a_vote_is_true_or_false(ready, raftctl):
     assert raftctl("member", "set", "db3", "vote=maybe", "--yes").returncode == 2
-    done = raftctl("member", "set", "db3", "role=async", "vote=false", "--yes")
-    assert (done.returncode, "(needs-upgrade)" in done.stderr) == (1, True)

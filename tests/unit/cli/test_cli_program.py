@@ -73,7 +73,9 @@ def test_every_command_has_help_and_the_usual_options(path):
     elif path[0] != "controller":
         wanted = ["--inventory", "--cluster", "--output", "--timeout", "--via", "--verbose"]
         if path[0] != "sandbox" and " ".join(path) not in READING:
-            wanted += ["--dry-run"] if path[0] in HARMLESS or path[-1] == "undrain" else ["--dry-run", "--yes"]
+            wanted += (
+                ["--dry-run"] if path[0] in HARMLESS or path[-1] in ("drain", "undrain") else ["--dry-run", "--yes"]
+            )
         assert [option for option in wanted if option not in text] == []
         assert text.index("Common options:") < text.index("--inventory")
 

@@ -8,6 +8,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.rules.access import CREDENTIALS_MAX
+from raftctl.cluster.rules.sources import SOURCES_BYTES_MAX
 from raftctl.cluster.state import (
     AccessRole,
     ClusterState,
@@ -39,6 +40,15 @@ OTHER = some_settings(failover_cooldown=1.0)
 VIEWERS = [Credential(f"v{i}", f"{i:032x}", AccessRole.VIEWER, 2 * 10**12, "01") for i in range(CREDENTIALS_MAX + 1)]
 FULL = msgspec.structs.replace(STEADY, credentials={one.name: one for one in VIEWERS[1:]})
 REJECTIONS = {
+    "a source whose authorities would not fit into a snapshot": (
+        Rejection.SOURCES_TOO_LARGE,
+        STEADY,
+        c.SetSource(
+            source=OutsideSource(
+                "old", "0123abcd", SourceLogin("old", 3306, "move", authorities="a" * SOURCES_BYTES_MAX)
+            )
+        ),
+    ),
     "a source whose name is a path": (
         Rejection.INVALID_SOURCE,
         STEADY,
@@ -99,11 +109,6 @@ REJECTIONS = {
         Rejection.INVALID_SETTINGS,
         STEADY,
         c.ChangeSettings(replaces=0, settings=some_settings(failover_cooldown=float("inf"))),
-    ),
-    "times that are also in the controllers' own configuration": (
-        Rejection.INVALID_SETTINGS,
-        STEADY,
-        c.ChangeSettings(replaces=0, settings=some_settings(election_timeout=2.0)),
     ),
     "an incarnation that is not newer": (
         Rejection.STALE,
@@ -432,5 +437,5 @@ def test_rejection(expected: Rejection, state: ClusterState, command: c.AnyComma
 
 
 def test_every_rejection_is_tested() -> None:
-    before_the_log = {Rejection.NEEDS_UPGRADE}  # `apply` never sees such a command: tests/unit/test_versions.py
+    before_the_log = {Rejection.NEEDS_UPGRADE}  # `apply` never sees such a command: tests/unit/migrations
     assert {case[0] for case in REJECTIONS.values()} == set(Rejection) - before_the_log

@@ -8,8 +8,11 @@ from hypothesis import strategies as st
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
 from raftctl.cluster.settings.timers import with_times
+from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import (
+    CLUSTER_VERSION,
     AccessRole,
+    Bookmark,
     ClusterState,
     Credential,
     Engine,
@@ -44,7 +47,25 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
                 members=MEMBERS, primary=name, sync_set=draw(NAME_SETS), required_acks=draw(st.integers(0, 3))
             )
         case c.BeginFailover:
-            return c.BeginFailover(based_on=based_on, cause=c.Cause.REQUESTED, target=draw(st.sampled_from(("", name))))
+            target, accepts_loss = draw(st.sampled_from(("", name))), draw(st.booleans())
+            return c.BeginFailover(based_on=based_on, cause=c.Cause.REQUESTED, target=target, accepts_loss=accepts_loss)
+        case c.AcceptLoss:
+            return c.AcceptLoss(epoch=draw(st.integers(1, 4)))
+        case c.AcceptRebuild | c.CancelRebuild:
+            return kind(member=name)
+        case c.AnnounceStop:
+            return c.AnnounceStop(member=name, is_restart=draw(st.booleans()))
+        case c.EndStop:
+            return c.EndStop(member=name, announcement=draw(st.integers(0, 5)))
+        case c.PreferZone:
+            return c.PreferZone()
+        case c.LearnFindings:
+            channel = OutsideSource(draw(NAMES), "0123abcd", SourceLogin(name, 3306, "move")).channel
+            return c.LearnFindings(member=name, channel=channel, found=SourceFindings(changed="it was reset"))
+        case c.NoteDeliveries:
+            return c.NoteDeliveries(
+                member=name, marks={"hook": Bookmark(index=0, serial=draw(st.integers(0, 2)), at_ms=0)}
+            )
         case c.Promote:
             return c.Promote(
                 based_on=based_on,
@@ -88,7 +109,13 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             role = draw(st.sampled_from((None, *MemberRole)))
             return c.SetMember(based_on=based_on, member=name, role=role, priority=draw(st.integers(0, 1)))
         case c.BeginRebuild:
-            return c.BeginRebuild(based_on=based_on, member=name, server_uuid="u")
+            return c.BeginRebuild(
+                based_on=based_on,
+                member=name,
+                server_uuid="u",
+                is_accepted=draw(st.booleans()),
+                from_primary=draw(st.booleans()),
+            )
         case c.LearnCertificate:
             return c.LearnCertificate(member=name, certificate=ServerCertificate(draw(st.binary(max_size=1))))
         case c.GrantAccess:
@@ -102,7 +129,7 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
         case c.RemoveSource:
             return c.RemoveSource(name=name)
         case c.RaiseVersion:
-            return c.RaiseVersion(version=draw(st.integers(1, 5)), program="9.0.0")
+            return c.RaiseVersion(version=draw(st.integers(1, CLUSTER_VERSION + 1)), program="9.0.0")
         case c.AdvanceTimers:
             return c.AdvanceTimers(serial=draw(st.integers(0, 3)))
         case c.Record:

@@ -14,6 +14,7 @@ import raftctl
 from raftctl.cluster import commands as c
 from raftctl.cluster.codec import from_json, pack, to_json, unpack
 from raftctl.cluster.events import Event, Severity
+from tests.support.builders.planner_builders import a_state, applied
 
 SOURCES = [path.read_text() for path in sorted(Path(raftctl.__file__).parent.rglob("*.py"))]
 TAGS = {command.__struct_config__.tag for command in get_args(c.AnyCommand) if command is not c.Record}
@@ -26,7 +27,9 @@ RECORDED_BY_1_0_0 = """
 
 
 def test_every_command_is_in_the_catalogue() -> None:
-    assert TAGS - set(Event) == set()
+    assert TAGS - set(Event) == {c.AcceptRebuild.__struct_config__.tag}
+    accepted = applied(a_state(rebuilds={"db2": "uuid"}), c.AcceptRebuild(member="db2"))
+    assert accepted.history[-1].kind == Event.LOSS_ACCEPTED, "the history shows that one as an accepted loss"
 
 
 def test_released_kinds_keep_their_text() -> None:

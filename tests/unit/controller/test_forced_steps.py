@@ -13,10 +13,11 @@ import msgspec
 import pytest
 
 from raftctl.cluster.apply import apply
-from raftctl.cluster.codec import pack, unpack
+from raftctl.cluster.codec import unpack
 from raftctl.cluster.commands import AnyCommand, ForceMembers
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, MemberRole
+from raftctl.cluster.versions import unwrap, wrap
 from raftctl.consensus.membership import Membership
 from raftctl.consensus.types import Entry, EntryKind, HardState
 from raftctl.errors import CorruptLogError, HostError
@@ -40,7 +41,7 @@ def directory(tmp_path: Path) -> Path:
     """A controller's directory with a log of two entries, beside its configuration."""
     state = tmp_path / "state"
     wal, _ = Wal.open(state / "raft", **IDENTITY)
-    wal.append(HardState(3, "db2"), [Entry(1, 2, EntryKind.COMMAND, pack(INIT)), Entry(2, 3, EntryKind.NOOP, b"")])
+    wal.append(HardState(3, "db2"), [Entry(1, 2, EntryKind.COMMAND, wrap(INIT)), Entry(2, 3, EntryKind.NOOP, b"")])
     wal.close()
     settings = c.ControllerConfig(
         cluster="orders",
@@ -74,9 +75,9 @@ def test_the_survivor_continues_with_a_copy_of_its_log(directory: Path, config: 
     assert become_sole_voter(config, COMMAND) == LogEnd(2, 4, 4)
     assert incarnation.current(directory) == 2
     first, second, membership, decision = entries(directory / "raft-2")
-    assert (first.data, second.data) == (pack(INIT), b"")
+    assert (first.data, second.data) == (wrap(INIT), b"")
     assert Membership.decode(membership.data) == Membership(("db1",), ("db2", "db3"))
-    assert unpack(decision.data, AnyCommand) == COMMAND
+    assert unpack(unwrap(decision.data).content, AnyCommand) == COMMAND
     assert (directory / "raft" / "raft.wal").read_bytes() == before, "the old log is kept"
 
 
@@ -127,7 +128,7 @@ def test_all_entries_count_while_the_controller_runs(directory: Path, config: Pa
     init = INIT
     shutil.rmtree(directory / "raft")
     wal, _ = Wal.open(directory / "raft", **IDENTITY)  # locked, as by a running controller
-    wal.append(HardState(1, "db1"), [Entry(1, 1, EntryKind.COMMAND, pack(init))])
+    wal.append(HardState(1, "db1"), [Entry(1, 1, EntryKind.COMMAND, wrap(init))])
     try:
         assert logged_state(config) == apply(ClusterState(), init, 1)[0]
     finally:

@@ -29,6 +29,7 @@ from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.member_files import clone_mark
+from raftctl.mysql.binlog.saved import last_removed
 from raftctl.mysql.connection.errors import ConnectionLost, NotVerified, StatementTimeout
 from raftctl.mysql.data_directory import PERSISTED_FILE, change_persisted
 from raftctl.mysql.erasing import NOTHING, clear
@@ -348,3 +349,21 @@ async def test_a_member_with_an_unfinished_copy_is_no_donor(tmp_path, monkeypatc
     clone_mark.save(tmp_path, clone_mark.CloneMark("db3"))
     with pytest.raises(MySQLError, match="incomplete"):
         await donor.holdings("db2", for_clone=True)
+
+
+@pytest.mark.parametrize(("incarnation", "removed", "told"), [(2, "/file", 1), (2, "", 0), (1, "/file", 0)])
+async def test_writes_that_a_forced_primary_lacks_do_not_stay_known_as_unacknowledged(
+    rebuilder, incarnation, removed, told
+):
+    rebuilder.context.log.state, rebuilder.executor.removed = a_state(incarnation=incarnation), removed
+    rebuilder.executor.saved = lambda: gtids("B:1-3")
+    for _ in range(2):
+        await rebuilder._save(gtids("B:1-3"), "db1", 1)
+    entries = [(call.args[0], call.kwargs["detail"]["saved"]) for call in rebuilder.context.history.add.call_args_list]
+    assert entries == [(Event.ERRANT_SAVED, "/file")] * told
+
+
+@pytest.mark.parametrize(("name", "is_removed"), [("20260101.binlog", True), ("errant-20260101.binlog", False)])
+def test_only_the_pre_start_checks_file_has_removed_transactions(tmp_path, name, is_removed):
+    (tmp_path / name).touch()
+    assert last_removed(tmp_path) == (str(tmp_path / name) if is_removed else "")

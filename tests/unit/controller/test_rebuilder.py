@@ -57,6 +57,7 @@ class Executor:
         self._saved, self._left = gtids(saved), gtids(left)
         self.cloned = False
         self.history: list[str] = []
+        self.removed = ""  # the file that the pre-start check has saved
 
     def executed(self) -> tuple[GTIDSet, GTIDSet]:
         return gtids("A:1-100,B:1-3"), GTIDSet()
@@ -66,6 +67,9 @@ class Executor:
 
     def saved(self) -> GTIDSet:
         return self._saved
+
+    def last_removed(self) -> str:
+        return self.removed
 
     def save(self, lost: GTIDSet) -> Saved:
         if not lost & self._left:

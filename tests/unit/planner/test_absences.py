@@ -57,7 +57,7 @@ def then(state, command):
 
 
 def stopping(state, name, *, is_restart=True):
-    return then(state, announcement(state, name, by="ann", is_restart=is_restart))
+    return then(state, announcement(name, by="ann", is_restart=is_restart))
 
 
 @pytest.mark.parametrize("policy", ["strict", "available"])

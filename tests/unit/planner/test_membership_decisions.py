@@ -18,7 +18,7 @@ from raftctl.planner.semi_sync import membership_rules as rules
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_switchover
 from raftctl.planner.view import ClusterView
-from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.facts import Fitness, MemberReport, MySQLState, Shared
 from tests.support.builders.planner_builders import (
     UUIDS,
     a_change,
@@ -233,7 +233,8 @@ def test_every_request_has_a_plan_for_dry_run() -> None:
         c.Admit(based_on=10, member="db3"),
     ]
     assert all(not isinstance(r, list) and rules.steps(STEADY, r) for r in requests)
-    wanted = set_role(WITH_ASYNC, "db4", MemberRole.DATA, reports=[a_report("db4", state=WITH_ASYNC)])
+    checked = a_report("db4", state=WITH_ASYNC, fitness=Fitness(shared=Shared("8.4.6", filters=())))
+    wanted = set_role(WITH_ASYNC, "db4", MemberRole.DATA, reports=[checked])
     assert isinstance(wanted, c.SetMember)
     assert rules.steps(WITH_ASYNC, wanted) == ("db4 has the role data and joins the sync set",)
 

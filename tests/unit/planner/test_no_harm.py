@@ -203,7 +203,7 @@ def test_an_errant_replica_is_spared_otherwise(state, facts):
 
 def test_an_errant_replica_is_not_taken_away_beside_another_member():
     assert not rebuild_by_the_leader(STEADY, missing=["db3"])
-    assert not rebuild_by_the_leader(applied(STEADY, announcement(STEADY, "db3", by="ann", is_restart=True)))
+    assert not rebuild_by_the_leader(applied(STEADY, announcement("db3", by="ann", is_restart=True)))
 
 
 def test_an_errant_replica_gets_no_copy_of_a_damaged_primary():

@@ -13,12 +13,14 @@ from raftctl.planner.engines import rules_for
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request
+from raftctl.reports.facts import Fitness, Shared
 from tests.support.builders.apply_builders import rejection
 from tests.support.builders.leader_views import reasons
 from tests.support.builders.planner_builders import a_member, a_report, a_state, a_view, applied
 from tests.support.builders.settings import some_settings
 
 DATA, ASYNC, WITNESS = MemberRole.DATA, MemberRole.ASYNC, MemberRole.WITNESS
+CHECKED = Fitness(shared=Shared("8.4.6", filters=()))
 THREE = ("db1", "db2", "db3")
 
 
@@ -39,7 +41,7 @@ def zoned(**zones):
 
 def view(state, voters=(), missing=()):
     voters = voters or state.voting_members
-    made = a_view(state, reports=[a_report(m, state=state) for m in state.members], missing=missing)
+    made = a_view(state, reports=[a_report(m, state=state, fitness=CHECKED) for m in state.members], missing=missing)
     return replace(made, voters=voters, learners=tuple(m for m in state.members if m not in voters))
 
 

@@ -19,7 +19,7 @@ from raftctl.bootstrap.credentials.cluster_ca import (
     issue_node,
 )
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import Record, RevokeAccess
+from raftctl.cluster.commands import BeginRebuild, CancelRebuild, Record, RevokeAccess
 from raftctl.cluster.history import HISTORY_LIMIT
 from raftctl.cluster.state import ServerCertificate
 from raftctl.controller.api.authority import MAY_CALL
@@ -32,6 +32,7 @@ from raftctl.controller.coordination.messages import (
     MemberQuestion,
     MemberRequest,
     PreStop,
+    Propose,
     ShowCertificate,
     SourcePassword,
     WriteHistory,
@@ -92,6 +93,7 @@ ROUTES = {
     "POST /v1/pause": OPERATORS,
     "POST /v1/resume": OPERATORS,
     "POST /v1/settings": {"administrator"},
+    "POST /v1/raise-version": {"administrator"},
     "POST /v1/members/add": {"administrator"},
     "POST /v1/members/remove": {"administrator"},
     "POST /v1/members/rebuild": {"administrator"},
@@ -117,6 +119,7 @@ ROUTES = {
 
 REQUESTS = {
     WriteHistory: {"primary", "replica", "witness"},
+    Propose: {"primary", "replica", "witness"},
     PreStop: {"primary"},
     ShowCertificate: {"primary", "replica"},
 }
@@ -161,10 +164,12 @@ async def test_a_route_without_stated_callers_is_refused(tmp_path: Path, monkeyp
 async def test_what_a_member_may_request_from_the_leader(leader: Node, tmp_path: Path) -> None:
     requests = {
         WriteHistory: WriteHistory(Record(kind="rebuilt", member="db2", epoch=1, by="the operator")),
+        Propose: Propose(CancelRebuild(member="db2", by="the operator")),
         PreStop: PreStop(),
         ShowCertificate: ShowCertificate(ServerCertificate(b"shown")),
     }
     assert set(REQUESTS) == set(requests) == set(get_args(MemberRequest))
+    assert (await leader.commit(BeginRebuild(based_on=leader.state.version, member="db2", server_uuid="old"))).applied
     allowed: dict[type, set[str]] = {kind: set() for kind in requests}
     names = {"primary": "db1", "replica": "db2", "witness": "w1", "removed": "db3"}
     for who, pair in CALLERS.items():
@@ -178,6 +183,8 @@ async def test_what_a_member_may_request_from_the_leader(leader: Node, tmp_path:
     assert allowed == REQUESTS
     written = [entry.by for entry in leader.state.history if entry.kind == "rebuilt"]
     assert written == ["db1", "db2", "w1"], "each entry is signed by its sender"
+    cancelled = [(entry.member, entry.by) for entry in leader.state.history if entry.kind == "rebuild-cancelled"]
+    assert cancelled == [("db2", "db2")], "a member cancels only its own rebuild"
     assert set(leader.state.certificates) == {"db1", "db2"}, "each member reports only its own certificate"
 
 
