@@ -192,7 +192,7 @@ def _member_command(
             unknown = unknown_member(state, name)
             return [unknown] if unknown else request_cancellation(state, view, name, by=by)
         case RebuildRequest(by=by, name=name, from_primary=from_primary):
-            return membership.request_rebuild(state, view, name, by=by, from_primary=from_primary)
+            return membership.request_rebuild(state, view, name, by=by, from_primary=from_primary, is_accepted=True)
         case RejoinRequest(by=by, name=name):
             return membership.request_rejoin(state, view, name, by=by)
         case SetRequest(by=by, name=name, role=role, zone=zone, priority=priority, vote=vote):

@@ -253,7 +253,7 @@ class Log:
             role = MemberRole.ASYNC if is_data else MemberRole.DATA
             wishes = {
                 "removed": membership_rules.request_removal(state, view, name, by="ann"),
-                "rebuilt": membership_rules.request_rebuild(state, view, name, by="ann"),
+                "rebuilt": membership_rules.request_rebuild(state, view, name, by="ann", is_accepted=True),
                 f"made {role}": membership_rules.request_set(state, view, name, role=role, by="ann"),
             }
             yield from ((f"{name} is to be {wish}", self._wished(model, made)) for wish, made in wishes.items())

@@ -208,9 +208,18 @@ class Membership:
         return refusal or self.refuse_removal(state, view, name)
 
     def request_rebuild(
-        self, state: ClusterState, view: ClusterView, name: str, *, by: str, from_primary: bool = False
+        self,
+        state: ClusterState,
+        view: ClusterView,
+        name: str,
+        *,
+        by: str,
+        from_primary: bool = False,
+        is_accepted: bool = False,
     ) -> BeginRebuild | AcceptRebuild | list[Refusal]:
-        """Replace a member's data with a CLONE of the primary's. A new primary may be waiting for just that."""
+        """Replace a member's data with a CLONE of the primary's. A new primary may be waiting for just that.
+
+        `is_accepted`: a person asks, which also permits erasing what only this member has (rule R15)."""
         if refusal := (not_now if state.is_short_of_replicas() else not_steady)(state) or unknown_member(state, name):
             return [refusal]
         if state.members[name].role is MemberRole.WITNESS:
@@ -220,7 +229,7 @@ class Membership:
             return [
                 Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary, and only a replica can be rebuilt", name, hint)
             ]
-        if name in state.rebuilds and name not in state.accepted_rebuilds:  # it may wait for this (rule R15)
+        if is_accepted and name in state.rebuilds and name not in state.accepted_rebuilds:  # it may wait for this
             why = f"{by} has requested the rebuild, also if it erases data that only {name} has"
             return AcceptRebuild(member=name, why=why, by=by)
         if name == state.leaving or name in state.rebuilds:
@@ -243,7 +252,7 @@ class Membership:
             server_uuid=uuid,
             why=why,
             by=by,
-            is_accepted=True,
+            is_accepted=is_accepted,
             from_primary=from_primary,
         )
 

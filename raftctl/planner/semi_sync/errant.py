@@ -30,7 +30,7 @@ def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) ->
         decided = rules.request_rebuild(state, view, name, by="raftctl")
         if isinstance(decided, BeginRebuild) and _can_do_without(state, view, name):
             why = "it has errant transactions, and a conflict stops its applier"
-            return msgspec.structs.replace(decided, why=why, is_accepted=False)
+            return msgspec.structs.replace(decided, why=why)
     return None
 
 

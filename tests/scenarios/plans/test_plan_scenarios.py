@@ -148,7 +148,7 @@ def _do(state: ClusterState, view: ClusterView, words: list[str]) -> list[Decisi
         case "remove":
             result = membership_rules.request_removal(state, view, target, by="ann")
         case "rebuild":
-            result = membership_rules.request_rebuild(state, view, target, by="ann")
+            result = membership_rules.request_rebuild(state, view, target, by="ann", is_accepted=True)
         case "switchover":
             result = request_switchover(state, view, target=target, by="ann")
         case "failover":

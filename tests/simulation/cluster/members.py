@@ -203,7 +203,7 @@ class MemberWorld(World):
             case "role":
                 answer = rules.request_set(state, view, name, role=rng.choice(ROLES), by="somebody")
             case "rebuild":
-                answer = rules.request_rebuild(state, view, name, by="somebody")
+                answer = rules.request_rebuild(state, view, name, by="somebody", is_accepted=True)
             case "rejoin":
                 answer = rules.request_rejoin(state, view, name, by="somebody")
             case "settings":

@@ -31,6 +31,7 @@ def test_a_damaged_replica_is_rebuilt_automatically() -> None:
     assert isinstance(command, BeginRebuild)
     assert (command.member, command.server_uuid) == ("db2", UUIDS["B"])
     assert SAID in command.why
+    assert not command.is_accepted, "nobody has permitted erasing what only this member has"
 
 
 def test_a_running_rebuild_is_not_started_again() -> None:

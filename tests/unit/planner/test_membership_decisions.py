@@ -62,7 +62,7 @@ def removal(state: ClusterState, name: str, **view: Any) -> c.BeginRemoval | lis
 
 
 def rebuild(state: ClusterState, name: str, **view: Any) -> c.BeginRebuild | list[Refusal]:
-    return rules.request_rebuild(state, seen(state, **view), name, by="dba")
+    return rules.request_rebuild(state, seen(state, **view), name, by="dba", is_accepted=True)
 
 
 def rejoin(state: ClusterState, name: str, **view: Any) -> c.CancelRemoval | c.Admit | list[Refusal]:

@@ -96,7 +96,7 @@ def test_a_replica_with_errant_transactions_acknowledges_again_only_if_writes_wa
 @pytest.mark.parametrize(("sync_set", "is_accepted"), [(("db1",), True), (("db1", "db3"), False)])
 def test_a_promotion_that_waits_for_replicas_lets_a_person_rebuild_one(sync_set, is_accepted):
     state = a_state(phase=Phase.PROMOTING, sync_set=sync_set)
-    decided = membership_rules.request_rebuild(state, a_view(state), "db2", by="dba")
+    decided = membership_rules.request_rebuild(state, a_view(state), "db2", by="dba", is_accepted=True)
     assert isinstance(decided, c.BeginRebuild) == is_accepted
 
 

@@ -404,7 +404,9 @@ def test_a_primary_whose_writes_are_held_repairs_what_keeps_a_member_from_joinin
 def test_no_rebuild_stops_the_writes(data: int, policy: str, begins: bool) -> None:
     state = a_state(data=data, engine=Engine.GROUP, settings=some_settings(durability_policy=policy))
     reports = [a_report(m, state=state, seen=seen_in(a_group(m, ALL[:data]))) for m in ALL[:data]]
-    decided = rules.membership_rules.request_rebuild(state, a_view(state, reports=reports), "db2", by="ann")
+    decided = rules.membership_rules.request_rebuild(
+        state, a_view(state, reports=reports), "db2", by="ann", is_accepted=True
+    )
     assert isinstance(decided, c.BeginRebuild) == begins
 
 
