@@ -10,6 +10,7 @@ from raftctl.bootstrap import formation
 from raftctl.bootstrap.checks.finding import Finding, warning
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import wait_for_member
+from raftctl.cluster.commands import Rejection
 from raftctl.cluster.request_bodies import RaiseRequest
 from raftctl.cluster.state import CLUSTER_VERSION, Member
 from raftctl.errors import RefusedError
@@ -47,6 +48,8 @@ def raise_version(api: ApiClient, members: Mapping[str, Member], *, by: str, tim
             api.post(members, "/v1/raise-version", RaiseRequest(by=by), timeout)
             break
         except RefusedError as error:
+            if error.reason == Rejection.NOTHING_TO_DO:  # another request was first
+                break
             if error.reason != Reason.NEEDS_UPGRADE or patience.has_passed:
                 raise
         time.sleep(_PAUSE_SECONDS)

@@ -154,8 +154,6 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
 
     vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
 
-    If a change raises the cluster version, the plan says so: you cannot roll back to an earlier raftctl afterwards.
-
     Example: raftctl config set durability=all failover.cooldown=30s
     """
     if empty := [text for text in changes if text.strip() in _REMOVABLE]:
@@ -412,19 +410,16 @@ def _check_timers(state: ClusterState, wanted: Settings) -> None:
 
 
 def _state(cluster: Cluster, options: Options) -> ClusterState:
-    """Return the cluster state from the first member to answer. Raises NoQuorumError.
-
-    It has the history only if there are zones, whose settings depend on it."""
-    from msgspec.structs import replace
-
+    """Return the cluster state from the first member to answer. Raises NoQuorumError."""
     from raftctl.cluster.state import HistoryEntry
+    from raftctl.migrations.log import edge
     from raftctl.reports.facts import MemberFacts
 
     members, seconds = cluster.in_order(cluster.status(options.timeout)), options.timeout or DECISION_SECONDS
     state = cluster.api.fetch(members, "/v1/member", seconds, MemberFacts).state
-    if not any(member.zone for member in state.members.values()):
+    if edge.has_risen(state) or not state.settings.failover_prefer_zone:
         return state
-    return replace(state, history=tuple(cluster.api.fetch(members, "/v1/history", seconds, list[HistoryEntry])))
+    return edge.with_facts(state, cluster.api.fetch(members, "/v1/history", seconds, list[HistoryEntry]))
 
 
 def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import reduce
 
+from msgspec.structs import replace
+
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.codec import unpack
@@ -23,6 +25,7 @@ from raftctl.cluster.state import (
 )
 from raftctl.cluster.versions import unwrap, wrap
 from raftctl.migrations.log import previous_release, seeding
+from raftctl.migrations.log.phrases import marked
 from raftctl.migrations.log.version5 import apply as old_rules
 from raftctl.migrations.log.version5 import commands as old
 from raftctl.migrations.log.version5.state import FIRST_CLUSTER_VERSION
@@ -36,6 +39,11 @@ def initial_state(engine: Engine = DEFAULT_ENGINE) -> ClusterState:
 
 def has_risen(state: ClusterState) -> bool:
     return state.cluster_version >= CLUSTER_VERSION
+
+
+def with_facts(state: ClusterState, history: Iterable[HistoryEntry]) -> ClusterState:
+    """Complete a state that a controller has reported before the rise. One of 1.5.0 leaves out the new fields."""
+    return seeding.with_seeds(replace(state, history=tuple(map(marked, history))), seeding.Seeded())
 
 
 def chosen_before_rise(state: ClusterState, history: Iterable[HistoryEntry]) -> ChosenSettings:

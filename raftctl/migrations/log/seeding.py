@@ -70,13 +70,22 @@ def with_seeds(state: ClusterState, given: Seeded) -> ClusterState:
     for entry in state.history:
         if entry.index > given.seeded_to:
             state = _after_entry(state, entry)
-    return state
+    return _with_founding(state)
 
 
 def after_command(after: old.ClusterState, *, before: ClusterState) -> ClusterState:
     """Return today's form of `after`, which the old rules have made of `before` by one command."""
     newest = marked(after.history[-1])
-    return _after_entry(replace(_converted(after), history=(*after.history[:-1], newest), **_seeds(before)), newest)
+    state = replace(_converted(after), history=(*after.history[:-1], newest), **_seeds(before))
+    return _with_founding(_after_entry(state, newest))
+
+
+def _with_founding(state: ClusterState) -> ClusterState:
+    """Forget when the cluster began once its history does, as 1.5.0 did.
+
+    Backups that began after that name no such time. With one, the cluster would take them for another cluster's."""
+    is_forgotten = state.founded_ms and all(entry.kind != Event.INIT_CLUSTER for entry in state.history)
+    return replace(state, founded_ms=0) if is_forgotten else state
 
 
 def _seeds(state: ClusterState) -> dict[str, Any]:

@@ -214,6 +214,24 @@ def test_nothing_is_forgotten_while_the_version_has_not_risen():
     assert log.state.cluster_version == 2
 
 
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_the_cluster_keeps_the_founding_time_with_which_1_5_0_named_its_backups(is_forgotten):
+    log = Log(replace(an_init(settings=PLAIN), at_ms=7))
+    if is_forgotten:
+        log.flood()
+    founded = log.state.founded_ms
+    assert (founded == 0) == is_forgotten
+    log.propose(RISE)
+    log.flood()
+    assert log.state.founded_ms == founded
+
+
+def test_a_client_derives_the_fields_that_a_controller_of_1_5_0_leaves_out():
+    state = with_cancelled_rebuild().state
+    reported = replace(seeding.as_today(seeding.as_old(state)), history=())
+    assert (reported.cancelled_rebuilds, edge.with_facts(reported, state.history)) == ((), state)
+
+
 def test_all_members_have_the_leaders_fields_after_the_rise_and_what_came_just_before_it():
     log = with_cancelled_rebuild()
     log.flood()
