@@ -45,6 +45,7 @@ from raftctl.bootstrap.publishing import PublishSurvey, check_servers
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.repository import BackupSurvey
 from raftctl.bootstrap.rolling import change_in_turn
+from raftctl.bootstrap.safer_defaults import SaferDefaults
 from raftctl.bootstrap.seed import CLONE_SECONDS, RESTART_SECONDS
 from raftctl.bootstrap.server_change import ServerChange
 from raftctl.bootstrap.server_plan import ServerPlan
@@ -268,6 +269,7 @@ class _Bootstrap:
         steps = [*backups.steps(self._report.warnings), *self._steps(facts, state, first, servers)]
         steps += publishing.steps(self._credentials.secrets.cluster_id, state, self._members, self._report.warnings)
         steps += self._rise(facts, state) if first is None else []
+        steps += self._safer_defaults(state) if state else []
         self._note(plan_of(steps))
         if not self._report.dry_run:
             runner.run(steps, self._progress)
@@ -286,6 +288,15 @@ class _Bootstrap:
             "raising the cluster version",
             plan=[version_rise.plan_line(self._cluster.name)],
         )
+
+    def _safer_defaults(self, state: ClusterState) -> Iterator[Step]:
+        if self._keeps_way_back and state.cluster_version < CLUSTER_VERSION:
+            return
+        api, report = api_of(self._cluster), self._report
+        moving = SaferDefaults(
+            self._cluster, api, self._members, self._by, self._timeout, report.changed, report.warnings
+        )
+        yield from moving.steps(state)
 
     def _plan_servers(
         self, facts: Mapping[str, HostFacts], state: ClusterState | None

@@ -109,7 +109,7 @@ def revoke(cluster: Cluster, now: ClusterStatus, credential: Credential, timeout
 
 
 class Granting:
-    """One grant. The constructor checks it, and changes nothing. `rise`: the step that raises the cluster version."""
+    """One grant. The constructor checks it, and changes nothing."""
 
     def __init__(
         self, cluster: Cluster, name: str, role: AccessRole, *, out: Path, seconds: float, timeout: float | None

@@ -6,26 +6,35 @@ import json
 
 import pytest
 
+from raftctl.cluster.state import CLUSTER_VERSION, ChosenSettings
+from raftctl.cluster.versions import NEEDS_RISE
 from tests.support.builders.member_facts import cluster_state, healthy, replace, with_mysql, with_state
 
 DISK = healthy()
 SETTINGS = DISK["db1"].state.settings
-MEMORY = with_state(DISK, settings=replace(SETTINGS, acknowledge_from="memory"), cluster_version=3)
+MEMORY = with_state(DISK, settings=replace(SETTINGS, acknowledge_from="memory"))
 
 
-def test_the_plan_says_that_the_way_back_ends_and_status_shows_the_setting(orders, raftctl):
+def test_the_plan_and_status_show_the_setting(orders, raftctl):
     orders.serve(DISK)
     plan = json.loads(raftctl("config", "set", "acknowledge_from=memory", "--dry-run", "-o", "json").stdout)["plan"]
     assert plan[0] == "acknowledge_from: disk -> memory"
-    assert plan[-1].startswith("cluster version: 2 -> 3. This ends the way back")
     assert orders.posts() == []
     assert json.loads(raftctl("status", "-o", "json").stdout)["durability"]["acknowledge_from"] == "disk"
 
 
-def test_the_version_is_not_raised_in_vain(orders, raftctl):
-    orders.serve(DISK)
-    done = raftctl("config", "set", "acknowledge_from=memory", "durability=async", "--yes")
-    assert (done.returncode, "async" in done.stderr, orders.posts()) == (1, True, [])
+def test_a_value_that_the_cluster_version_cannot_hold_is_refused_in_the_plan(orders, raftctl):
+    orders.serve(with_state(DISK, cluster_version=2))
+    done = raftctl("config", "set", "acknowledge_from=memory", "--dry-run")
+    assert (done.returncode, NEEDS_RISE in " ".join(done.stderr.split()), orders.posts()) == (1, True, [])
+
+
+@pytest.mark.parametrize(("version", "chosen"), [(CLUSTER_VERSION, [["when_slow"]]), (5, [])])
+def test_a_value_that_a_person_sets_again_becomes_theirs(orders, raftctl, version, chosen):
+    orders.serve(with_state(DISK, cluster_version=version))
+    orders.everyone("POST /v1/settings", lambda _: (200, {"applied": True}))
+    said = json.loads(raftctl("config", "set", "failover.when_slow=warn", "-o", "json").stdout)
+    assert (said["changed"], [body["chosen"] for _, body in orders.posts()]) == (False, chosen)
 
 
 @pytest.mark.parametrize("late", [[], ["db3"]])
@@ -51,7 +60,7 @@ def test_a_change_to_disk_waits_for_the_replicas_and_names_a_late_one(orders, ra
 
 @pytest.mark.parametrize(("setting", "late"), [("acknowledge_from=disk", ["db3"]), ("failover.automatic=true", [])])
 def test_a_repeated_change_to_disk_looks_at_the_replicas_again(orders, raftctl, setting, late):
-    now = with_state(DISK, cluster_version=3)
+    now = with_state(DISK, chosen=ChosenSettings(("acknowledge_from", "failover_automatic")))
     mysql = now["db3"].report.mysql
     unsynced = replace(mysql.observation, relay_log_synced=False)
     orders.serve(now | {"db3": with_mysql(now["db3"], replace(mysql, observation=unsynced))})

@@ -62,7 +62,7 @@ def test_the_grace_of_a_switchover_has_limits(inventory):
 def test_a_limit_is_set_kept_and_removed(inventory, name, field, right, wrong):
     for text, value in right.items():
         limited = changed(inventory, **{name: text})
-        assert (getattr(limited, field), limited.needs_version) == (value, 5)
+        assert getattr(limited, field) == value
         assert changed_settings(inventory, "orders", limited, {}) == limited
         assert changed_settings(inventory, "orders", limited, {name: "none"}) == RUNNING
     for text in wrong:
@@ -82,14 +82,14 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
     written = as_written(RUNNING)
     assert written == {
         "durability": "majority",
-        "acknowledge_from": "disk",
+        "acknowledge_from": "memory",
         "durability_policy": "strict",
         "failover.automatic": True,
         "failover.cooldown": "30s",
         "failover.prefer_zone": None,
         "failover.max_outage": None,
         "failover.fast_catch_up": True,
-        "failover.when_slow": "warn",
+        "failover.when_slow": "switchover",
         "switchover.grace": "3s",
         "rebuild.max_bandwidth": None,
         "raft.election_timeout": "500ms",

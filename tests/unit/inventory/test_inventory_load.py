@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.inventory.groups import expand
-from raftctl.inventory.load import GROUP_SETTINGS, find_inventory, load_inventory, parse_inventory
+from raftctl.inventory.load import changeable, find_inventory, load_inventory, parse_inventory
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 
 EXAMPLE = Path(__file__).parents[3] / "inventory.example.yaml"
@@ -47,7 +46,7 @@ def test_the_documented_form() -> None:
     cluster = only_cluster(PUBLIC_FORM)
     assert (cluster.name, cluster.engine) == ("orders", Engine.SEMI_SYNC)
     assert cluster.hooks == {"after_promote": "/etc/raftctl/hooks/after_promote"}
-    assert cluster.settings == Settings(heartbeat_interval=0.1, acknowledge_from="memory", when_slow="switchover")
+    assert cluster.settings == Settings(heartbeat_interval=0.1)
     db1 = cluster.host("db1")
     assert (db1.ssh.user, db1.ssh.port, db1.connection) == ("dba", 22, ConnectionType.SSH)
     assert db1.member == Member(
@@ -62,25 +61,26 @@ def test_the_documented_form() -> None:
     assert cluster.members()["db3"].zone == "c"
 
 
-def test_the_example_file_loads_and_shows_the_defaults() -> None:
+def test_the_example_file_loads_and_pins_no_default() -> None:
     inventory = load_inventory(EXAMPLE)
     assert list(inventory.clusters) == ["orders", "billing"]
-    assert inventory.cluster("orders").settings == Settings(acknowledge_from="memory", when_slow="switchover")
+    assert [cluster.named_settings for cluster in inventory.clusters.values()] == [{}, {}]
+    assert inventory.cluster("orders").settings == Settings()
     billing = inventory.cluster("billing")
-    assert billing.settings == Settings(
-        durability_policy="available", acknowledge_from="memory", when_slow="switchover"
-    )
+    assert billing.settings == Settings(durability_policy="available")
     assert [host.name for host in billing.hosts] == ["bill1", "bill2", "bill-witness"]
     assert billing.host("bill-witness").member.mysql is None
 
 
-def test_the_example_file_also_has_the_settings_of_a_mysql_group() -> None:
-    """They are comments there, because they need another engine."""
-    text = EXAMPLE.read_text().replace("engine: semi-sync", "engine: group", 1)
-    text = re.sub(r"^( +)# (group:|  \w+: )", r"\1\2", text, flags=re.MULTILINE)
-    orders = parse_inventory(text.encode()).cluster("orders")
-    assert set(orders.group_settings) == {"group_name", *GROUP_SETTINGS.values()}
-    assert msgspec.structs.replace(orders.settings, group_name="") == Settings(when_slow="switchover")
+@pytest.mark.parametrize("engine", Engine)
+def test_the_comments_of_the_example_file_are_the_defaults(engine: Engine) -> None:
+    """Each setting has a comment, and removing the `# ` before them all changes no value."""
+    plain = EXAMPLE.read_text().replace("# engine: semi-sync", f"engine: {engine.value}", 1)
+    settings = {name: field for name, field in changeable(engine).items() if not name.startswith("vip.")}
+    keys = "|".join(part for name in settings for part in name.split("."))
+    named = re.sub(rf"^( +)# ((?:{keys}):(?: \S+)?(?: +#.*)?)$", r"\1\2", plain, flags=re.MULTILINE)
+    before, after = (parse_inventory(text.encode()).cluster("orders") for text in (plain, named))
+    assert (after.named_settings.keys(), after.settings) == (set(settings.values()), before.settings)
 
 
 def test_an_empty_raftctl_mapping_is_a_cluster_with_defaults() -> None:

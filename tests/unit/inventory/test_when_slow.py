@@ -1,4 +1,4 @@
-"""The setting `failover.when_slow`: its default is for new clusters only."""
+"""The setting `failover.when_slow`."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ def inventory(tmp_path, request):
 
 
 def test_a_new_cluster_switches_over_unless_the_inventory_says_otherwise(inventory):
-    assert (inventory().settings.when_slow, inventory().settings.needs_version) == ("switchover", 5)
-    assert inventory("when_slow: warn").settings.needs_version < 5
+    assert [inventory(text).settings.when_slow for text in ("", "when_slow: warn")] == ["switchover", "warn"]
     with pytest.raises(UsageError, match="failover -> when_slow"):
         inventory("when_slow: kill")
 
@@ -41,10 +40,8 @@ def test_a_running_cluster_keeps_its_value_until_it_is_set(inventory, has, other
         assert changed_settings(cluster.path, "orders", changed, as_written(running, cluster.engine)) == running
 
 
-def test_the_change_to_switchover_raises_the_cluster_version():
+def test_the_log_takes_only_a_known_value():
     log = InstantLog()
-    assert log.set(log.view(db3="old"), when_slow="switchover").reason == "needs-upgrade"
-    assert log.set(log.view(), when_slow="kill").reason == "invalid-settings"
-    assert (log.state.settings.when_slow, log.state.cluster_version) == ("warn", 2)
+    assert (log.set(when_slow="kill").reason, log.state.settings.when_slow) == ("invalid-settings", "warn")
     log.change(when_slow="switchover")
-    assert (log.state.settings.when_slow, log.state.cluster_version) == ("switchover", 5)
+    assert log.state.settings.when_slow == "switchover"

@@ -1,4 +1,4 @@
-"""Code asks an engine's traits, rules or profile. Only the files listed here may name an engine."""
+"""Code asks an engine's traits, rules or profile. Only migrations and the listed files may name an engine."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def names_an_engine(path: Path) -> bool:
 
 def test_only_the_listed_files_name_an_engine() -> None:
     found = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if names_an_engine(path)}
-    assert found == SEAM | ABOUT_GROUP_REPLICATION
+    assert {name for name in found if not name.startswith("migrations/")} == SEAM | ABOUT_GROUP_REPLICATION
 
 
 @pytest.mark.parametrize("engine", Engine)

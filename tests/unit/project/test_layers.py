@@ -11,43 +11,54 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.releases import RELEASES
+
 PACKAGE = Path(__file__).resolve().parents[3] / "raftctl"
 
 # Every package (or module at the top) and the ones that it may import. Everybody may import those in EVERYBODY.
 _FILES = {"durable_file", "untrusted_files", "socket_owner"}
-_DECISIONS = {"cluster", "planner", "status"}
+_FACTS = {"cluster", "reports"}
+_DECISIONS = {*_FACTS, "planner", "status"}
 _REACH = {"mysql", "hosts", "inventory", "client", "member_files"}
 MAY_IMPORT = {
     "consensus": set(),
     "raftnode": {"consensus", "tls", "durable_file", "listener"},
     "cluster": set(),
-    "planner": {"cluster"},
+    "reports": {"cluster"},
+    "planner": _FACTS,
     "status": _DECISIONS,
-    "notifications": {"cluster", "status"},
-    "mysql": {"cluster", *_FILES},
+    "notifications": {*_FACTS, "status"},
+    "mysql": {*_FACTS, *_FILES},
     "hosts": {"inventory", "durable_file", "cluster", "socket_owner"},
-    "inventory": {"cluster"},
+    "inventory": _FACTS,
     "haproxy": {"inventory", "cluster"},
     "monitoring": {"inventory", "cluster", "status"},
     **{leaf: set() for leaf in ("tls", "listener", "timed_waits", *_FILES)},
-    "member_files": {"cluster", "consensus", "raftnode", "inventory", "durable_file"},
+    "member_files": {*_FACTS, "consensus", "raftnode", "inventory", "durable_file"},
     "client": {*_DECISIONS, *_REACH, "tls"},
-    "publish": {"cluster", "inventory", "client"},
+    "publish": {*_FACTS, "inventory", "client"},
     "web": {*_DECISIONS, "client", "inventory"},
     "controller": {*_DECISIONS, *_REACH, "monitoring", "notifications", "raftnode", "consensus"}
     | {"backup", "publish", "tls", "listener", "timed_waits", "untrusted_files", "durable_file"},
-    "backup": {"cluster", "planner", "mysql", "hosts", "member_files", "untrusted_files"},
+    "backup": {*_FACTS, "planner", "mysql", "hosts", "member_files", "untrusted_files"},
     "runner": {"client", "hosts", "inventory"},
     "bootstrap": {*_DECISIONS, *_REACH, "backup", "publish", "runner", "controller", "tls", "socket_owner"},
     "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "checksum", "controller", "tls"},
-    "checksum": {"client", "cluster", "inventory", "mysql", "status"},
+    "checksum": {*_FACTS, "client", "inventory", "mysql", "status"},
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
 EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting"}
-# The migrations stand above bootstrap. This one module of theirs stands below all readers of a member's files.
-OLD_FILES = PACKAGE / "migrations" / "files.py"
-MAY_IMPORT["old_files"] = set()
+# The migrations stand above bootstrap. These parts of theirs stand below the readers of stored data, which ask them.
+# Each has the rooms that it imports, and those that import it.
+EDGES = {
+    "migrations.files": (set(), {"backup", "bootstrap", "controller", "member_files"}),
+    "migrations.log": ({"cluster"}, {"bootstrap", "client", "controller", "member_files"}),
+    "migrations.source_files": ({"cluster", "member_files", "migrations.log"}, {"controller"}),
+}
+for edge, (imported, importers) in EDGES.items():
+    MAY_IMPORT[edge] = imported
+    MAY_IMPORT |= {importer: MAY_IMPORT[importer] | {edge} for importer in (*importers, "migrations")}
 
 # Libraries that only these may import: one door to each outside world.
 DOORS = {
@@ -64,7 +75,7 @@ DOORS = {
 }
 
 # The pure packages: no I/O, clock, randomness or logging.
-PURE = ("consensus", "cluster", "planner", "status", "notifications")
+PURE = ("consensus", "cluster", "reports", "planner", "status", "notifications", "migrations.log")
 # Their use of a module that does I/O elsewhere, and why it does none there.
 EXEMPT = {"cluster/codec.py": {"threading"}}  # a lock around msgspec's first look at a type
 IMPURE_MODULES = {"asyncio", "logging", "os", "pathlib", "secrets", "socket", "subprocess", "threading", "time"}
@@ -74,9 +85,18 @@ def modules() -> list[Path]:
     return sorted(PACKAGE.rglob("*.py"))
 
 
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__")
+
+
+def room_of(name: str) -> str:
+    """`raftctl.mysql.connection.client` is in the room `mysql`, `raftctl.tls` in `tls`."""
+    parts = [*name.split("."), "__init__"]
+    return edge if (edge := ".".join(parts[1:3])) in EDGES else parts[1]
+
+
 def room(path: Path) -> str:
-    """`raftctl/mysql/connection/client.py` is in the room `mysql`, `raftctl/tls.py` in `tls`."""
-    return "old_files" if path == OLD_FILES else path.relative_to(PACKAGE).parts[0].removesuffix(".py")
+    return room_of(module_name(path))
 
 
 @functools.cache
@@ -99,9 +119,8 @@ def test_imports_point_one_way(path: Path) -> None:
     here = room(path)
     if here not in MAY_IMPORT:
         return  # cli, __main__: the top may import everything; the leaves import nothing of ours
-    ours = {name for name in imports(path) if name.startswith("raftctl.")}
-    rooms = {name.split(".")[1] for name in ours if not f"{name}.".startswith("raftctl.migrations.files.")}
-    known = {p.name.removesuffix(".py") for p in PACKAGE.iterdir()}
+    rooms = {room_of(name) for name in imports(path) if name.startswith("raftctl.") and name != "raftctl.migrations"}
+    known = {p.name.removesuffix(".py") for p in PACKAGE.iterdir()} | EDGES.keys()
     if path == PACKAGE / "hosts/programs/kill_mysqld.py":
         here = "bootstrap"  # which sends it to a host, with the modules that it imports
     assert (rooms & known) - MAY_IMPORT[here] - EVERYBODY - {here} == set()
@@ -139,10 +158,6 @@ def test_guarded_rooms_exist() -> None:
     assert rooms - set(MAY_IMPORT) - EVERYBODY <= {"cli", "__main__", "__init__"}
 
 
-def module_name(path: Path) -> str:
-    return ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__")
-
-
 def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports inside functions and under TYPE_CHECKING count, too."""
     graph = {module_name(path): set(imports(path)) - {module_name(path)} for path in modules()}
@@ -171,33 +186,28 @@ def test_all_sql_is_in_the_mysql_package() -> None:
     assert {path for path in senders if room(path) not in {"mysql", "migrations"}} == set()
 
 
-HISTORY_QUESTIONS = PACKAGE / "cluster/history_questions.py"
-
-
-def test_one_module_answers_the_questions_to_the_history() -> None:
-    """No decision reads the entries itself. The others here write them, or pass them on to people."""
+def test_no_decision_reads_the_history() -> None:
+    """These modules write its entries, or pass them on to people."""
     readers = {
         str(path.relative_to(PACKAGE))
         for path, node in uses_of({"history"})
-        if room(path) in _DECISIONS or ast.unparse(node.value).endswith("state")
+        if room(path) in _DECISIONS or (ast.unparse(node.value).endswith("state") and room(path) != "migrations.log")
     }
     assert readers == {
-        "cluster/history_questions.py",
-        "cluster/apply.py",
+        "cluster/history.py",
         "controller/api/metrics.py",
         "controller/api/routes.py",
         "controller/notifications/notifier.py",
     }
-
-
-def test_no_planner_gets_an_entry_of_the_history() -> None:
-    """An answer is a value of its own, so the meaning of an entry's fields stays in one place."""
     entry = "raftctl.cluster.state.HistoryEntry"
     assert [path for path in modules() if room(path) == "planner" and entry in imports(path)] == []
-    functions = [node for node in nodes(HISTORY_QUESTIONS) if isinstance(node, ast.FunctionDef)]
-    answers = {one.name: ast.unparse(one.returns) for one in functions if not one.name.startswith("_")}
-    assert answers["accepts_failover"] == "bool"
-    assert [name for name, answer in answers.items() if "HistoryEntry" in answer] == []
+
+
+def test_only_the_migrations_name_an_earlier_release() -> None:
+    numbers = "|".join(re.escape(path.name) for path in RELEASES.iterdir())
+    named = {path for path in modules() if re.search(rf"(?<![\d.])({numbers})(?!\.?\d)", path.read_text())}
+    assert PACKAGE / "migrations/at_once.py" in named
+    assert {path for path in named if not room(path).startswith("migrations")} <= {PACKAGE / "__init__.py"}
 
 
 def test_only_the_verified_kill_kills_mysqld() -> None:

@@ -12,9 +12,10 @@ ROOT = Path(raftctl.__file__).parent
 PROSE = re.compile(r"(.*\.)?(why|hint|needs_rebuild|unfit)|.*\.(note|error|failure)|str\(error\)")
 SEARCHES = {"startswith", "endswith", "find", "index", "partition", "rpartition"}
 ALLOWED = {
-    "cluster/stored_results.py": "the log's format, which earlier releases share",
     "hosts/ssh/host.py": "avoids naming the host twice in a message",
     "member_files/config.py": "the text is msgspec's",
+    "migrations/log/phrases.py": "earlier releases kept some facts in the words of an entry",
+    "migrations/log/seeding.py": "it turns these facts into fields",
     "mysql/replication/clone.py": "the text is MySQL's",
     "mysql/replication/dump_request.py": "the text is MySQL's, and another one only costs a second request",
     "mysql/shared_variables.py": "MySQL quotes the value that it refuses",

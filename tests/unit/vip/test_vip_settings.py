@@ -33,11 +33,10 @@ def cluster(vip, db2=None, **variables):
     return parse_inventory(inventory(vip, db2, **variables)).cluster()
 
 
-def test_the_settings_are_read_and_need_cluster_version_3():
+def test_the_settings_are_read():
     found = cluster({"address": "2001:DB8:0::50/64", "interface": "bond0.7"}, {"raftctl_vip_interface": "eth1"})
     assert written_settings(found)["vip"] == {"address": "2001:db8::50/64", "interface": "bond0.7"}
     assert [host.vip_interface for host in found.hosts] == ["", "eth1", ""]
-    assert some_settings(vip_address=ADDRESS).needs_version == 3
 
 
 @pytest.mark.parametrize(
@@ -81,13 +80,10 @@ def test_it_is_changed_removed_and_restored_online(tmp_path):
     assert changed_settings(path, "orders", some_settings(), as_written(running)) == running
 
 
-@pytest.mark.parametrize(
-    ("version", "address", "rejection"),
-    [(3, ADDRESS, None), (2, ADDRESS, Rejection.NEEDS_UPGRADE), (3, "nonsense", Rejection.INVALID_SETTINGS)],
-)
-def test_the_log_takes_only_a_valid_address(version, address, rejection):
+@pytest.mark.parametrize(("address", "rejection"), [(ADDRESS, None), ("nonsense", Rejection.INVALID_SETTINGS)])
+def test_the_log_takes_only_a_valid_address(address, rejection):
     command = ChangeSettings(replaces=0, settings=some_settings(vip_address=address))
-    assert apply(cluster_state(cluster_version=version), command, 9)[1].rejection is rejection
+    assert apply(cluster_state(), command, 9)[1].rejection is rejection
 
 
 @pytest.mark.parametrize("shape", [Shape(vip=True), Shape(settings={"vip.address": ADDRESS})])
