@@ -58,7 +58,7 @@ def _with_few_gtids(entries: tuple[HistoryEntry, ...]) -> tuple[HistoryEntry, ..
 
 def _gtid_bytes(entry: HistoryEntry) -> int:
     gtids = entry.detail.get(_GTIDS)
-    return len(gtids) if isinstance(gtids, str) else 0
+    return len(gtids.encode()) if isinstance(gtids, str) else 0
 
 
 def _bounded(entry: HistoryEntry) -> HistoryEntry:
