@@ -14,7 +14,6 @@ from raftctl import __version__
 from raftctl.client.dial import api_of
 from raftctl.cluster.state import CLUSTER_VERSION
 from raftctl.errors import RefusedError
-from raftctl.hosts.services import Unit
 from raftctl.sandbox.cluster import Target
 from tests.support.backups import answer, restored_into, sandbox_settings
 from tests.support.old_clusters import OldSandbox, history_of, sandbox_of
@@ -56,10 +55,10 @@ def add_rejected_entry(old: OldSandbox) -> None:
 
 
 def add_snapshot(old: OldSandbox, name: str) -> None:
-    services = old.stage.sandbox.host(name).services
-    services.stop(Unit.CONTROLLER, timeout=120)
+    controller = (str(old.stage.sandbox.directory), name, "controller")
+    old.release.run("sandbox", "stop", *controller)
     on_log(old, "compact", name)
-    services.start(Unit.CONTROLLER, timeout=120)
+    old.release.run("sandbox", "start", *controller)
     assert on_log(old, "read", name)["snapshot"] > 0
 
 

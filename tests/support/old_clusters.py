@@ -74,7 +74,7 @@ def status_by(release: Release, inventory: Path) -> dict[str, Any]:
 
 
 def history_by(release: Release, inventory: Path) -> list[tuple[int, str, int]]:
-    entries = json.loads(release.run("-i", str(inventory), "-o", "json", "history"))
+    entries = json.loads(release.run("-i", str(inventory), "-o", "json", "history", "--last=0"))
     return [(entry["index"], entry["kind"], entry["at_ms"]) for entry in entries]
 
 

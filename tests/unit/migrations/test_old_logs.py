@@ -248,9 +248,10 @@ def test_all_members_have_the_leaders_fields_after_the_rise_and_what_came_just_b
 
 
 def test_the_rise_changes_nothing_else(logs):
+    assert {log.state.cluster_version for log in logs} == {2, 3, 4, 5}
     for log in logs:
         risen, outcome = edge.apply_entry(log.state, edge.write_entry(log.state, RISE), log.next_index)
-        assert outcome.applied
+        assert (outcome.applied, risen.cluster_version) == (True, CLUSTER_VERSION)
         unchanged = replace(risen, cluster_version=log.state.cluster_version, raised_by=log.state.raised_by)
         assert replace(unchanged, history=risen.history[:-1]) == log.state
 
