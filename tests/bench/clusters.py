@@ -19,6 +19,7 @@ from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.base import AnySandbox, Target
 from raftctl.sandbox.cluster import open_sandbox
 from raftctl.sandbox.layout import Shape
+from raftctl.status.model import ClusterStatus, IssueCode
 from tests.bench import names
 from tests.bench.aged import AGES, Age, Crowd, start_aged
 from tests.bench.sandboxes import data_members, planned
@@ -122,6 +123,14 @@ def _on_old_kernel() -> Iterator[System]:
         yield system
 
 
+class _EarlierStage(Stage):
+    def wait_healthy(self) -> ClusterStatus:
+        """Today's `status` always warns of these controllers."""
+        return self.wait(
+            lambda now: {issue.code for issue in now.issues} == {IssueCode.CONTROLLER_TOO_OLD}, "the cluster is healthy"
+        )
+
+
 @contextlib.contextmanager
 def _earlier(engine: str) -> Iterator[System]:
     with tempfile.TemporaryDirectory(prefix="rc-") as parent:
@@ -130,7 +139,7 @@ def _earlier(engine: str) -> Iterator[System]:
             release.run(
                 "sandbox", "up", directory, "--network=netns", "--vip", "--set", REPEATED, "--set", f"engine={engine}"
             )
-            yield System(stage_as_it_runs(open_sandbox(Path(directory))), release=release)
+            yield System(_EarlierStage(**vars(stage_as_it_runs(open_sandbox(Path(directory))))), release=release)
         finally:
             release.attempt("sandbox", "down", directory, "--purge")
 
