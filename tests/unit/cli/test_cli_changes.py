@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from raftctl.cluster.state import HistoryEntry, Pause, Phase
-from raftctl.planner.prediction.explanation import explain_zone
+from raftctl.planner.prediction.fault_tolerance import explain_zone
 from raftctl.planner.prediction.zone_layout import healthy_view
 from tests.support.builders.fake_controllers import FakeCluster, Reply
 from tests.support.builders.member_facts import cluster_state, healthy, leaderless, replace, with_state
