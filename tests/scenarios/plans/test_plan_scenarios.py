@@ -177,7 +177,9 @@ def _lines(result: Decision | Reshape | Refusal) -> list[str]:
             text = text.replace(uuid, letter)
         return [f"refused{who}: {result.reason.value}: {text}"]
     tag = type(result).__struct_config__.tag
-    fields = {f: _text(v) for f, v in msgspec.structs.asdict(result).items() if f not in ("based_on", "at_ms", "by")}
+    usual = {field.name: field.default for field in msgspec.structs.fields(result)}
+    told = {f: v for f, v in msgspec.structs.asdict(result).items() if f not in ("based_on", "at_ms", "by")}
+    fields = {f: _text(v) for f, v in told.items() if v != usual[f]}
     why = fields.pop("why", "")
     line = " ".join([str(tag), *(f"{f}={v}" for f, v in fields.items() if v)])
     return [line, *([f"  because {why}"] if why else [])]

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
+from raftctl.cluster.settings.defaults import differing
 from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.state import (
     AccessRole,
@@ -118,8 +119,10 @@ def _of_members(state, rng, name, index):
 def _of_settings(state, rng):
     changes = {name: rng.choice(_CHANGES[name]) for name in rng.sample(sorted(_CHANGES), rng.randrange(1, 3))}
     source = OutsideSource(rng.choice(["rds", "-"]), "0123abcd", SourceLogin("rds.example", 3306, "move"))
+    wanted = replace(asked_for(state), **changes)
+    chosen = differing(asked_for(state), wanted)  # before the rise, the log cannot tell of others
     return [
-        c.ChangeSettings(replaces=state.settings_number, settings=replace(asked_for(state), **changes), by="ann"),
+        c.ChangeSettings(replaces=state.settings_number, settings=wanted, chosen=chosen, by="ann"),
         c.PreferZone(by="ann"),
         c.AdvanceTimers(serial=state.timers.serial if state.timers else 0),
         c.PauseFailover(reason="maintenance", seconds=rng.choice([0, 0, 60])),

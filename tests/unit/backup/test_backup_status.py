@@ -14,7 +14,7 @@ from raftctl.bootstrap.formation import wait_until_healthy
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import draw
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.events import Event
+from raftctl.cluster.state import PrimaryChange
 from raftctl.operations.restart_plan import obstacles
 from raftctl.reports.backups import JobStatus, Outcome, Verified
 from raftctl.reports.facts import MySQLState
@@ -25,7 +25,7 @@ from tests.support.builders import member_facts as f
 from tests.support.builders.backup_reports import DAY, HOUR, NOW, summary, with_backups
 from tests.support.builders.scrapes import sample_of, series_of
 from tests.support.releases import Release
-from tests.unit.cluster.test_notifications import Story, entry, status
+from tests.unit.cluster.test_notifications import T0_MS, Story, status
 
 RUNS, FAILS = JobStatus(runs=True), JobStatus(runs=True, error="no space")
 MAINTAINS = JobStatus(runs=True, is_maintaining=True)
@@ -158,12 +158,8 @@ def test_a_backup_that_no_member_can_make():
 
 @pytest.mark.parametrize(("began", "ended", "is_stalled"), [(590, 2, False), (590, 200, True), (3, 2, True)])
 def test_a_change_of_primary_neither_raises_nor_hides_a_stall(began, ended, is_stalled):
-    epoch = f.cluster_state().epoch
-    history = (
-        entry(11, Event.BEGIN_FAILOVER, -1000 * began, epoch=epoch),
-        entry(12, Event.COMPLETE_PROMOTION, -1000 * ended, epoch=epoch),
-    )
-    assert bool(codes(seen(f.with_state(f.healthy(), history=history), summary=STALLED))) is is_stalled
+    change = PrimaryChange(T0_MS - 1000 * began, T0_MS - 1000 * ended)
+    assert bool(codes(seen(f.with_state(f.healthy(), last_change=change), summary=STALLED))) is is_stalled
 
 
 def test_a_lost_primary_is_no_problem_of_backups():

@@ -71,7 +71,7 @@ def test_a_key_holder_is_not_lost_while_another_member_hears_it(unheard, expecte
 @pytest.mark.parametrize("origin", [PLAIN, ENCRYPTED])
 def test_one_base_backup_is_enough_at_every_stage_of_an_upgrade(state, origin):
     end = c.CompleteRebuild(based_on=state.version, at_ms=5000, member="db3")
-    state = applied(replace(state, rebuilds={"db3": "uuid"}), end)
+    state = replace(state, last_rebuild=applied(replace(STATE, rebuilds={"db3": "uuid"}), end).last_rebuild)
 
     def owing(reports, known):
         orders = {name: order_for(name, state, reports, Lineage(cluster_id="one")) for name in reports}

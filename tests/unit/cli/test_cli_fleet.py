@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from raftctl import __version__
 from raftctl.cli import in_turn
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
@@ -103,7 +104,7 @@ def test_the_page_lists_a_cluster_with_a_typo_and_the_releases(fleet):
 
         page = wait_until(complete, what="all lines", timeout=60)
     lines = [(line.name, line.health, line.release) for line in page.clusters]
-    assert lines == [("shop-2", "critical", ""), ("shop-1", "ok", "0.1.0"), ("billing", "ok", "0.1.0")]
+    assert lines == [("shop-2", "critical", ""), ("shop-1", "ok", __version__), ("billing", "ok", __version__)]
     assert (page.errors, "durabilty" in page.clusters[0].problem) == ([], True)
 
 

@@ -16,6 +16,7 @@ import yaml
 from typer.testing import CliRunner
 
 from raftctl.cli.main import app
+from raftctl.cluster.state import CLUSTER_VERSION
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import ReceiverState
 from tests.support.builders.member_facts import (
@@ -65,7 +66,7 @@ def test_mixed_versions_are_shown_and_are_no_problem(orders, raftctl):
     assert ("1.5.0 on db1, db3; 1.6.0 on db2" in done.stdout, done.returncode) == (True, 0)
     shown = json.loads(raftctl("status", "-o", "json").stdout)
     assert [member["raftctl_version"] for member in shown["members"]] == ["1.5.0", "1.6.0", "1.5.0"]
-    assert (shown["cluster_version"], shown["health"]) == (2, "ok")
+    assert (shown["cluster_version"], shown["health"]) == (CLUSTER_VERSION, "ok")
 
 
 def test_narrow_table_drops_columns(orders, raftctl):

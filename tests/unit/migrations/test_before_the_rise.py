@@ -32,11 +32,12 @@ def log(request):
 
 
 def after(log, *commands):
-    """Write the commands, and return the state. A member that starts from a snapshot of 1.5.0 has the same."""
+    """Write the commands, and return the state. A member that starts from either release's snapshot has it too."""
     for command in commands:
         based = replace(command, based_on=log.state.version) if isinstance(command, c.Decision) else command
         assert log.propose(based) is None, command
-    assert edge.read_snapshot(as_1_5_0_stores(log.state)) == log.state
+    for snapshot in (as_1_5_0_stores(log.state), edge.write_snapshot(log.state)):
+        assert edge.read_snapshot(snapshot) == log.state
     return log.state
 
 
@@ -55,6 +56,10 @@ def test_a_switchover(log, motive, chosen, attempts):
     state = after(log, replace(SWITCH, motive=motive, by="ann"), promote, COMPLETE)
     assert (state.phase, state.primary, state.last_failover) == (Phase.STEADY, "db2", None)
     assert (state.switch_back.chosen, state.handover_attempts) == (chosen, attempts)
+
+
+def test_the_switchover_before_a_planned_stop_is_no_persons_choice(log):
+    assert after(log, replace(SWITCH, by="planned stop of db1")).switch_back.chosen == ""
 
 
 @pytest.mark.parametrize("is_accepted", [True, False])
@@ -141,6 +146,14 @@ def test_of_a_time_that_the_history_has_forgotten_the_careful_answer_is_assumed(
     for count, expected in ((HISTORY_LIMIT, (4, "db1")), (HISTORY_LIMIT - 1, (0, ""))):
         state = edge.read_snapshot(as_1_5_0_stores(a_state(cluster_version=5, epoch=4, history=(warning,) * count)))
         assert (state.promoted_epoch, state.switch_back.chosen) == expected
+
+
+def test_the_founding_is_forgotten_with_its_entry():
+    """Backups that began after that name no founding, and must stay this cluster's."""
+    log = Log(an_init(settings=PLAIN, at_ms=7))
+    assert log.state.founded_ms == 7
+    log.flood()
+    assert log.state.founded_ms == 0
 
 
 def test_a_change_of_settings_clears_the_attempts_and_counts_as_a_persons_choice():

@@ -112,6 +112,7 @@ def test_the_logs_have_every_command_applied_and_most_rejections(logs):
         Rejection.TOO_MANY_CREDENTIALS,
         Rejection.LACKS_REQUIRED,
         Rejection.INVALID_MEMBER,
+        Rejection.SOURCES_TOO_LARGE,
     }
     assert set(Rejection) - {one for log in logs for one in log.rejections} <= never
 

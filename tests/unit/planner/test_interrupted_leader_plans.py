@@ -116,13 +116,17 @@ def test_a_switchover_whose_target_is_lost_early_costs_no_epoch() -> None:
 
 
 def test_replicas_that_the_primary_needs_do_not_follow_the_target_early() -> None:
-    """With k = 2, the target and one more acknowledge. The one that lags can stay as well as any."""
+    """With k = 2, the target and one more acknowledge. One that is unfit to follow stays, but lag is no reason."""
     state = a_state(data=5, required_acks=2)
     begin = request_switchover(state, a_view(state), target="db2", by="ann")
     assert isinstance(begin, c.BeginSwitchover)
     assert begin.early == ("db4", "db5")
     late = a_report("db5", state=state, seen=a_replica(channel=a_channel(apply_lag_seconds=60.0)))
     begin = request_switchover(state, a_view(state, reports=[late]), target="db2", by="ann")
+    assert isinstance(begin, c.BeginSwitchover)
+    assert begin.early == ("db4", "db5")
+    errant = a_report("db5", state=state, errant="C:1")
+    begin = request_switchover(state, a_view(state, reports=[errant]), target="db2", by="ann")
     assert isinstance(begin, c.BeginSwitchover)
     assert begin.early == ("db3", "db4")
 

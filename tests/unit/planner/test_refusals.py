@@ -161,6 +161,7 @@ def test_every_reason_is_tested() -> None:
     others |= {Reason.WOULD_LOSE_WRITES, Reason.PATH_FAILS}  # test_four_rules.py
     others |= {Reason.CANNOT_CLONE, Reason.RESTARTING}  # test_no_harm.py
     others.add(Reason.ANOTHER_ABSENCE)  # test_absences.py
+    others.add(Reason.NEEDS_UPGRADE)  # ../test_versions.py
     others.add(Reason.DRAINED)  # test_drain.py
     others |= {Reason.NEWER_MYSQL, Reason.LAST_OLD_MEMBER}  # test_mixed_versions.py
     others.add(Reason.HOOK_REFUSED)  # test_switchover_hook.py
