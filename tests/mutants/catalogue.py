@@ -620,7 +620,7 @@ MUTANTS += [
     Mutant("R23: rebuild beside an absence", ERRANT, " and refuse_absence(state, view, name) is None", "", NO_HARM),
     Mutant("R23: copy a damaged primary", ERRANT, "primary.damage or ", "", NO_HARM),
     Mutant("R23: rebuild an errant async member", ERRANT, "in state.data_members:", "in state.members:", NO_HARM),
-    Mutant("R15: accept a loss for nobody", ERRANT, "is_accepted=False", "is_accepted=True", NO_HARM),
+    Mutant("R15: accept a loss for nobody", ERRANT, 'by="raftctl"', 'by="raftctl", is_accepted=True', NO_HARM),
     Mutant(
         "R7: trust a notice that stays",
         "controller/mysqld/reconciler.py",
@@ -782,7 +782,7 @@ EDGE, SEEDING, WRITER = "migrations/log/edge.py", "migrations/log/seeding.py", "
 BEFORE, OLD_LOGS = "tests/unit/migrations/test_before_the_rise.py", "tests/unit/migrations/test_old_logs.py"
 LATE = f"{OLD_LOGS}::test_an_entry_of_the_old_version_is_rejected_after_the_rise"
 RISE = f"{OLD_LOGS}::test_all_members_have_the_leaders_fields_after_the_rise_and_what_came_just_before_it"
-KEPT = f"{OLD_LOGS}::test_nothing_is_forgotten_while_the_version_has_not_risen"
+SEEDS = f"{OLD_LOGS}::test_nothing_is_forgotten_while_the_version_has_not_risen"
 FOUNDING = f"{OLD_LOGS}::test_a_second_founding_does_not_end_the_way_back"
 OVERTAKEN = f"{OLD_LOGS}::test_an_acceptance_that_the_promotion_has_overtaken_still_tells_what_was_kept"
 GATE = f"{OLD_LOGS}::test_what_the_version_cannot_hold_never_enters_the_log"
@@ -792,8 +792,8 @@ MUTANTS += [
     Mutant(
         "changes: count handovers on after a person's switchover",
         CHANGES,
-        "        case c.BeginSwitchover(motive=Motive.REQUESTED):\n            return replace(state, handover_attempts=0)\n",
-        "",
+        "return replace(state, handover_attempts=0)",
+        "return state",
         FIELDS,
     ),
     Mutant("changes: count no handover", CHANGES, "state.handover_attempts + 1", "state.handover_attempts", FIELDS),
@@ -1081,7 +1081,7 @@ MUTANTS += [
         EDGE,
         "unpack(content, seeding.Seeded))\n\n\ndef write",
         "seeding.Seeded())\n\n\ndef write",
-        KEPT,
+        SEEDS,
     ),
     Mutant(
         "edge: write today's snapshot before the rise",
@@ -1209,7 +1209,7 @@ MUTANTS += [
         WRITER,
         "seeding.seeded(seeding.as_old(state), state)",
         "seeding.as_old(state)",
-        KEPT,
+        SEEDS,
     ),
     Mutant(
         "previous release: refuse a lossy failover",

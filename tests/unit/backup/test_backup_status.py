@@ -14,7 +14,7 @@ from raftctl.bootstrap.formation import wait_until_healthy
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import draw
 from raftctl.cluster.codec import to_json
-from raftctl.cluster.state import PrimaryChange
+from raftctl.cluster.state import CompletedRebuild, PrimaryChange
 from raftctl.operations.restart_plan import obstacles
 from raftctl.reports.backups import JobStatus, Outcome, Verified
 from raftctl.reports.facts import MySQLState
@@ -67,7 +67,7 @@ TROUBLED = [
     ("verification-failed", {"summary": summary(verified=Verified(outcome=Outcome.DIFFERENT)), "db3": {"base": RUNS}}),
     ("verification-skipped", {"summary": summary(verified=Verified(outcome=Outcome.SKIPPED))}),
     ("verification-skipped", {"summary": summary(verified=Verified(is_unfinished=True))}),
-    ("backup-outdated", {"summary": summary(rebuilt=0.0), "rebuilt_member": "db2", "rebuilt_at": NOW}),
+    ("backup-outdated", {"summary": summary(rebuilt=0.0), "last_rebuild": CompletedRebuild("db2", round(1000 * NOW))}),
     ("foreign-repository", FOREIGN | {"since": NOW - 610}),
 ]
 
@@ -124,7 +124,9 @@ def test_no_alarm(case, cluster):
 
 @pytest.mark.parametrize(("code", "changes"), TROUBLED)
 def test_one_cause_is_one_warning_that_holds_nothing_up(code, changes):
-    answers = with_backups(f.healthy(), **changes)
+    changes = dict(changes)
+    answers = f.with_state(f.healthy(), last_rebuild=changes.pop("last_rebuild", CompletedRebuild()))
+    answers = with_backups(answers, **changes)
     now = status(answers)
     assert (codes(now), now.health, now.failures_tolerated) == ([code], Health.DEGRADED, 1)
     levels = {topic: level for topic in Topic if (level := judge(now, topic).level)}

@@ -87,7 +87,8 @@ def test_every_issue_has_one_rule_with_its_severity():
     every = rules()["groups"][0]["rules"]
     severities = {rule["alert"]: rule["labels"]["severity"] for rule in every if "labels" in rule}
     assert len(severities) == len(every) - 2, "names are unique"
-    for code in set(IssueCode) - {IssueCode.QUORUM_UNKNOWN, IssueCode.PRIMARY_CHECK_FAILS}:  # only a command sees these
+    seen_only_by_a_command = {IssueCode.QUORUM_UNKNOWN, IssueCode.PRIMARY_CHECK_FAILS, IssueCode.CONTROLLER_TOO_OLD}
+    for code in set(IssueCode) - seen_only_by_a_command:
         assert (severities[f"Raftctl{code.title().replace('-', '')}"] == "critical") == code.critical
 
 
