@@ -140,7 +140,8 @@ def test_members_settings_epoch_history_rows_and_backups_stay(tmp_path: Path, ve
         assert old.upgrade(dry_run=True).changed == []
 
         if backup:
-            assert backup["verified"] is (version != "1.2.0")
+            (found,) = answer(stage, "backup", "list")["backups"]
+            assert is_within(backup | {"verified": version != "1.2.0"}, found)  # 1.2.0 called every backup verified
             assert restored_into(stage, IDS, "--before-gtid", mistake) == {1, 2}
             answer(stage, "backup", "create", "--verify")
             listed = answer(stage, "backup", "list")

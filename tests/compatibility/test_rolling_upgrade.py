@@ -98,7 +98,7 @@ def test_a_dead_member_blocks_the_rise_until_it_is_removed(tmp_path: Path) -> No
         stage.sandbox.kill("db3", Target.HOST)
 
         refused = stage.raftctl("bootstrap", "--yes")
-        assert (refused.returncode, version_rise.NOT_RISEN in refused.stderr) == (1, True), refused
+        assert (refused.returncode, "`raftctl member remove --help`" in refused.stderr) == (1, True), refused
         assert stage.status().cluster_version == 5
 
         answer(stage, "member", "remove", "db3", "--yes")
