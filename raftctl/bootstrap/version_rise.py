@@ -30,7 +30,7 @@ NOT_RISEN: Final = (  # the note for an error that ends an upgrade early
 
 def plan_line(cluster: str) -> str:
     return (
-        f"{cluster}: cluster version raised to {CLUSTER_VERSION}. This last step ends the way back: "
+        f"{cluster}: cluster version raised to {CLUSTER_VERSION}. This step ends the way back: "
         "no rollback is possible after it, and --keep-way-back leaves it to the next bootstrap"
     )
 

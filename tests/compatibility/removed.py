@@ -41,7 +41,6 @@ REMOVED = {
     "report.mysql.stranded": ("GET /v1/member.report.mysql.stranded",),
     "state.floor": ("GET /v1/member.state.floor", "controller log-state.floor"),
     "state.roster": ("GET /v1/member.state.roster", "controller log-state.roster"),
-    "report.source_histories": _below("report.source_histories"),
     "group.waiting_commits": _below("report.mysql.observation.group.waiting_commits"),
     "group.waiting_probes": _below("report.mysql.observation.group.waiting_probes"),
     # No record shows these.

@@ -116,7 +116,6 @@ def test_the_messages_of_the_last_release_are_read_whole() -> None:
     never_null = {"report.timers", "shared.read_only_schemas", "certificate.days_old", "facts.hooks", "facts.rehearsed"}
     never_read = {"group.waiting_commits", "group.waiting_probes"}
     paths = changed(facts("sent", lines(LAST_RELEASE, "schema")), facts("sent", today()))
-    paths = {path for path in paths if ".report.source_histories{}" not in path}  # migrations/source_files.py reads it
     assert {".".join(path.split(".")[-2:]) for path in paths} == never_null | never_read
 
 
