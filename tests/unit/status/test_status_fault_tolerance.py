@@ -65,7 +65,6 @@ def observed(answer: MemberFacts, *, facts: Any = (), group: Any = (), **changes
         ({"facts": {"errant": gtids(1, server="db5")}}, False),
         ({"executed": 90, "received": 100, "applier_error": "Duplicate entry"}, False),
         ({"executed": 90, "received": 100, "applier_running": False}, False),
-        ({"executed": 90, "received": 100, "lag": 45.0}, False),
         ({"acknowledges": False}, True),
         ({"receiver": ReceiverState.CONNECTING, "receiver_error": "Access denied"}, True),
         ({"facts": {"disk_full": "/var/lib/mysql"}}, True),
@@ -90,7 +89,7 @@ def test_a_locked_out_replica_does_not_count():
     assert set(single_points(status(with_state(healthy(), locked=("db3",))))) == {"db1", "db2"}
 
 
-@pytest.mark.parametrize(("lag", "error", "tolerated"), [(0.0, "", 2), (45.0, "", 1), (None, "Duplicate entry", 0)])
+@pytest.mark.parametrize(("lag", "error", "tolerated"), [(0.0, "", 2), (45.0, "", 2), (None, "Duplicate entry", 0)])
 def test_five_members(lag: float | None, error: str, tolerated: int):
     """A replica that cannot apply may be the only one with the last write. A slow one is passed over."""
     answers = healthy(state=cluster_state(data=FIVE, required_acks=2))
@@ -121,7 +120,8 @@ def test_what_the_configuration_does_not_promise_is_no_issue(state: Any):
 def test_a_pause_tolerates_nothing_and_hides_nothing():
     paused = with_state(healthy(), paused=Pause("", "ann", 0))
     assert (status(paused).failures_tolerated, single_points(status(paused))) == (0, {})
-    assert set(single_points(status(with_replica(paused, "db3", executed=90, received=100, lag=45.0)))) == {"db1"}
+    stopped = with_replica(paused, "db3", executed=90, received=100, applier_error="Duplicate entry")
+    assert set(single_points(status(stopped))) == {"db1"}
 
 
 @pytest.mark.parametrize("read", [(100, 130, 160), (160, 100, 130), (130, 160, 100)])
@@ -176,8 +176,13 @@ def test_harmless_transactions_and_outsiders_cost_no_tolerance(name: str):
 
 
 @pytest.mark.parametrize("state", [cluster_state(policy="available"), cluster_state(data=FIVE)], ids=["3", "5"])
-def test_a_slow_replica_may_be_the_only_one_with_the_last_write(state: Any):
-    found = status(with_replica(healthy(state=state), "db3", executed=10, received=100, lag=3600.0))
+def test_a_replica_that_cannot_apply_may_be_the_only_one_with_the_last_write(state: Any):
+    """One that is only slow is no such risk."""
+    slow = status(with_replica(healthy(state=state), "db3", executed=10, received=100, lag=3600.0))
+    assert (slow.failures_tolerated, set(single_points(slow))) == (1, set())
+    found = status(
+        with_replica(healthy(state=state), "db3", executed=10, received=100, applier_error="Duplicate entry")
+    )
     assert (found.failures_tolerated, set(single_points(found))) == (0, {"db1"})
 
 
@@ -204,7 +209,7 @@ def test_a_primary_that_does_not_say_what_it_had_earlier():
     assert status(answers).at_risk.transactions == 60
 
 
-@pytest.mark.parametrize(("slow", "tolerated"), [(0, 6), (1, 5), (4, 2)])
+@pytest.mark.parametrize(("slow", "tolerated"), [(0, 6), (1, 6), (4, 3)])
 def test_a_large_cluster_takes_few_questions(monkeypatch: pytest.MonkeyPatch, slow: int, tolerated: int):
     state = cluster_state(data=tuple(f"db{number}" for number in range(1, 14)), required_acks=6)
     answers = {"db1": facts(name="db1", state=state, leader="db2", mysql=primary_mysqld(required_acks=6, clients=12))}

@@ -9,7 +9,7 @@ from raftctl.client.wording import catch_ups
 from raftctl.cluster.state import Phase
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.prediction.estimates import backlog_text
-from raftctl.reports.facts import MySQLState
+from raftctl.reports.facts import MySQLState, Wait
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems
 from raftctl.status.model import IssueCode
@@ -70,7 +70,7 @@ def test_a_limit_that_cannot_be_met_warns_and_holds_up_no_operation():
 
 
 @pytest.mark.parametrize("name", BOTH)
-@pytest.mark.parametrize(("trouble", "tolerated"), [({}, 1), ({"version": 4}, 0), ({"applier_error": "x"}, 0)])
+@pytest.mark.parametrize(("trouble", "tolerated"), [({}, 1), ({"applier_error": "x"}, 0)])
 def test_one_lagging_replica_stops_writes_only_if_it_cannot_follow_at_once(name, trouble, tolerated):
     assert status(behind(healthy(), [name], 90, **trouble)).failures_tolerated == tolerated
 
@@ -96,7 +96,7 @@ def test_while_writes_wait_for_an_applier_the_advice_is_what_is_left(name, stop)
 def test_nobody_is_told_to_wait_for_an_applier_that_has_failed_or_stands_still():
     assert "joining" not in told(applying(["db3"], applier_error="x"))
     answers = applying(["db3"])
-    answers["db3"] = replace(answers["db3"], still_seconds=40)
+    answers["db3"] = replace(answers["db3"], still_seconds=40, wait=Wait(40, 40))
     assert [problem.causes[0].code for problem in problems(status(answers))] == ["acks-short", "no-progress"]
     assert APPLYING.format(member="db3", left=backlog_text(60, 90)) not in told(answers).values()
 
@@ -121,5 +121,5 @@ def test_a_mysqld_in_crash_recovery_is_left_to_its_work(note, still, expected):
     answers, memory = with_state(healthy(), sync_set=("db1", "db2")), Memory("db3", 0)
     down = ProbeResult(1, state=MySQLState.DOWN)
     memory.observed(answers["db3"].state, down, Circumstances(confirmed=True, note=note), 1)
-    answers["db3"] = replace(answers["db3"], report=memory.report, still_seconds=still)
+    answers["db3"] = replace(answers["db3"], report=memory.report, still_seconds=still, wait=Wait(still, still))
     assert expected in problems(status(answers))[0].advice
