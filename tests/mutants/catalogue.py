@@ -1324,3 +1324,116 @@ MUTANTS += [
         "tests/unit/controller/coordination/test_role_hooks.py::test_the_next_controller_ends_a_late_promotion_hook",
     ),
 ]
+
+FINDINGS = "tests/unit/cluster/test_source_findings.py"
+FINDER = "tests/unit/controller/test_source_findings_watch.py"
+OLD_FILES = "tests/unit/migrations/test_source_files.py"
+STATE_SIZE = "tests/unit/cluster/test_state_size.py"
+OLD_MARKS = "tests/unit/migrations/test_old_marks.py"
+MUTANTS += [
+    Mutant(
+        "findings: let a later finding clear a changed history",
+        "cluster/rules/sources.py",
+        "{source.name: known.merged(found)}",
+        "{source.name: found}",
+        FINDINGS,
+    ),
+    Mutant(
+        "findings: let a late comparison win",
+        "cluster/source_findings.py",
+        "other.compared.serial > self.compared.serial",
+        "other.compared.serial",
+        FINDINGS,
+    ),
+    Mutant(
+        "findings: forget a changed history with a new login",
+        "cluster/rules/sources.py",
+        "if new.server_uuid == state.sources[new.name].server_uuid:",
+        "if False:",
+        FINDINGS,
+    ),
+    Mutant(
+        "findings: count a table as equal whose name does not fit",
+        "cluster/source_findings.py",
+        "self.more_differ or fitting < len(self.differing)",
+        "self.more_differ",
+        FINDINGS,
+    ),
+    Mutant(
+        "findings: act only on what the log has",
+        "controller/watchers/sources/findings.py",
+        "self._committed(channel).merged(self._uncommitted.get(channel, SourceFindings()))",
+        "self._committed(channel)",
+        FINDER,
+    ),
+    Mutant(
+        "findings: propose only once",
+        "controller/watchers/sources/findings.py",
+        "if self._is_wanted(channel) and not self._committed(channel).includes(found.bounded())",
+        "if False",
+        FINDER,
+    ),
+    Mutant(
+        "findings: confirm a comparison that the log lacks",
+        "controller/watchers/sources/findings.py",
+        "return self._committed(channel).compared == compared.bounded()",
+        "return True",
+        FINDER,
+    ),
+    Mutant(
+        "findings: trust a state that is not confirmed",
+        "controller/watchers/sources/findings.py",
+        "if self._mysqld.confirmed:",
+        "if True:",
+        OLD_FILES,
+    ),
+    Mutant(
+        "findings: remove the files before the log has them",
+        "migrations/source_files.py",
+        "if not uncommitted and has_risen(state):",
+        "if has_risen(state):",
+        OLD_FILES,
+    ),
+    Mutant(
+        "findings: tell no peer before the rise",
+        "migrations/source_files.py",
+        "return {} if has_risen(state) else",
+        "return {} if True else",
+        OLD_FILES,
+    ),
+    Mutant(
+        "marks: ignore the stored ones",
+        "notifications/occurrences.py",
+        "state.history, state.notified",
+        "state.history, {}",
+        "tests/unit/cluster/test_notifications.py",
+    ),
+    Mutant(
+        "marks: seed none from an old entry",
+        "migrations/log/seeding.py",
+        "marks=marks_in(entry)",
+        "marks={}",
+        OLD_MARKS,
+    ),
+    Mutant(
+        "size: keep a person's text whole",
+        "cluster/apply.py",
+        "history.with_short_texts(command)",
+        "command",
+        STATE_SIZE,
+    ),
+    Mutant(
+        "size: seed a person's text whole",
+        "migrations/log/seeding.py",
+        "with_short_texts(command)",
+        "command",
+        STATE_SIZE,
+    ),
+    Mutant(
+        "size: keep the old entries whole after the rise",
+        "cluster/history.py",
+        "tuple(map(_bounded, entries))",
+        "entries",
+        STATE_SIZE,
+    ),
+]
