@@ -24,6 +24,7 @@ from raftctl.migrations.log.version5 import commands as old
 from raftctl.migrations.log.version5.state import ClusterState as OldState
 from raftctl.planner.primary.switch_back import is_overruled
 from tests.support.builders.drawn_commands import PLAIN, Drawing, founding
+from tests.support.builders.finding_members import SOURCE
 from tests.support.builders.instant_log import InstantLog
 from tests.support.builders.planner_builders import a_promote, a_state, an_init, gtids
 from tests.support.releases import Release
@@ -312,6 +313,7 @@ def changing(**changes):
         (changing(election_timeout=2), 3),
         (changing(failover_prefer_zone="a"), 4),
         (changing(mysqld={"max_connections": "500"}), 5),
+        (c.SetSource(source=SOURCE), 5),
         (LongerPause(reason="", until_done=True), 6),
         (Later(), 6),
     ],

@@ -30,7 +30,7 @@ from tests.support.builders.planner_builders import (
 from tests.support.builders.settings import some_settings
 
 OLD = OutsideSource("old", "0123abcd", SourceLogin("old", 3306, "move"), server_id=99, server_uuid=UUIDS["C"])
-STEADY = a_state(sources={"old": OLD}, cluster_version=5)
+STEADY = a_state(sources={"old": OLD})
 RUNNING = SourceChannel(OLD.channel, ReceiverState.ON, applies=True)
 ENDED = SourceChannel(OLD.channel, ReceiverState.OFF, applies=False)
 KNOWN = Circumstances(confirmed=True, lease_valid=True, answering_sources=frozenset({OLD.channel}))
@@ -171,13 +171,12 @@ def test_the_copy_outlives_its_source_and_a_forced_membership_but_no_restore() -
 
 
 SEVERAL = some_settings(group_single_primary_mode=False)
-GROUP = a_state(engine=Engine.GROUP, cluster_version=5)
+GROUP = a_state(engine=Engine.GROUP)
 
 
 @pytest.mark.parametrize(
     ("state", "command", "rejection"),
     [
-        (a_state(), c.SetSource(source=OLD), "needs-upgrade"),
         (STEADY, c.SetSource(source=OLD), "stale"),
         (STEADY, c.RemoveSource(name="old", epoch=STEADY.epoch - 1), "stale"),
         (GROUP, c.SetSource(source=OLD, copied=COPIED), "wrong-engine"),
