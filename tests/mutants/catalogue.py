@@ -785,6 +785,7 @@ RISE = f"{OLD_LOGS}::test_all_members_have_the_leaders_fields_after_the_rise_and
 SEEDS = f"{OLD_LOGS}::test_nothing_is_forgotten_while_the_version_has_not_risen"
 FOUNDING = f"{OLD_LOGS}::test_a_second_founding_does_not_end_the_way_back"
 OVERTAKEN = f"{OLD_LOGS}::test_an_acceptance_that_the_promotion_has_overtaken_still_tells_what_was_kept"
+NEW = f"{OLD_LOGS}::test_a_new_cluster_begins_with_todays_version"
 GATE = f"{OLD_LOGS}::test_what_the_version_cannot_hold_never_enters_the_log"
 NAMES = f"{OLD_LOGS}::test_a_persons_name_cannot_pass_for_raftctl"
 MUTANTS += [
@@ -852,7 +853,7 @@ MUTANTS += [
     ),
     Mutant("changes: take a group's switchover for a failover", CHANGES, " and was_primary and ", " and ", FIELDS),
     Mutant("changes: never complete a failover", CHANGES, "replace(last, is_complete=True)", "last", FIELDS),
-    Mutant("changes: take a primary for a proven replica", CHANGES, " - {state.primary})),", ")),", NO_HARM),
+    Mutant("changes: take a primary for a proven replica", CHANGES, " - {state.primary})),", ")),", NEW),
     Mutant("changes: prove nothing by a lockout", CHANGES, " | c.Lockout() | ", " | ", NO_HARM),
     Mutant(
         "changes: prove nothing by a promotion",

@@ -181,7 +181,7 @@ def test_mysqld_is_not_restarted_while_its_controller_stays_silent(orders):
 def test_a_slow_primary_checks_a_new_value(orders):
     state = serve(orders, DONE).state
     slow_down(orders.controllers["db1"])
-    orders.everyone("POST /v1/variables", (200, {"needs_restart": [], "harms": []}))
+    orders.everyone("POST /v1/variables", (200, {"needs_restart": [], "harms": [], "doubts": []}))
     cluster = open_cluster(selection(orders))
     VariableChange(cluster, cluster.require_quorum(), state, state.settings.mysqld | {"wait_timeout": "60"}, ()).plan()
     asked = {name for name, one in orders.controllers.items() if "POST /v1/variables" in dict(one.requests)}

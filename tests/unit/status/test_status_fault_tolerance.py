@@ -219,7 +219,7 @@ def test_a_large_cluster_takes_few_questions(monkeypatch: pytest.MonkeyPatch, sl
     asked, votes = [], explain.votes_without
     monkeypatch.setattr(explain, "votes_without", lambda *given: asked.append(1) or votes(*given))
     assert status(answers).failures_tolerated == tolerated
-    assert 0 < len(asked) <= len(answers) + fault_tolerance.SETS_MAX
+    assert 0 < len(asked) <= len(answers) + fault_tolerance.SETS_MAX + 1, "each member, the sets, and the forecast"
 
 
 @pytest.mark.parametrize(("lasts", "codes"), [(False, []), (True, [IssueCode.ACTION_FAILING])])
