@@ -11,7 +11,7 @@ import msgspec
 
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.rules.maintenance import utc
-from raftctl.cluster.state import Bookmark, ClusterState, HistoryEntry, ToldIssue
+from raftctl.cluster.state import Bookmark, HistoryEntry, ToldIssue
 from raftctl.notifications.model import FAILOVER, SWITCHOVER, Occurrence, Situation, make_id, span
 from raftctl.status.catalogue import entry_of
 from raftctl.status.entry import Urgency
@@ -209,9 +209,10 @@ def _single(entry: HistoryEntry) -> Occurrence | None:
 # --- what has been told -------------------------------------------------------------------------------
 
 
-def stored_marks(state: ClusterState, receivers: Iterable[str], at_ms: int) -> dict[str, Bookmark]:
+def stored_marks(
+    stored: Mapping[str, Bookmark], history: Sequence[HistoryEntry], receivers: Iterable[str], at_ms: int
+) -> dict[str, Bookmark]:
     """Return where to go on. A new receiver is told the present problems, but not what is over."""
-    history, stored = state.history, state.notified
     start = max([_before(history, at_ms - FIRST_LOOK_BACK_MS), *(mark.index for mark in stored.values())])
     new, oldest = Bookmark(index=start, serial=start, at_ms=at_ms), _before(history, at_ms - LOOK_BACK_MS)
     marks = {name: stored.get(name, new) for name in receivers}

@@ -1405,8 +1405,8 @@ MUTANTS += [
     Mutant(
         "marks: ignore the stored ones",
         "notifications/occurrences.py",
-        "state.history, state.notified",
-        "state.history, {}",
+        "stored.get(name, new)",
+        "new",
         "tests/unit/cluster/test_notifications.py",
     ),
     Mutant(

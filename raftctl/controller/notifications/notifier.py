@@ -128,7 +128,9 @@ class Notifier:
         if not node.log.wall.is_settled():
             return
         if not self._schedulers:
-            stored = occurrences.stored_marks(node.state, self._outboxes, node.log.now_ms())
+            stored = occurrences.stored_marks(
+                node.state.notified, node.state.history, self._outboxes, node.log.now_ms()
+            )
             self._schedulers = {
                 name: Scheduler(mark, self._outboxes[name].receiver.level) for name, mark in stored.items()
             }

@@ -8,7 +8,7 @@ import pytest
 from raftctl.cluster import commands as c
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.history import HISTORY_LIMIT
-from raftctl.cluster.state import Bookmark, ClusterState, Drain, HistoryEntry, Phase, ToldIssue
+from raftctl.cluster.state import Bookmark, Drain, HistoryEntry, Phase, ToldIssue
 from raftctl.notifications import model, occurrences
 from raftctl.notifications.model import Message
 from raftctl.notifications.occurrences import events_after
@@ -245,8 +245,7 @@ def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_
     first.show(WITHOUT_DB1, 5, FAILOVER)
     marks = {"mail": first.scheduler.mark, "chat": START, "hook": first.scheduler.mark}
     history = (*FAILOVER, entry(16, Event.NOTIFIED))
-    state = ClusterState(history=history, notified=marks)
-    stored = occurrences.stored_marks(state, ["mail", "chat", "hook", "new"], T0_MS + 9000)
+    stored = occurrences.stored_marks(marks, history, ["mail", "chat", "hook", "new"], T0_MS + 9000)
     stories = {name: Story(Scheduler(mark, Severity.WARNING), me="db3") for name, mark in stored.items()}
     assert {name: story.show(WITHOUT_DB1, 5, history) for name, story in stories.items()} == {
         "mail": [],
@@ -259,8 +258,10 @@ def test_the_next_leader_repeats_only_what_a_receiver_has_not_got_with_the_same_
 
 
 def test_without_a_mark_only_the_last_minute_is_told() -> None:
-    state = ClusterState(history=FAILOVER)
-    assert [occurrences.stored_marks(state, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [0, 15]
+    assert [occurrences.stored_marks({}, FAILOVER, ["chat"], T0_MS + ms)["chat"].index for ms in (9000, 90_000)] == [
+        0,
+        15,
+    ]
 
 
 def test_the_marks_outlast_the_history_and_the_next_ones_replace_them() -> None:
@@ -269,7 +270,7 @@ def test_the_marks_outlast_the_history_and_the_next_ones_replace_them() -> None:
     assert [(one.kind, one.member, one.why) for one in state.history] == [(Event.NOTIFIED, "db1", "sent to chat")]
     assert events_after(state.history, 0, {}) == []
     state = applied(state, *[c.Record(kind=Event.HOOK, member="db1", epoch=1, at_ms=T0_MS)] * HISTORY_LIMIT)
-    assert occurrences.stored_marks(state, ["chat"], T0_MS) == {"chat": mark}
+    assert occurrences.stored_marks(state.notified, state.history, ["chat"], T0_MS) == {"chat": mark}
     assert applied(state, c.NoteDeliveries(member="db2", marks={"mail": START})).notified == {"mail": START}
 
 
