@@ -20,11 +20,11 @@ from raftctl.cluster.state import Engine, Member, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances
 from raftctl.planner.plans import Reshape
-from raftctl.planner.semi_sync import membership_rules as rules
+from raftctl.planner.semi_sync import membership_rules
 from raftctl.planner.view import ClusterView
 from tests.simulation.cluster.controller import Controller
 from tests.simulation.cluster.mysqld import Mysqld, Transaction
-from tests.simulation.cluster.world import World
+from tests.simulation.cluster.world import Rules, World
 from tests.support.builders.settings import some_settings
 
 MEMBERS_MAX = 5
@@ -50,13 +50,20 @@ class MemberController(Controller):
 
 
 class MemberWorld(World):
-    def __init__(self, seed: int, *, change_rate: float | None = None, focus: Mapping[str, Any] | None = None) -> None:
+    def __init__(
+        self,
+        seed: int,
+        *,
+        rules: Rules | None = None,
+        change_rate: float | None = None,
+        focus: Mapping[str, Any] | None = None,
+    ) -> None:
         self.voters: tuple[str, ...] = ()
         self.learners: tuple[str, ...] = ()
         self.incomplete: set[str] = set()
         self.refused: dict[str, int] = {}
         self._uids = itertools.count(1)
-        super().__init__(seed, focus=focus)
+        super().__init__(seed, rules=rules, focus=focus)
         self.change_rate = self.rng.choice((0.02, 0.1, 0.3)) if change_rate is None else change_rate
 
     def _initialize(self, names: list[str]) -> None:
@@ -197,15 +204,15 @@ class MemberWorld(World):
         match kind:
             case "add":
                 member = _member(rng.choice(free), rng.choice(ROLES), uid=f"u{next(self._uids)}")
-                answer = rules.request_add(state, member, by="somebody")
+                answer = membership_rules.request_add(state, member, by="somebody")
             case "remove":
-                answer = rules.request_removal(state, view, name, by="somebody")
+                answer = membership_rules.request_removal(state, view, name, by="somebody")
             case "role":
-                answer = rules.request_set(state, view, name, role=rng.choice(ROLES), by="somebody")
+                answer = membership_rules.request_set(state, view, name, role=rng.choice(ROLES), by="somebody")
             case "rebuild":
-                answer = rules.request_rebuild(state, view, name, by="somebody", is_accepted=True)
+                answer = membership_rules.request_rebuild(state, view, name, by="somebody", is_accepted=True)
             case "rejoin":
-                answer = rules.request_rejoin(state, view, name, by="somebody")
+                answer = membership_rules.request_rejoin(state, view, name, by="somebody")
             case "settings":
                 answer = self._settings(state)
         if isinstance(answer, list):

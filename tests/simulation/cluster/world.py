@@ -242,7 +242,7 @@ class World:
         self._pending.append((self.now, command))
 
     def acknowledge_from(self, where: str) -> None:
-        """Propose to change the setting. The model's members all know the newest cluster version."""
+        """Propose to change the setting."""
         state = self.state
         settings = msgspec.structs.replace(state.settings, acknowledge_from=where)
         self.propose(c.ChangeSettings(replaces=state.settings_number, settings=settings))
