@@ -202,7 +202,7 @@ class Log:
             report = MemberReport(
                 member=NAMES[me],
                 seq=0,
-                version=1,
+                version=state.version,
                 epoch=state.epoch,
                 fenced_epoch=promised,
                 holds=seen.holds if promised else gtids(0),
@@ -234,7 +234,7 @@ class Log:
         state, members = self.states[model.state], {}
         for i, (report, number) in enumerate(model.heard):
             if NAMES[i] in state.members:
-                fresh = replace(self.reports[report], version=1 if number == model.state else 0)
+                fresh = replace(self.reports[report], version=state.version - (number != model.state))
                 members[NAMES[i]] = Seen(report=fresh, age=LONG if i == model.silent else 0.0)
         voters = tuple(m for m in state.members if m != state.leaving)
         return ClusterView(members=members, listening_seconds=LONG, version_seconds=LONG, voters=voters)
@@ -557,9 +557,14 @@ def accepted(model: Model, log: Log) -> Model:
     assert not isinstance(plan, list), plan
     after, _ = apply(state, plan.command, 1)
     assert after.accepts_loss
-    kept = _held_by(model, members_of(mask_of(state.sync_set)))
+    return written_off(model, log)._replace(state=log.number_of(after))
+
+
+def written_off(model: Model, log: Log) -> Model:
+    """Stop expecting the acknowledged writes that no member of the sync set has."""
+    kept = _held_by(model, members_of(mask_of(log.states[model.state].sync_set)))
     exists = _held_by(model, list(range(len(model.servers))))
-    return model._replace(state=log.number_of(after), acknowledged=model.acknowledged & kept, written=exists)
+    return model._replace(acknowledged=model.acknowledged & kept, written=exists)
 
 
 def forced(model: Model, log: Log, target: int) -> Model:
@@ -622,22 +627,7 @@ def successors(model: Model, log: Log) -> Iterator[tuple[str, Model]]:
                 after = model.with_server(me, disk=own.disk | forged, forged=own.forged | forged)
                 yield f"somebody writes to {name} in a second group", after._replace(strays=model.strays - 1)
             continue
-        if model.writes and leads(model, me) and not (own.closed or own.held):
-            yield f"{name} acknowledges a write", written(model, me)
-        if model.stops:
-            yield f"somebody stops {name}'s group", left(model, me)._replace(stops=model.stops - 1)
-        if model.crashes:
-            yield f"{name} crashes", killed(model, me)._replace(crashes=model.crashes - 1)
-        if own.memory:
-            yield f"{name} writes to its disk", model.with_server(me, disk=own.holds, memory=0)
-        if own.appointed:
-            yield f"{name}'s group makes it the primary", elected(model, me)
-        together = companions(model, me)
-        for other in members_of(own.view):
-            if other not in together and 2 * len(together) > own.view.bit_count():
-                yield f"{name}'s group expels {NAMES[other]}", expelled(model, me, other)
-        if was_expelled(model, me):
-            yield f"{name} learns that it was expelled", model.with_server(me, view=0, disk=own.holds, memory=0)
+        yield from steps_in_group(model, me)
     if (cut := max(model.isolated, model.silent)) != NOBODY:
         yield f"{NAMES[cut]} is reachable again", model._replace(isolated=NOBODY, silent=NOBODY)
     elif model.cuts:
@@ -646,6 +636,27 @@ def successors(model: Model, log: Log) -> Iterator[tuple[str, Model]]:
             yield f"{NAMES[me]} is isolated", after._replace(isolated=me, silent=me)
             yield f"{NAMES[me]}'s mysqld is isolated", after._replace(isolated=me)
             yield f"{NAMES[me]}'s controller is isolated", after._replace(silent=me)
+
+
+def steps_in_group(model: Model, me: int) -> Iterator[tuple[str, Model]]:
+    """Yield what can happen to a server that is in a group, without its controller."""
+    name, own = NAMES[me], model.servers[me]
+    if model.writes and leads(model, me) and not (own.closed or own.held):
+        yield f"{name} acknowledges a write", written(model, me)
+    if model.stops:
+        yield f"somebody stops {name}'s group", left(model, me)._replace(stops=model.stops - 1)
+    if model.crashes:
+        yield f"{name} crashes", killed(model, me)._replace(crashes=model.crashes - 1)
+    if own.memory:
+        yield f"{name} writes to its disk", model.with_server(me, disk=own.holds, memory=0)
+    if own.appointed:
+        yield f"{name}'s group makes it the primary", elected(model, me)
+    together = companions(model, me)
+    for other in members_of(own.view):
+        if other not in together and 2 * len(together) > own.view.bit_count():
+            yield f"{name}'s group expels {NAMES[other]}", expelled(model, me, other)
+    if was_expelled(model, me):
+        yield f"{name} learns that it was expelled", model.with_server(me, view=0, disk=own.holds, memory=0)
 
 
 def settle(model: Model, log: Log) -> Model:
