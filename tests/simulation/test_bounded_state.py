@@ -11,7 +11,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.history import ENTRY_BYTES_MAX, HISTORY_LIMIT
+from raftctl.cluster.history import ENTRY_BYTES_MAX, GTID_BYTES_MAX, HISTORY_LIMIT
 from raftctl.cluster.rules.access import CREDENTIALS_MAX
 from raftctl.cluster.rules.losses import KEPT_BYTES_MAX, LOSSES_MAX
 from raftctl.cluster.state import AccessRole, ClusterState, Credential, MemberRole
@@ -113,6 +113,7 @@ def test_a_state_that_is_full_of_long_texts_fits_into_a_snapshot() -> None:
 
     assert (len(life.state.history), len(life.state.losses)) == (HISTORY_LIMIT, LOSSES_MAX)
     assert life.sizes()["losses"] < KEPT_BYTES_MAX + LOSSES_MAX * 50
+    assert life.sizes()["history"] < HISTORY_LIMIT * ENTRY_BYTES_MAX + GTID_BYTES_MAX
     snapshot = write_snapshot(life.state)
     assert len(snapshot) < MAX_SNAPSHOT_BYTES
     assert read_snapshot(snapshot) == life.state
