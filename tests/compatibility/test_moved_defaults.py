@@ -35,6 +35,7 @@ def test_only_a_value_that_nobody_has_chosen_moves(tmp_path: Path, monkeypatch: 
 
         assert move not in old.upgrade(keep_way_back=True).changed
         assert values() == ("warn", False)
+        assert answer(old.stage, "config", "show")["differs"] == ["failover.fast_catch_up"]  # not the earlier default
         assert old.upgrade().changed[-1] == move
         assert values() == ("switchover", False)
 
