@@ -207,12 +207,13 @@
         - "/usr/local/lib/systemd/system/{{ controller_unit }}"  # last: it tells the next run where the rest is
       when: controller_unit != ''
 
-    # After a failure they may be the only copy of these writes.
-    - name: Delete raftctl's state and secrets, but not its saved transactions
+    # Saved transactions and kept directories may be the only copy of some rows.
+    - name: Delete raftctl's state and secrets, but not the data that it has kept
       ansible.builtin.command:
-        argv:
-          [find, "{{ raftctl_directory }}", -depth, "(", -type, d, -empty, -o, "!", -type, d, "!", -path, "*/state/saved-transactions/*", ")", -print, -delete]
+        argv: "{{ ['find', raftctl_directory, '-depth'] + spared + ['(', '!', '-type', 'd', '-o', '-empty', ')', '-print', '-delete'] }}"
         removes: "{{ raftctl_directory }}"
+      vars:
+        spared: ["!", -path, "*/state/saved-transactions/*", "!", -path, "*/state/kept/*"]
       register: deleted
       changed_when: deleted.stdout is match('/')
 

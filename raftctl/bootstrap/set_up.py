@@ -23,7 +23,7 @@ from raftctl.client.mysql_login import admin_endpoint, despite_brief_locks
 from raftctl.cluster.names import ADMIN_USER, is_address
 from raftctl.cluster.settings.timers import with_times
 from raftctl.cluster.state import Member, Settings
-from raftctl.controller.mysqld_unit import pre_start_protocol
+from raftctl.controller import kept_files
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -317,8 +317,9 @@ def _remove_controller(host: InventoryHost, timeout: float) -> None:
     services_of(host).stop(Unit.CONTROLLER, timeout=timeout)  # a start of mysqld may have started it meanwhile
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
-    # Keep the saved transactions, because somebody may still need them. Also keep the marks of incomplete data.
-    kept = ["!", "-name", pre_start_protocol.SAVED, "!", "-name", clone_mark.FILE, "!", "-name", relaxed_mark.FILE.name]
+    # What raftctl has kept may be the only copy of some rows (rule R15). The marks say that mysqld's data are incomplete.
+    names = (*kept_files.WITH_ROWS, clone_mark.FILE, relaxed_mark.FILE.name)
+    kept = [word for name in names for word in ("!", "-name", name)]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
     machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=timeout)
     # No controller saw whether that CLONE succeeded. An empty mark makes the new controller repeat the CLONE.

@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from raftctl import untrusted_files
+from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.durable_file import sync_directory
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.observe.files import ServerFiles
@@ -25,6 +26,7 @@ from raftctl.waiting import Deadline, Patience
 T = TypeVar("T")
 
 DIRECTORY: Final = "kept"  # in the controller's directory: the records, and most copies
+WITH_ROWS: Final = (DIRECTORY, SAVED)  # there, these outlive the member and an uninstall
 IN_DATADIR: Final = ".raftctl-kept"  # InnoDB does not search hidden directories
 ELSEWHERE: Final = "raftctl-elsewhere"  # in a copy: the files from outside the data directory, with their whole paths
 STALL_SECONDS: Final = 3600.0  # for a copy that does not grow; its final sync shows no progress

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.controller import kept_files
 from raftctl.sandbox.distribution import MySQLDistribution
 from tests.support.container_image import BARE_IMAGE
 from tests.support.hosts.container_hosts import ContainerHosts, container_hosts
@@ -132,11 +133,13 @@ def test_uninstall_leaves_plain_replication(installed: ContainerHosts) -> None:
     """It works after a restart of every server."""
     stage = installed.stage()
     primary = stage.healthy_primary()
-    saved = "/var/lib/raftctl/state/saved-transactions"
-    installed.sh(primary, f"mkdir -p {saved} && touch {saved}/1.binlog")
+    kept = sorted(f"/var/lib/raftctl/state/{name}/copy" for name in kept_files.WITH_ROWS)
+    for path in kept:
+        installed.sh(primary, f"mkdir -p {path}/empty && touch {path}/rows")
     installed.play("uninstall.yml", uninstall_confirm="orders")
     assert installed.play("uninstall.yml", uninstall_confirm="orders") == 0
-    assert installed.sh(primary, "find /var/lib/raftctl -type f").split() == [f"{saved}/1.binlog"]
+    left = sorted(installed.sh(primary, "find /var/lib/raftctl -type f -o -empty").split())
+    assert left == [f"{path}/{name}" for path in kept for name in ("empty", "rows")]
     installed.sh(primary, "rm -r /var/lib/raftctl")
     for name in MEMBERS:
         files = "/usr/bin/raftctl /opt/raftctl /var/lib/raftctl /etc/systemd/system/mysql.service.d/*"

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.bootstrap import set_up
+from raftctl.controller import kept_files
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.services import Unit
@@ -29,6 +30,9 @@ def test_only_what_describes_mysqlds_data_is_kept(tmp_path: Path, monkeypatch: p
     """If its last CLONE did not finish, the new member must be rebuilt: its data are incomplete."""
     state = Path(HostLayout(str(tmp_path)).state)
     (state / SAVED).mkdir(parents=True)
+    copy = kept_files.KeptCopy(str(state / kept_files.DIRECTORY / "data"), 1, "it has rows that the primary lacks")
+    Path(copy.path, "shop").mkdir(parents=True)
+    kept_files.record(state, copy)
     (state / "raft").mkdir()
     (state / "lease").touch()
     clone_mark.save(state, clone_mark.CloneMark("db1"))
@@ -36,7 +40,8 @@ def test_only_what_describes_mysqlds_data_is_kept(tmp_path: Path, monkeypatch: p
     unmasked = replace_services(monkeypatch)
     set_up.remove_old_controller(SimpleNamespace(directory=str(tmp_path), has_mysql=True))
     assert unmasked == [Unit.CONTROLLER], "an interrupted `force-members` may have masked it"
-    assert sorted(path.name for path in state.iterdir()) == sorted([SAVED, clone_mark.FILE])
+    assert sorted(path.name for path in state.iterdir()) == sorted([SAVED, kept_files.DIRECTORY, clone_mark.FILE])
+    assert (kept_files.recorded(state), Path(copy.path, "shop").is_dir()) == ([copy], True)
     assert clone_mark.load(state) == clone_mark.CloneMark(donor="", is_cleared=False)
 
 
