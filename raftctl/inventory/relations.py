@@ -8,7 +8,7 @@ from typing import Final
 
 from raftctl.cluster.names import in_account, is_address
 from raftctl.cluster.settings.durability import required_acks, why_not_preferable
-from raftctl.cluster.settings.zones import why_unsuitable
+from raftctl.cluster.settings.zones import ONE_SPELLING, why_ambiguous, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, Engine, MemberRole
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import SETTINGS_HINT, fault, format_duration
@@ -69,6 +69,9 @@ def require_layout(cluster: ClusterInventory) -> None:
 
 
 def _require_zones(cluster: ClusterInventory) -> None:
+    zones = [host.zone for host in cluster.hosts]
+    if why := why_ambiguous(zones, zones):
+        fault((cluster.name, "raftctl_zone"), why, hint=ONE_SPELLING)
     is_wanted = cluster.settings.durability == ZONE_DURABILITY
     if is_wanted and (wrong := why_unsuitable(cluster.members().values(), cluster.engine)):
         fault((cluster.name, "raftctl", "durability"), f"cannot be zone: {wrong[0]}", hint=wrong[1])

@@ -5,11 +5,15 @@ MySQL counts acknowledgements and knows no zones. So with `durability: zone`, th
 
 from __future__ import annotations
 
+import itertools
+import re
+import unicodedata
 from collections.abc import Collection, Iterable
 from typing import Final
 
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Engine, Member, MemberRole
 
+ONE_SPELLING: Final = "give one place one spelling, and different places clearly different names"
 LAYOUTS: Final = (
     "use three zones: a data member in each (1+1+1), or data members in two and a witness in the third "
     "(1+1+witness, 2+2+witness)"
@@ -63,6 +67,24 @@ def rank(state: ClusterState, name: str) -> tuple[bool, int, bool]:
     member, preferred, last = state.members[name], state.settings.failover_prefer_zone, state.last_primary
     home = state.members[last].zone if last in state.members else ""
     return bool(preferred) and member.zone != preferred, -member.priority, bool(home) and member.zone != home
+
+
+# --- one zone under two names -------------------------------------------------------------------------
+
+
+def why_ambiguous(zones: Iterable[str], others: Iterable[str]) -> str:
+    """Say so if one of `zones` differs from one of `others` only in case, separators or leading zeros.
+
+    Such names probably mean one place, and raftctl would count copies there as independent."""
+    pairs = itertools.product(sorted(set(zones)), sorted(set(others)))
+    alike = next(((one, other) for one, other in pairs if one != other and _words(one) == _words(other)), None)
+    return "the zones {!r} and {!r} may be one place, but would count as two".format(*alike) if alike else ""
+
+
+def _words(zone: str) -> list[str]:
+    """`DC-01` and `dc1` both give `dc` and `1`."""
+    plain = unicodedata.normalize("NFKC", zone).casefold()
+    return [word.lstrip("0") for word in re.findall(r"[0-9]+|[^0-9\s._-]+", plain)]
 
 
 # --- layouts that cannot give `durability: zone` ------------------------------------------------------

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftctl.cluster.rules.membership import lacks_its_vote
-from raftctl.cluster.settings.zones import LAYOUTS, why_no_majority, why_no_second_copy
+from raftctl.cluster.settings.zones import LAYOUTS, ONE_SPELLING, why_ambiguous, why_no_majority, why_no_second_copy
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, MemberRole
 from raftctl.planner.plans import Reshape
 from raftctl.planner.refusal import Reason, Refusal
@@ -79,10 +79,13 @@ def majority_text(state: ClusterState, name: str, then: Member | None) -> str:
 
 
 def refuse_zones(state: ClusterState, name: str, then: Member | None) -> Refusal | None:
-    """Refuse a change that takes `durability: zone` away. `then` is None for a removal.
+    """Refuse a second spelling of a zone, and a change that takes `durability: zone` away. `then`: None for a removal.
 
     A layout that lacks it already may change, or nobody could repair it. Votes come and go one at a time, so only a
     change of zone must leave a majority outside each zone."""
+    is_new_zone = then is not None and all(member.zone != then.zone for member in state.members.values())
+    if then and is_new_zone and (why := why_ambiguous([then.zone], (member.zone for member in _layout(state, name)))):
+        return Refusal(Reason.INVALID_MEMBER, why, name, ONE_SPELLING)
     if state.settings.durability != ZONE_DURABILITY:
         return None
     before, after, now = _layout(state), _layout(state, name, then), state.members.get(name)

@@ -6,7 +6,14 @@ from collections.abc import Mapping
 
 from raftctl.cluster.settings.defaults import default_settings
 from raftctl.cluster.settings.durability import wanted_acks, why_not_preferable
-from raftctl.cluster.settings.zones import commits_leave_zone, is_too_near, is_zoned, why_unsuitable
+from raftctl.cluster.settings.zones import (
+    ONE_SPELLING,
+    commits_leave_zone,
+    is_too_near,
+    is_zoned,
+    why_ambiguous,
+    why_unsuitable,
+)
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import UP_STATES
@@ -16,6 +23,10 @@ from raftctl.reports.facts import MemberReport
 def refuse_zones(state: ClusterState, wanted: Settings) -> list[Refusal]:
     """Return why the members do not suit what `wanted` turns on. What is on already never blocks another change."""
     if wanted.durability == ZONE_DURABILITY != state.settings.durability:
+        zones = [member.zone for member in state.members.values()]
+        if why := why_ambiguous(zones, zones):
+            hint = f"{ONE_SPELLING}: `raftctl member set NAME zone=ZONE`"
+            return [Refusal(Reason.INVALID_SETTINGS, f"durability cannot be zone: {why}", hint=hint)]
         if wrong := why_unsuitable(state.members.values(), state.engine):
             return [Refusal(Reason.INVALID_SETTINGS, f"durability cannot be zone: {wrong[0]}", hint=wrong[1])]
         if why_unsuitable(_lasting(state), state.engine):
