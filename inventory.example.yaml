@@ -103,7 +103,7 @@ all:
                                                # "02:30" | "Sun 02:30" | a duration such as 6h
             # verify_schedule: weekly          # when the cluster restores itself aside, and compares the rows. As
                                                # `schedule`, or never
-            # keep: 14d                        # how far back a restore must reach
+            # keep: 14d                        # how far back a restore must reach, in d, h or s
             # archive_interval: 60s            # the longest time until a commit is in the repository
             # work_dir: /var/lib/mysql-keyring # on each host: room for one copy of the data, outside secure_file_priv
             # restic: /opt/restic/restic       # example; default: the restic in /usr/local/bin or /usr/bin

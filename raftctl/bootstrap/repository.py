@@ -17,6 +17,7 @@ from raftctl.bootstrap.set_up import PreflightError
 from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.inventory.backup_settings import why_keep_is_ambiguous
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.migrations.files import default_work_dir_moves
 from raftctl.mysql.observe.server_facts import ServerFacts
@@ -65,7 +66,8 @@ class BackupSurvey:
         return gather(host, self._wanted[host.name], self._servers[host.name].variables, self._seconds)
 
     def findings(self, cluster_id: str) -> list[Finding]:
-        return [*self._of_hosts(self._answers), *self._of_repository(), *self._of_data(), *self._of_owner(cluster_id)]
+        found = [*self._of_hosts(self._answers), *self._of_repository(), *self._of_data(), *self._of_owner(cluster_id)]
+        return [*self._of_retention(), *found]
 
     def for_bootstrap(self, cluster_id: str) -> list[Finding]:
         """Only new settings must work: broken backups are no reason to leave a cluster unrepaired."""
@@ -79,7 +81,7 @@ class BackupSurvey:
         """It fails only for what is wrong with this host, or with settings that the members do not have."""
         if name not in self._answers:
             return []
-        seen, mine = list(self._of_repository()), self._facts.get(name)
+        seen, mine = [*self._of_retention(), *self._of_repository()], self._facts.get(name)
         theirs = {self._facts[other].identity for other in self._opening if other != name}
         if self._is_in_use and (not theirs or (mine and mine.identity in theirs)):
             seen = _as_warnings(seen)
@@ -97,6 +99,10 @@ class BackupSurvey:
                 yield from checks.check_programs(name, found)
                 is_in_use = self._is_in_use and name not in self._moving
                 yield from checks.check_work_dir(name, found, data_bytes, is_in_use=is_in_use)
+
+    def _of_retention(self) -> Iterator[Finding]:
+        if wrong := why_keep_is_ambiguous(self._cluster.backup):
+            yield failure(self._cluster.name, "backup", *wrong)
 
     def _of_repository(self) -> Iterator[Finding]:
         return checks.check_repository(self._cluster.name, self._facts, is_in_use=self._is_in_use)

@@ -317,7 +317,7 @@ def _remove_controller(host: InventoryHost, timeout: float) -> None:
     services_of(host).stop(Unit.CONTROLLER, timeout=timeout)  # a start of mysqld may have started it meanwhile
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
-    # What raftctl has kept may be the only copy of some rows (rule R15). The marks say that mysqld's data are incomplete.
+    # What raftctl has kept may be the only copy of some rows (rule R15). The marks are about mysqld's data.
     names = (*kept_files.WITH_ROWS, clone_mark.FILE, relaxed_mark.FILE.name)
     kept = [word for name in names for word in ("!", "-name", name)]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]

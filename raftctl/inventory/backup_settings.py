@@ -36,6 +36,7 @@ def backup_settings(top: Fields) -> Backup | None:
         schedule=_schedule(section, "schedule", "daily"),
         verify_schedule=_verify_schedule(section),
         keep_seconds=section.duration("keep", usual.keep_seconds, low=1.0, examples="36h or 14d"),
+        keep_in_minutes=_in_minutes(section.text("keep", "")),
         archive_interval_seconds=section.duration("archive_interval", usual.archive_interval_seconds, low=1.0),
         work_dir=section.absolute_path("work_dir", ""),
         restic=section.absolute_path("restic", ""),
@@ -47,6 +48,19 @@ def backup_settings(top: Fields) -> Backup | None:
         hint = "name a file on this machine, with mode 0600. Keep a copy: nobody can restore without it"
         section.fault("password_file", "is missing: backup.password_file has the repository's password", hint=hint)
     return found
+
+
+def _in_minutes(written: str) -> str:
+    return written.strip() if written.strip().endswith("m") else ""
+
+
+def why_keep_is_ambiguous(backup: Backup | None) -> tuple[str, str] | None:
+    """Return that, and what to write instead. Only what would delete backups by this value refuses it."""
+    if backup is None or not backup.keep_in_minutes:
+        return None
+    number = backup.keep_seconds / 60
+    what = f"backup.keep: {backup.keep_in_minutes} is ambiguous: m means minutes to raftctl, and months to restic"
+    return what, f"write {31 * number:.0f}d for months, or {backup.keep_seconds:.0f}s for minutes"
 
 
 def _repository(section: Fields) -> Secret:
@@ -95,6 +109,10 @@ def _in_days(seconds: float) -> str:
     return format_duration(seconds) if seconds % _DAY else f"{seconds / _DAY:.0f}d"
 
 
+def _without_minutes(seconds: float) -> str:
+    return f"{seconds:.0f}s" if _in_minutes(text := _in_days(seconds)) else text
+
+
 def written_backup(backup: Backup) -> dict[str, str]:
     """Return the section as one would write it, without secrets."""
     values = {
@@ -103,7 +121,7 @@ def written_backup(backup: Backup) -> dict[str, str]:
         "env_file": backup.env_file,
         "schedule": format_schedule(backup.schedule),
         "verify_schedule": format_schedule(backup.verify_schedule) if backup.verify_schedule else "never",
-        "keep": _in_days(backup.keep_seconds),
+        "keep": backup.keep_in_minutes or _without_minutes(backup.keep_seconds),
         "archive_interval": format_duration(backup.archive_interval_seconds),
         "work_dir": backup.work_dir,
         "restic": backup.restic,

@@ -155,6 +155,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     schedule: Schedule = Schedule()
     verify_schedule: Schedule | None = WEEKLY
     keep_seconds: float = 14 * 86400.0
+    keep_in_minutes: str = ""  # `keep` as it was written, if its unit is m
     archive_interval_seconds: float = 60.0
     work_dir: str = ""
     restic: str = ""

@@ -10,10 +10,14 @@ from raftctl.cli.confirmation import approved, warn
 from raftctl.cli.views.backups import id_of
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
+from raftctl.errors import UsageError
+from raftctl.inventory.backup_settings import why_keep_is_ambiguous
 from raftctl.operations.backup_places import Places
 
 
 def expire_from_here(places: Places, output: Output, *, repair: bool, dry_run: bool, yes: bool) -> None:
+    if wrong := why_keep_is_ambiguous(places.inventory.backup):
+        raise UsageError(wrong[0], hint=wrong[1])
     with shown(lines=False) as progress:
         expiry = places.run(None, PlanExpiry(), progress)
     if expiry.suspects:

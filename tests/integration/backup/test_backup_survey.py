@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import socket
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -16,7 +17,10 @@ from raftctl.bootstrap import repository
 from raftctl.bootstrap.backups import backup_files, settings_for
 from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS, check_repository
 from raftctl.bootstrap.checks.backup_facts import BackupFacts, Directory
+from raftctl.cli.app import Output
+from raftctl.cli.commands.backup_expire import expire_from_here
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import UsageError
 from raftctl.hosts.reach import reach
 from raftctl.inventory.load import parse_inventory
 from raftctl.migrations import files as old_files
@@ -85,6 +89,18 @@ def test_a_repository_is_created_once_and_restic_opens_it_with_the_same_file(two
     (two.repository / "config").unlink()
     damaged = two.survey()
     assert (problems(damaged.for_bootstrap("id")), list(damaged.steps([]))) == ({"fail repository"}, [])
+
+
+def test_a_retention_that_may_mean_months_stops_new_settings_and_an_expiry_by_hand(two):
+    two.create()
+    two.install()
+    assert problems(two.survey(keep="60s").for_bootstrap("id")) == set()
+    two.keys["keep"] = "1m"
+    assert problems(two.survey().for_bootstrap("id")) == {"fail backup"}
+    two.install()
+    assert problems(two.survey().for_bootstrap("id")) == {"warn backup"}
+    with pytest.raises(UsageError, match="31d"):
+        expire_from_here(SimpleNamespace(inventory=two.cluster()), Output.JSON, repair=False, dry_run=False, yes=True)
 
 
 @pytest.mark.parametrize("fault", ["hangs", "refuses", "unmounted"])

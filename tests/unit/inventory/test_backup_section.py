@@ -52,10 +52,10 @@ def test_two_settings_are_enough(tmp_path):
     ],
 )
 def test_schedules(written, due, period):
-    found, tuesday = cluster(schedule=written, keep="30s"), dt.datetime(2030, 1, 1, 12, tzinfo=dt.UTC).timestamp()
+    found, tuesday = cluster(schedule=written, keep="60s"), dt.datetime(2030, 1, 1, 12, tzinfo=dt.UTC).timestamp()
     schedule = found.backup.schedule
     assert f"{dt.datetime.fromtimestamp(schedule.next_after(tuesday), dt.UTC):%a %T}" == due
-    assert (schedule.period_seconds, found.backup.keep_seconds) == (period, 30)
+    assert (schedule.period_seconds, found.backup.keep_seconds) == (period, 60)
     assert cluster(**written_settings(found)["backup"]).backup == found.backup
 
 
