@@ -38,6 +38,10 @@ CHECK: Final = "publish"
 _RELAY: Final = program_source("relay_tcp")
 _ANY_IPV4: Final = "192.0.2.1"  # in a rehearsal, which writes nothing
 _PUBLISHED_SECONDS: Final = 20.0
+_TAKE_IT: Final = (
+    "give this cluster a name of its own under `publish`. To send the other cluster's applications here instead, "
+    "run `raftctl bootstrap --take-over-name`"
+)
 
 
 def publish_files(cluster: ClusterInventory, host: InventoryHost) -> list[HostFile]:
@@ -127,11 +131,25 @@ class PublishSurvey:
             elif stamp is not None and standing_of(stamp, own) is not Standing.OURS:
                 yield seen, f"{seen.record.title} belongs to {owner_of(stamp, own)}, and {leads}"
 
+    def _is_in_use_elsewhere(self, seen: _Seen) -> bool:
+        """Whether another cluster's record leads to a host of its own. Nobody can tell that such a host is gone."""
+        return seen.found.stamp is not None and bool(seen.found.hosts - {host.address for host in self._cluster.hosts})
+
     def owner_findings(self, cluster_id: str, state: ClusterState | None) -> Iterator[Finding]:
         """`state` must have been read after this survey: else a failover in between looks like a later cluster."""
-        for _, text in self._not_ours(self._own(cluster_id, state)):
+        for seen, text in self._not_ours(self._own(cluster_id, state)):
             fix = "`raftctl bootstrap` takes it over. First stop whatever else writes it"
-            yield warning(self._cluster.name, CHECK, text, fix)
+            yield warning(self._cluster.name, CHECK, text, _TAKE_IT if self._is_in_use_elsewhere(seen) else fix)
+
+    def spare_other_clusters(self, cluster_id: str, state: ClusterState | None) -> list[Finding]:
+        """Leave the records that another cluster uses out of `steps`. They stop bootstrap only if `publish` is new."""
+        found = []
+        for seen, text in list(self._not_ours(self._own(cluster_id, state))):
+            if self._is_in_use_elsewhere(seen):
+                del self._seen[seen.record.target]
+                is_set_up = state and any(self._has_settings(host) for host in self._cluster.hosts if host.has_mysql)
+                found.append((warning if is_set_up else failure)(self._cluster.name, CHECK, text, _TAKE_IT))
+        return found
 
     def newcomer_findings(self) -> list[Finding]:
         """The new member would replace a record without a stamp, and only bootstrap asks before that."""

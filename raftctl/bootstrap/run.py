@@ -97,6 +97,7 @@ def bootstrap(
     migrations: Migrations | None = None,
     may_create: bool = True,
     keep_way_back: bool = False,
+    take_over_name: bool = False,
 ) -> BootstrapReport:
     """Set up the cluster, or do what is missing, until it is healthy.
 
@@ -104,11 +105,20 @@ def bootstrap(
     in seconds. Raises PreflightError if a host fails the checks, RefusedError if no first primary can be chosen, and
     other RaftctlErrors if a step fails. `runner`: from `begin`, if the caller has the lock already.
     `migrations` open a cluster that no rolling upgrade can. `keep_way_back`: leave the cluster version as it is.
+    `take_over_name`: replace a published record even if it leads to another cluster.
     Without `may_create`, raises UsageError unless the cluster exists."""
     if not may_create and not (cluster.credentials / "secrets.json").exists():
         raise _not_set_up(cluster)
     attempt = partial(
-        _Bootstrap, cluster, progress, migrations, dry_run=dry_run, by=by, timeout=timeout, keep_way_back=keep_way_back
+        _Bootstrap,
+        cluster,
+        progress,
+        migrations,
+        dry_run=dry_run,
+        by=by,
+        timeout=timeout,
+        keep_way_back=keep_way_back,
+        take_over_name=take_over_name,
     )
     with contextlib.nullcontext(runner) if runner else begin(cluster, dry_run=dry_run) as locked:
         if migrations is None or not migrations.must_convert(cluster):
@@ -226,11 +236,13 @@ class _Bootstrap:
         by: str,
         timeout: float,
         keep_way_back: bool,
+        take_over_name: bool,
     ) -> None:
         self._cluster = cluster
         self._progress = progress
         self._migrations = migrations
         self._keeps_way_back = keep_way_back
+        self._takes_over_name = take_over_name
         self._by = by
         self._timeout = timeout
         self._now = dt.datetime.now(dt.UTC)
@@ -260,6 +272,8 @@ class _Bootstrap:
         publishing = PublishSurvey(self._cluster, self._cluster.hosts, repairs=True)
         self._accept([*publishing.findings, *check_servers(self._cluster, _servers_of(facts))])
         state = self._existing(facts)
+        if not self._takes_over_name:
+            self._accept(publishing.spare_other_clusters(self._credentials.secrets.cluster_id, state))
         first, servers = self._plan_servers(facts, state)
         if first and not may_create:
             raise _not_set_up(self._cluster)

@@ -188,7 +188,7 @@ class IssueCode(enum.StrEnum):
             Case.NAME_TAKEN: Form(
                 "the record belongs to another cluster",
                 "if this cluster is to have the name, stop the other one from publishing it, and run "
-                "`raftctl bootstrap`",
+                "`raftctl bootstrap --take-over-name`",
             ),
             Case.NOT_SET_UP: Form("only other members have the settings", "run `raftctl bootstrap`"),
         },

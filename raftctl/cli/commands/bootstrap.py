@@ -40,10 +40,22 @@ KeepWayBack = Annotated[
         help="In an upgrade, leave the rise of the cluster version to the next bootstrap, so that you can roll back.",
     ),
 ]
+TakeOverName = Annotated[
+    bool,
+    typer.Option(
+        "--take-over-name", help="Publish this cluster's primary even under a name that leads to another cluster."
+    ),
+]
 
 
 @with_options
-def bootstrap(options: Options, keep_way_back: KeepWayBack = False, dry_run: DryRun = False, yes: Yes = False) -> None:
+def bootstrap(
+    options: Options,
+    keep_way_back: KeepWayBack = False,
+    take_over_name: TakeOverName = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+) -> None:
     """Set up a cluster on hosts that run MySQL.
 
     Checks the hosts of the inventory, shows a plan and asks for confirmation. Then it installs a controller on each
@@ -59,22 +71,23 @@ def bootstrap(options: Options, keep_way_back: KeepWayBack = False, dry_run: Dry
 
     Example: raftctl bootstrap --dry-run
     """
+    flags = {"keep_way_back": keep_way_back, "take_over_name": take_over_name}
     if each := several(options):
         from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
 
         change = Change(
-            lambda one: _plan_update(one, keep_way_back=keep_way_back),
-            lambda one: _bootstrap(one, dry_run=False, yes=True, may_create=False, keep_way_back=keep_way_back),
+            lambda one: _plan_update(one, **flags),
+            lambda one: _bootstrap(one, dry_run=False, yes=True, may_create=False, **flags),
             f"Bootstrap {len(each)} clusters?",
             stops_at_failure=True,
             plan_seconds=GATHER_SECONDS,
         )
         change_in_turn(each, change, dry_run=dry_run, yes=yes)
     else:
-        _bootstrap(options, dry_run=dry_run, yes=yes, may_create=True, keep_way_back=keep_way_back)
+        _bootstrap(options, dry_run=dry_run, yes=yes, may_create=True, **flags)
 
 
-def _plan_update(options: Options, *, keep_way_back: bool) -> Plan:
+def _plan_update(options: Options, *, keep_way_back: bool, take_over_name: bool) -> Plan:
     from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.lookup import managed_cluster
@@ -82,14 +95,23 @@ def _plan_update(options: Options, *, keep_way_back: bool) -> Plan:
 
     cluster = managed_cluster(options)
     try:
-        plan = run(cluster, dry_run=True, migrations=migrations, keep_way_back=keep_way_back, may_create=False)
+        plan = run(
+            cluster,
+            dry_run=True,
+            migrations=migrations,
+            keep_way_back=keep_way_back,
+            take_over_name=take_over_name,
+            may_create=False,
+        )
     except PreflightError as error:
         require_any_host(cluster, error.findings)
         raise
     return Plan(plan.changed, [_text_of(finding) for finding in plan.warnings])
 
 
-def _bootstrap(options: Options, *, dry_run: bool, yes: bool, may_create: bool, keep_way_back: bool) -> None:
+def _bootstrap(
+    options: Options, *, dry_run: bool, yes: bool, may_create: bool, keep_way_back: bool, take_over_name: bool
+) -> None:
     from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin
     from raftctl.bootstrap.run import bootstrap as run
     from raftctl.bootstrap.set_up import PreflightError
@@ -102,7 +124,14 @@ def _bootstrap(options: Options, *, dry_run: bool, yes: bool, may_create: bool, 
     try:
         with begin(cluster, dry_run=dry_run) as runner:
             if dry_run or not yes:
-                plan = run(cluster, dry_run=True, runner=runner, migrations=migrations, keep_way_back=keep_way_back)
+                plan = run(
+                    cluster,
+                    dry_run=True,
+                    runner=runner,
+                    migrations=migrations,
+                    keep_way_back=keep_way_back,
+                    take_over_name=take_over_name,
+                )
                 if dry_run:
                     show_findings(plan.warnings)
                     show_plan(plan.changed or [f"nothing to do: {cluster.name} is set up"], options.output)
@@ -119,6 +148,7 @@ def _bootstrap(options: Options, *, dry_run: bool, yes: bool, may_create: bool, 
                     runner=runner,
                     migrations=migrations,
                     keep_way_back=keep_way_back,
+                    take_over_name=take_over_name,
                     may_create=may_create,
                 )
     except PreflightError as error:

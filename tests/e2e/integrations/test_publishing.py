@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.bootstrap.publishing import PublishSurvey
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import ReadOnly
@@ -114,14 +115,18 @@ def test_the_name_outlasts_the_controllers(estate: Estate, stage: Stage, old: st
 
 
 @once
-def test_only_bootstrap_takes_the_record_of_another_cluster(estate: Estate, stage: Stage, old: str) -> None:
+def test_only_a_flag_of_bootstrap_takes_the_record_of_another_cluster(estate: Estate, stage: Stage, old: str) -> None:
     theirs = Stamp("billing", "c0ffee", 1, "", 1)
     estate.dns.set(NAME, "TXT", f'"{theirs}"')
     estate.dns.set(NAME, "A", "192.0.2.9")
     stage.wait(lambda status: codes(status) == {IssueCode.NOT_PUBLISHED}, "the record is reported")
     findings = json.loads(stage.raftctl("doctor", "-o", "json").stdout)["findings"]
     assert sorted(one["severity"] for one in findings if one["check"] == "publish") == ["pass"] * 6 + ["warn"]
-    unconfirmed = stage.raftctl("bootstrap")
+    repaired = json.loads(stage.raftctl("bootstrap", "--yes", "-o", "json").stdout)
+    assert (repaired["changed"], "publish" in [one["check"] for one in repaired["warnings"]]) == ([], True)
+    copied = PublishSurvey(stage.cluster.inventory, stage.cluster.inventory.hosts).spare_other_clusters("new", None)
+    assert [one.severity for one in copied] == ["fail"]  # Consul's record leads to a host of that inventory
+    unconfirmed = stage.raftctl("bootstrap", "--take-over-name")
     assert (unconfirmed.returncode, "billing" in unconfirmed.stdout) == (2, True), unconfirmed
     assert (estate.dns.records(NAME), estate.dns.stamp(NAME)) == (["192.0.2.9"], theirs)
     follow(stage, IssueCode.NOT_PUBLISHED, "bootstrap")
