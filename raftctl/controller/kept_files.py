@@ -49,19 +49,22 @@ class KeptCopy(msgspec.Struct, frozen=True):
 class Request(msgspec.Struct, frozen=True):
     """Asks the pre-start check for `copy`. It sets `error` if it fails.
 
-    `inside`: names in the data directory. `outside`: other paths. `gtids`: the transactions that it secures."""
+    `inside`: names in the data directory. `outside`: other paths. `gtids`: the transactions that it secures.
+    `executed`: all that the server has, also those for which the copy is only a precaution."""
 
     copy: KeptCopy
     inside: tuple[str, ...]
     outside: tuple[str, ...]
     gtids: str
     error: str = ""
+    executed: str = ""
 
 
 class Covered(msgspec.Struct, frozen=True):
-    """Says that nobody could write to this server since its last CLONE, or since it was kept with `gtids`."""
+    """Says that nobody could write to this server since its last CLONE, or since it was kept. See `Request`."""
 
     gtids: str = ""
+    executed: str = ""
 
 
 def _file(name: str, kind: type[T]) -> StateFile[T]:
@@ -151,7 +154,7 @@ def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cance
         remove(target)  # what an interrupted attempt has left
         _copy_data(directory, files, request, is_cancelled)
         record(directory, request.copy)
-        COVERED.save(directory, Covered(request.gtids))
+        COVERED.save(directory, Covered(request.gtids, request.executed))
     except OSError as error:
         with contextlib.suppress(OSError):
             remove(target)

@@ -105,6 +105,24 @@ def test_unlogged_rows_are_kept_when_the_others_have_purged_what_a_member_needs(
     remove(either, kept)
 
 
+def test_unlogged_rows_are_kept_that_no_controller_saw_being_written(either):
+    primary, (replica, *_) = roles(either)
+    either.raftctl("member", "rebuild", replica, "--yes").check_returncode()  # so that nobody could write since
+    either.wait_healthy()
+    either.sandbox.stop(replica, Target.CONTROLLER)
+    if either.status().engine == "group":
+        sql(either, replica, "STOP GROUP_REPLICATION")
+    conflict = "CREATE TABLE app.twice (id INT PRIMARY KEY)"
+    write(either, replica, conflict, "SET sql_log_bin = 0", *ONLY_HERE)
+    sql(either, primary, conflict)
+    either.sandbox.start(replica, Target.CONTROLLER)
+
+    kept = kept_directory(either, replica)
+
+    assert rows_in(either, kept) == ((7,),)
+    remove(either, kept)
+
+
 def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
     """Then it is kept, with the logs that are outside its data directory."""
     elsewhere = (

@@ -419,11 +419,9 @@ class Rebuilder:
             raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")
         alone = (executed - held) | foreign | (executed & self.high_water().given_up)
         saved, why_not = await self._save(alone, donor, epoch)
-        covered = await self._act(self.keeper.covered)
+        covered = await self._act(self.keeper.covered, self._written_here(alone))
         unsaved = alone - saved - (covered or GTIDSet())
-        if (
-            self.clone_watch.is_cleared or me in state.accepted_rebuilds
-        ):  # an earlier CLONE was cleared, or a person asks
+        if self.clone_watch.is_cleared or me in state.accepted_rebuilds:  # by an earlier CLONE, or by a person
             if unsaved:
                 self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
             return clear(unsaved, accepted=True)
@@ -448,6 +446,12 @@ class Rebuilder:
             fix = f"Free some space. To erase them instead, run `raftctl member rebuild {me}`"
             raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
         return None  # the pre-start check tells the history when the copy is complete
+
+    def _written_here(self, alone: GTIDSet) -> GTIDSet:
+        """Return those of `alone` that did not come by replication. In a MySQL group, only their UUID tells."""
+        report = self.context.reports().get(self.context.me)
+        seen = report.observation if report else None
+        return (alone & self.errant()) | (alone.restrict(seen.server_uuid) if seen else GTIDSet())
 
     def _can_wait(self) -> bool:
         """Whether the leader has requested this rebuild although the data are intact and no write waits for it."""

@@ -99,7 +99,7 @@ def test_a_retention_that_may_mean_months_stops_new_settings_and_an_expiry_by_ha
     assert problems(two.survey().for_bootstrap("id")) == {"fail backup"}
     two.install()
     assert problems(two.survey().for_bootstrap("id")) == {"warn backup"}
-    with pytest.raises(UsageError, match="31d"):
+    with pytest.raises(UsageError, match=r"backup\.keep"):
         expire_from_here(SimpleNamespace(inventory=two.cluster()), Output.JSON, repair=False, dry_run=False, yes=True)
 
 

@@ -40,7 +40,7 @@ class FullDisk:
 
     note = ""
 
-    def covered(self):
+    def covered(self, _):
         return None
 
     def request(self, *_, **__):
@@ -213,7 +213,7 @@ async def test_an_aborted_clone_ends_with_its_reason_and_is_not_repeated_at_once
         return gtids("A:1-200,B:1-3")
 
     log = SimpleNamespace(state=state)
-    context: Any = SimpleNamespace(me="db2", clock=lambda: now[0], log=log, held_by=held_by)
+    context: Any = SimpleNamespace(me="db2", clock=lambda: now[0], log=log, held_by=held_by, reports=dict)
     context.history = History("db2", ClusterLog())
     executor: Any = Hanging(saved="", left="")
     ended: asyncio.Queue[str] = asyncio.Queue()

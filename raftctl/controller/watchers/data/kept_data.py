@@ -72,10 +72,14 @@ class KeptDataWatch(Watcher):
                 (self._directory / COVERED.name).unlink(missing_ok=True)
                 self._is_uncovered = True
 
-    def covered(self) -> GTIDSet | None:
-        """Return the transactions in the last copy. None if somebody could write since that copy or a CLONE."""
+    def covered(self, errant: GTIDSet) -> GTIDSet | None:
+        """Return the transactions in the last copy. None if somebody could write since that copy or a CLONE.
+
+        An `errant` transaction from after that proves a write, also one while no controller was watching."""
         covered = COVERED.load(self._directory)
-        return None if covered is None else GTIDSet.parse(covered.gtids)
+        if covered is None or not errant <= GTIDSet.parse(covered.executed or covered.gtids):
+            return None
+        return GTIDSet.parse(covered.gtids)
 
     def cloned(self) -> None:
         """Record that the data are a fresh copy of another member's."""
@@ -99,7 +103,7 @@ class KeptDataWatch(Watcher):
         until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
         copy = KeptCopy(str(place / _name("data", self._now())), size, why, until, is_missed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
-        REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured))
+        REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured, executed=str(gtids)))
         self.note = _copies(copy)
 
     def withdraw(self) -> None:
