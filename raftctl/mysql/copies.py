@@ -16,6 +16,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.replication.clone import xid_of
 from raftctl.mysql.table_definitions import quoted
 from raftctl.secret import Secret
@@ -58,9 +59,11 @@ _EXPIRED: Final = """SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.use
 AND (password_expired = 'Y' OR password_last_changed + INTERVAL NULLIF(password_lifetime, 0) DAY < NOW())"""
 _NAMED: Final = 10
 _APPLIER_ERRORS: Final = """
-SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER
+SELECT LAST_ERROR_NUMBER AS code, LAST_ERROR_MESSAGE AS text
+FROM performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER
 UNION ALL
-SELECT LAST_ERROR_MESSAGE FROM performance_schema.replication_applier_status_by_coordinator WHERE LAST_ERROR_NUMBER
+SELECT LAST_ERROR_NUMBER, LAST_ERROR_MESSAGE
+FROM performance_schema.replication_applier_status_by_coordinator WHERE LAST_ERROR_NUMBER
 """
 
 
@@ -229,7 +232,8 @@ def left_to_replay(conn: Connection, gtids: GTIDSet, *, wait_seconds: float) -> 
     """Raises MySQLError if the applier has stopped."""
     conn.execute("DO WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(gtids), wait_seconds))
     if conn.scalar("SELECT SERVICE_STATE FROM performance_schema.replication_applier_status") != "ON":
-        raise MySQLError(f"the replay has stopped: {conn.scalar(_APPLIER_ERRORS) or 'MySQL gives no reason'}")
+        failures = (applier_failure(row["code"], row["text"]) for row in conn.query(_APPLIER_ERRORS))
+        raise MySQLError(f"the replay has stopped: {next(failures, 'MySQL gives no reason')}")
     return gtids - variables.gtid_executed(conn)
 
 

@@ -9,6 +9,7 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.state import ClusterState
+from raftctl.reports.applier_failure import ApplierFailure
 
 
 class GroupState(enum.StrEnum):
@@ -48,8 +49,9 @@ class GroupView(msgspec.Struct, frozen=True):
     settings: dict[str, str] = {}  # this server's `group_replication_*` variables, named without that prefix
     applier_errors: tuple[int, ...] = ()  # codes of the errors with which this server's applier has stopped
     schema_change: str = ""  # a table that a running statement changes here, also in the applier
-    # The next two fields are read only on a server that is not ONLINE.
-    error: str = ""  # MySQL's message about what has stopped the applier or the recovery
+    # The next three fields are read only on a server that is not ONLINE.
+    error: str = ""  # what has stopped the applier or the recovery
+    failure: ApplierFailure | None = None
     failed_at: str = ""  # when the applier stopped with an error, by the server's clock
     # The server's controller completes the next field, and adds the other three (`planner.group.record`).
     was_held: bool = False  # if this primary is read-only, raftctl has made it so: its group had too few members

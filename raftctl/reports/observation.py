@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import enum
-import re
 from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, join_address, replication_user
+from raftctl.reports.applier_failure import ApplierFailure
 from raftctl.reports.group_view import GroupView
 
 CLIENT_ERRORS = range(2000, 3000)  # errors of MySQL's client library: no server answered
@@ -20,12 +20,6 @@ APPLIER_FATAL = 13117  # ER_SERVER_REPLICA_FATAL_ERROR has many causes
 # The data do not match the transaction, so a retry cannot help: a row, table, column, user or database is missing or
 # exists already; a foreign key fails; a type does not fit.
 DIVERGED = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1396, 1451, 1452, 1677, 13146})
-_FAILED_TRANSACTION = re.compile(r"failed executing transaction '([0-9a-f-]{36}(?::[a-z_]\w*)?:[0-9]+)'")
-
-
-def failed_gtid(applier_error: str) -> str:
-    """Return the GTID at which MySQL's message says that the applier has stopped, "" if it names none."""
-    return found[1] if (found := _FAILED_TRANSACTION.search(applier_error)) else ""
 
 
 class Reader(msgspec.Struct, frozen=True):
@@ -96,7 +90,8 @@ class Channel(msgspec.Struct, frozen=True):
     receiver_error_code: int = 0
     receiver_error: str = ""
     applier_error_code: int = 0
-    applier_error: str = ""
+    applier_error: str = ""  # `failure` in words
+    failure: ApplierFailure | None = None
     apply_lag_seconds: float | None = None
     heard_seconds: float | None = None
     source_user: str = ""

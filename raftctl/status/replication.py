@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final
@@ -10,16 +9,16 @@ from typing import Final
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.view import version_of
+from raftctl.reports.applier_failure import ApplierFailure
 from raftctl.reports.facts import STALLED_SECONDS, MySQLFacts, MySQLState
 from raftctl.reports.group_view import GroupState, shows_invalid_certificate
-from raftctl.reports.observation import DIVERGED, MySQLObservation, ReceiverState, failed_gtid
+from raftctl.reports.observation import DIVERGED, MySQLObservation, ReceiverState
 from raftctl.status.catalogue import sql_on, without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow
 
 LAG_WARNING_SECONDS: Final = 10.0
-_STATEMENT: Final = re.compile(r" on query\. Default database: .*? Query: ('.*?)(?: \(MySQL error \d+\))?$")
 
 
 def has_stopped(evidence: Evidence, name: str) -> bool:
@@ -62,6 +61,10 @@ def _applier_error(seen: MySQLObservation) -> str:
     return f"applier: {seen.channel.applier_error}" if seen.channel and seen.channel.applier_error else ""
 
 
+def _failure(seen: MySQLObservation) -> ApplierFailure | None:
+    return seen.channel.failure if seen.channel else seen.group.failure if seen.group else None
+
+
 def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issue:
     seen = evidence.observation(row.name)
     if seen is not None and (error := _applier_error(seen)):
@@ -80,6 +83,7 @@ def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issu
 
 def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error: str) -> Issue:
     """A rebuild ends any such error, but it needs a primary that runs the same series of MySQL."""
+    error += ". Its log has MySQL's full text"
     code, text = IssueCode.REPLICA_NOT_REPLICATING, f"replication does not work: {error}"
     donor = evidence.observation(evidence.state.primary) if evidence.state else None
     if donor is None:
@@ -87,14 +91,14 @@ def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error
     if version_of(donor)[:2] == version_of(seen)[:2]:
         errors = {*(seen.group.applier_errors if seen.group else ()), seen.channel and seen.channel.applier_error_code}
         return Issue(code, name, text, Case.APPLIER_FAILS if errors.isdisjoint(DIVERGED) else Case.ROWS_DIFFER)
-    gtid, statement = failed_gtid(error), _STATEMENT.search(error)
-    if not (gtid and statement):
+    failure = _failure(seen)
+    if not (failure and (gtid := failure.gtid) and failure.is_in_statement):
         return Issue(code, name, text, Case.CANNOT_BE_COPIED)
     everyone = {member: evidence.observation(member) for member in sorted(evidence.members)}
-    alike = [member for member, one in everyone.items() if one and failed_gtid(_applier_error(one)) == gtid]
+    alike = [member for member, one in everyone.items() if one and (its := _failure(one)) and its.gtid == gtid]
     skip = f"SET gtid_next = '{gtid}'; BEGIN; COMMIT; SET gtid_next = 'AUTOMATIC'"
     start = "" if seen.channel is None else "; START REPLICA SQL_THREAD"
-    text = f"MySQL {seen.version} fails on the statement {statement[1]} ({gtid}); {error}"
+    text = f"MySQL {seen.version} fails on a statement; {error}"
     return Issue(code, name, text, Case.STATEMENT_FAILS, sql_on(alike, skip + start))
 
 

@@ -4,19 +4,7 @@ A plain MySQLError means that the server refused the statement and did not execu
 
 from __future__ import annotations
 
-import re
-from typing import Final
-
 from raftctl.errors import MySQLError
-
-_CREDENTIALS: Final = re.compile(r"\b(IDENTIFIED|PASSWORD FOR)\b.*", re.IGNORECASE | re.DOTALL)
-
-
-def without_passwords(message: str) -> str:
-    """A replication error may quote a statement with a password's hash. Viewers read these errors, so cut that off.
-
-    It may also quote a row, whose text must not pass for a command that raftctl advises."""
-    return _CREDENTIALS.sub(r"\1 ...", message).replace("`raftctl ", "'raftctl ")
 
 
 class ConnectFailed(MySQLError):

@@ -13,8 +13,8 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import MAGIC, binlog_files, open_binlog
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.connection.errors import without_passwords
 from raftctl.mysql.observe.files import ServerFiles
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.reports.group_view import GroupView
 
 ORIGINS_PER_SECOND: Final = 10_000_000  # a group's origin is the Unix time of its bootstrap, in units of 100 ns
@@ -40,13 +40,17 @@ SELECT (SELECT {_ERROR} FROM performance_schema.replication_applier_status_by_wo
 _FIRST_VIEWS: Final = """
 SELECT DATA AS text FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-011503' AND DATA LIKE '% on view %:1.%'
 """
+_OF_APPLIER: Final = re.compile(r"(?:Replica|Slave) SQL[^:]*: (.*)", re.DOTALL)  # in the error log
+_NUMBER: Final = re.compile(r"Error_code: MY-([0-9]{6})$")
 _FIRST_VIEW: Final = re.compile(r" on view (\d+):1\.")
 
 
 def shown(message: str) -> str:
-    """Return a replication error as one short line."""
-    line = " ".join(message.removeprefix("Plugin group_replication reported: ").split())
-    return without_passwords(line)[:_TEXT_MAX]
+    """Return an error of the plugin or of a receiver as one short line. Only an applier's errors quote data."""
+    if found := _OF_APPLIER.fullmatch(message):
+        number = _NUMBER.search(message)  # a long line is cut off before it
+        return str(applier_failure(int(number[1]) if number else 0, found[1]))
+    return " ".join(message.removeprefix("Plugin group_replication reported: ").split())[:_TEXT_MAX]
 
 
 def read_errors(conn: Connection, view: GroupView, *, timeout: float | None) -> GroupView:
@@ -60,8 +64,10 @@ def with_errors(view: GroupView, row: Row) -> GroupView:
     if not (found := applier or row["receiver"]):
         return view
     at, code, message = found.split("|", 2)
-    error = f"{'applier' if applier else 'recovery'}: {shown(message)} (MySQL error {code})"
-    return msgspec.structs.replace(view, error=error, failed_at=at if applier else "")
+    if not applier:
+        return msgspec.structs.replace(view, error=f"recovery: {shown(message)} (MySQL error {code})")
+    failure = applier_failure(int(code), message)
+    return msgspec.structs.replace(view, error=f"applier: {failure}", failure=failure, failed_at=at)
 
 
 @contextlib.contextmanager

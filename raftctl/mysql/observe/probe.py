@@ -20,9 +20,10 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.blockers import owned_by, owners
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE, without_passwords
+from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.sources.channel import read_channels
 from raftctl.mysql.sources.threads import IS_SOURCE
 from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
@@ -279,6 +280,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
     if not first["source_host"]:
         return None
     code, text = _applier_error(rows)
+    failure = applier_failure(code, text) if code else None
     running = first["applier_state"] == "ON"
     return Channel(
         source_host=first["source_host"],
@@ -290,7 +292,8 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
         receiver_error_code=first["receiver_error_code"],
         receiver_error=first["receiver_error"],
         applier_error_code=code,
-        applier_error=without_passwords(text),
+        applier_error=str(failure or ""),
+        failure=failure,
         apply_lag_seconds=_lag(rows, running=running, all_applied=all_applied),
         heard_seconds=max(0.0, float(first["now_s"] - first["heard_s"])) if first["heard_s"] else None,
         heard_mark=first["heard_mark"],

@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.connection.errors import NotApplied, NotVerified, without_passwords
+from raftctl.mysql.connection.errors import NotApplied, NotVerified
 from raftctl.mysql.connection.sessions import end_own_sessions, end_sessions
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.replication.relay_log import sync_relay_logs
 from raftctl.secret import Secret
 from raftctl.waiting import Deadline
@@ -329,4 +330,4 @@ def _applier_error(conn: Connection) -> str:
     )
     if not rows:
         return "no error is recorded"
-    return f"{without_passwords(rows[0]['text'])} (MySQL error {rows[0]['code']})"
+    return str(applier_failure(rows[0]["code"], rows[0]["text"]))

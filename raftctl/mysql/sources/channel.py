@@ -11,10 +11,11 @@ from typing import Final
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import OutsideSource, SourceTLS
 from raftctl.mysql.connection.client import Connection, Row, connect
-from raftctl.mysql.connection.errors import NotVerified, without_passwords
+from raftctl.mysql.connection.errors import NotVerified
 from raftctl.mysql.connection.sessions import end_sessions, sessions_of
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.erasing import NOTHING, clear, erase
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.sources.threads import IS_SOURCE
 from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.secret import Secret
@@ -25,6 +26,7 @@ SYSTEM_TABLES: Final = ("mysql.%", "sys.%")
 _SET_WORKERS: Final = "SET GLOBAL replica_parallel_workers = %s"
 _OWN: Final = "WHERE CHANNEL_NAME = receiver.CHANNEL_NAME"
 _ERROR: Final = "CONCAT(LAST_ERROR_MESSAGE, ' (MySQL error ', LAST_ERROR_NUMBER, ')')"
+_FAILURE: Final = "JSON_ARRAY(LAST_ERROR_NUMBER, LAST_ERROR_MESSAGE)"
 _APPLIER: Final = "performance_schema.replication_applier_status"
 _CHANNELS: Final = f"""
 SELECT JSON_OBJECT(
@@ -33,9 +35,9 @@ SELECT JSON_OBJECT(
   'applier', (SELECT SERVICE_STATE FROM {_APPLIER} {_OWN}),
   'receiver_error', IF(LAST_ERROR_NUMBER, {_ERROR}, NULL),
   'receiver_error_code', LAST_ERROR_NUMBER,
-  'worker_error', (SELECT {_ERROR} FROM {_APPLIER}_by_worker {_OWN} AND LAST_ERROR_NUMBER
+  'worker_error', (SELECT {_FAILURE} FROM {_APPLIER}_by_worker {_OWN} AND LAST_ERROR_NUMBER
                    ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1),
-  'coordinator_error', (SELECT {_ERROR} FROM {_APPLIER}_by_coordinator {_OWN} AND LAST_ERROR_NUMBER),
+  'coordinator_error', (SELECT {_FAILURE} FROM {_APPLIER}_by_coordinator {_OWN} AND LAST_ERROR_NUMBER),
   'all_applied', GTID_SUBSET(RECEIVED_TRANSACTION_SET, @@GLOBAL.gtid_executed),
   'applying_s', (SELECT MIN(UNIX_TIMESTAMP(APPLYING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP))
                  FROM {_APPLIER}_by_worker {_OWN} AND APPLYING_TRANSACTION <> ''),
@@ -56,12 +58,16 @@ def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[So
             receiver=ReceiverState(row["receiver"]),
             applies=row["applier"] == "ON",
             receiver_error=row["receiver_error"] or "",
-            applier_error=without_passwords(row["worker_error"] or row["coordinator_error"] or ""),
+            applier_error=_applier_error(row["worker_error"] or row["coordinator_error"]),
             lag_seconds=_lag(row),
             receiver_error_code=row["receiver_error_code"],
         )
         for row in (json.loads(one["found"]) for one in conn.query(_CHANNELS, timeout=timeout))
     )
+
+
+def _applier_error(found: tuple[int, str] | None) -> str:
+    return str(applier_failure(*found)) if found else ""
 
 
 def _lag(row: Row) -> float | None:

@@ -28,7 +28,7 @@ from raftctl.planner.semi_sync.housekeeping import (
 from raftctl.planner.semi_sync.replica import GIVEN_UP, INCOMPLETE, rebuild_from
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.group_view import GroupState, GroupView, lacks_members, needs_others, present_members
-from raftctl.reports.observation import DIVERGED, MySQLObservation, failed_gtid
+from raftctl.reports.observation import DIVERGED, MySQLObservation
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
@@ -376,7 +376,7 @@ def _is_new(state: ClusterState, primary_executed: GTIDSet) -> bool:
 
 def _lasting_error(seen: MySQLObservation, context: LocalContext) -> str:
     """Return the applier's error if no retry can fix it, else ""."""
-    if (gtid := failed_gtid(view_of(seen).error)) and GTIDSet.parse(gtid) <= seen.gtid_executed:
+    if (failure := view_of(seen).failure) and failure.gtid and GTIDSet.parse(failure.gtid) <= seen.gtid_executed:
         return ""  # a person has skipped that transaction, and MySQL shows the error until the next join
     codes = (*view_of(seen).applier_errors, *([seen.channel.applier_error_code] if seen.channel else ()))
     diverged = ", ".join(str(code) for code in codes if code in _DIVERGED)

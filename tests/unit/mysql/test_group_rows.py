@@ -105,10 +105,13 @@ def test_an_ipv6_address_is_spelled_like_a_members() -> None:
 
 
 def test_an_appliers_error_is_shown_without_credentials() -> None:
-    message = "Error 'exists' on query. Query: 'CREATE USER `a`\nIDENTIFIED WITH 'x' AS '$A$005$|hash''"
+    message = (
+        "Error 'exists' on query. Default database: ''. Query: 'CREATE USER `a`\nIDENTIFIED WITH 'x' AS '$A$005$|hash''"
+    )
     found = {"worker": f"12:00:01|1396|{message}", "coordinator": "12:00:02|1396|see the worker", "receiver": None}
     view = with_errors(GroupView(DB1), found)
-    assert view.error == "applier: Error 'exists' on query. Query: 'CREATE USER `a` IDENTIFIED ... (MySQL error 1396)"
+    assert (view.failure.code, view.failure.statement, view.error) == (1396, "CREATE USER", f"applier: {view.failure}")
+    assert "hash" not in repr(view)
     assert view.failed_at == "12:00:01"
 
 

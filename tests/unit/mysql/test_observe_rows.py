@@ -183,15 +183,15 @@ def test_lag_is_zero_when_all_is_applied_and_none_when_unknown(
 
 def test_an_appliers_error_shows_no_hash_of_a_password() -> None:
     failed = {"worker_error_code": 1396, "worker_error": "Query: 'CREATE USER a IDENTIFIED WITH 'x' AS '$A$\nhash''"}
-    assert channel_of(failed).applier_error == "Query: 'CREATE USER a IDENTIFIED ..."
+    assert "IDENTIFIED" not in repr(channel_of(failed))
 
 
 def test_a_workers_error_wins_over_the_coordinators() -> None:
     coordinator = {"coordinator_error_code": 1032, "coordinator_error": "Coordinator stopped because ..."}
-    failed = {"worker_error_code": 1032, "worker_error": "Can't find record in 't'"}
+    failed = {"worker_error_code": 1032, "worker_error": "Could not execute Update_rows event on table a.t; ..."}
     channel = channel_of(coordinator, coordinator | failed)
-    assert (channel.applier_error_code, channel.applier_error) == (1032, "Can't find record in 't'")
-    assert channel_of(coordinator).applier_error == "Coordinator stopped because ..."
+    assert (channel.applier_error_code, channel.failure.table) == (1032, "a.t")
+    assert (channel_of(coordinator).failure.code, channel_of(coordinator).failure.table) == (1032, "")
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from raftctl.cluster.events import Severity
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api.role import is_healthy_replica
 from raftctl.monitoring.prometheus import alert_of
-from raftctl.mysql.connection.errors import without_passwords
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.evidence.member_facts import RECENT_SECONDS, recent_failover
 from raftctl.planner.view import ClusterView
@@ -28,9 +28,10 @@ from tests.support.builders import member_facts as f
 from tests.support.builders.planner_builders import a_promote, a_state, applied
 
 GTID = f"{f.UUIDS['db1']}:101"
-FLUSH_HOSTS = (
-    f"applier: Worker 1 failed executing transaction '{GTID}'; Error 'You have an error in your SQL syntax' on query. "
-    "Default database: ''. Query: 'flush hosts' (MySQL error 1064)"
+FLUSH_HOSTS = applier_failure(
+    1064,
+    f"Worker 1 failed executing transaction '{GTID}'; Error 'You have an error in your SQL syntax' on query. "
+    "Default database: ''. Query: 'flush hosts'",
 )
 
 
@@ -111,7 +112,7 @@ def half_upgraded_group():
     closed = {"version": "8.0.33", "read_only": True, "super_read_only": True}
     answers = changed(answers, "db1", seen=closed, group={"members": alone}, state=MySQLState.FENCED)
     for name in ("db2", "db3"):
-        failed = {"members": (), "applier_errors": (1064,), "error": FLUSH_HOSTS}
+        failed = {"members": (), "applier_errors": (1064,), "error": f"applier: {FLUSH_HOSTS}", "failure": FLUSH_HOSTS}
         answers = changed(answers, name, seen={"version": "8.4.2"}, group=failed, state=MySQLState.JOINING)
     return answers
 
@@ -121,7 +122,7 @@ def test_a_statement_that_the_newer_series_lacks_is_named_with_a_way_out():
     first, *_ = problems(status)
     assert causes(status) == [("replica-not-replicating", "db2"), ("replica-not-replicating", "db3")]
     assert IssueCode.PRIMARY_NOT_WRITABLE in {issue.code for issue in first.consequences}
-    assert ("flush hosts" in first.causes[0].text, GTID in first.step, commands_in(first.advice)) == (True, True, set())
+    assert ("FLUSH HOSTS" in first.causes[0].text, GTID in first.step, commands_in(first.advice)) == (True, True, set())
 
 
 def test_an_attempt_to_copy_another_series_changes_neither_the_problem_nor_its_step():
@@ -240,10 +241,6 @@ def test_general_advice_gives_way_to_a_command_that_the_cause_names():
     answers = changed(answers, "db3", note="its applier was stopped, and stays so until `raftctl resume`")
     problem = problems(status_of(answers))[0]
     assert (problem.step, commands_in(problem.causes[0].text)) == (IN_THE_CAUSE, {"resume"})
-
-
-def test_a_row_in_an_error_cannot_pass_for_advice():
-    assert not commands_in(without_passwords("Duplicate entry 'run `raftctl failover`' for key 'PRIMARY'"))
 
 
 @pytest.mark.parametrize(("incarnation", "case"), [(1, None), (2, Case.EXCLUDED)])
