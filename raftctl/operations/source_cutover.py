@@ -96,17 +96,17 @@ class Cutover(SourceChange):
         return facts
 
     def _check(self, facts: SourceFacts, *, has_caught_up: bool) -> Findings:
-        """Refuse if the rows are known to differ, or if the applications would fail."""
+        """Refuse unless the rows are known to be equal, and the applications known to work."""
         access = SourceAccess(self._cluster, self._now, self.source)
         self._refuse_changed_history(access.findings.changed)
         compared, found = access.findings.compared, self._programs(access)
         compare = f"`raftctl checksum --source {self._name}`"
         if not compared.serial:
-            found.warnings.append(f"no rows were compared with the source. Run {compare} before the cutover")
+            found.unchecked.append(f"no rows were compared with the source. Run {compare} before the cutover")
         elif compared.unproven is None:
-            found.warnings.append(f"many tables may not have been compared with the source. Run {compare}")
+            found.unchecked.append(f"many tables may not have been compared with the source. Run {compare}")
         elif compared.unproven:
-            found.warnings.append(f"{listed(compared.unproven)} was not compared with the source. Run {compare}")
+            found.unchecked.append(f"{listed(compared.unproven)} was not compared with the source. Run {compare}")
         if compared.differing:
             found.broken.append(f"a comparison has found differences in {listed(compared.differing)}. See {compare}")
         if compared.more_differ:
@@ -114,12 +114,12 @@ class Cutover(SourceChange):
         for name, exists in facts.own_databases.items():
             if exists is False and facts.databases.get(name) is not False:
                 found.missing.append(f"the followed database {name!r} does not exist here. Check its spelling")
-        problems = found.broken + (found.missing if has_caught_up else [])
+        problems = found.obstacles + (found.missing if has_caught_up else [])
         if problems and not self._accepts:
-            text = f"{self._cluster.name} differs from {self.source.address}, and goes on following it"
+            text = f"{self._cluster.name} is not shown to equal {self.source.address}, and goes on following it"
             hint = "correct that first. To cut over as it is, add --accept-differences"
-            raise RefusedError(text, reason="source-differs", causes=found.broken + found.missing, hint=hint)
-        for text in found.broken + found.missing + found.warnings:
+            raise RefusedError(text, reason="source-differs", causes=found.obstacles + found.missing, hint=hint)
+        for text in found.obstacles + found.missing + found.warnings:
             self._warn(text)
         return found
 
@@ -131,8 +131,8 @@ class Cutover(SourceChange):
                 if not names:
                     return Findings()
                 found = ProgramCheck(source, here, names).before_cutover()
-        except RaftctlError as error:  # a cutover must be possible with the controllers alone
-            return Findings(warnings=[f"triggers, views, routines and events are not checked ({error})"])
+        except RaftctlError as error:  # with --accept-differences, the controllers alone can cut over
+            return Findings(unchecked=[f"triggers, views, routines and events are not checked ({error})"])
         if self._surroundings is None:  # once is enough, and the applications are waiting
             members = {row.name: functools.partial(access.member, row.name) for row in self._now.members if _is_up(row)}
             self._surroundings = compare_surroundings(functools.partial(access.source, primary), members, names)

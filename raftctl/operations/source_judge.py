@@ -30,7 +30,7 @@ _CALL_SECONDS: Final = 100.0
 
 
 class MoveJudge:
-    """Changes nothing. What it cannot find out is a warning, so that no move depends on it."""
+    """Changes nothing."""
 
     def __init__(self, cluster: Cluster, primary: str, login: SourceLogin, password: Secret) -> None:
         self._cluster, self._login, self._password = cluster, login, password
@@ -44,7 +44,7 @@ class MoveJudge:
             found = summary(self._rehearse(databases, tables, progress))
         except RaftctlError as error:
             text = f"the definitions are not rehearsed, so the copy may fail at one of them ({error})"
-            found = Findings(warnings=[f"{text}; {error.hint}" if error.hint else text])
+            found = Findings(unchecked=[f"{text}; {error.hint}" if error.hint else text])
         return found.joined(self._compare(databases))
 
     def surroundings(self, source: OutsideSource) -> Findings:
@@ -52,7 +52,7 @@ class MoveJudge:
             with self._source() as conn:
                 return self._compare(followed(conn, source))
         except RaftctlError as error:
-            return Findings(warnings=[f"the source's time zones and functions are not compared ({error})"])
+            return Findings(unchecked=[f"the source's time zones and functions are not compared ({error})"])
 
     def _compare(self, databases: Sequence[str]) -> Findings:
         names = [name for name, member in self._cluster.inventory.members().items() if member.mysql]

@@ -170,9 +170,9 @@ class Addition(SourceChange):
 
     def _weigh(self, problems: list[str], judged: Findings, *, accepts: bool) -> None:
         """Refuse with all findings at once. No flag lifts `problems`."""
-        self.warnings += [*(judged.broken if accepts else ()), *judged.warnings]
+        self.warnings += [*(judged.obstacles if accepts else ()), *judged.warnings]
         hint = "" if problems else "correct that first. To move the databases as they are, add --accept-differences"
-        self._refuse([*problems, *(() if accepts else judged.broken)], hint)
+        self._refuse([*problems, *(() if accepts else judged.obstacles)], hint)
 
     def _keep_findings(self, old: OutsideSource, new: OutsideSource) -> Step:
         """A new login makes a new channel, but neither other rows nor another history.

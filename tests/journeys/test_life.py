@@ -114,6 +114,7 @@ def test_source(journey: Journey) -> None:
             journey.run(f"{add} --database moved" if can_copy else add)
             assert journey.run_when_allowed("switchover --yes")["primary"] == wait_followed(journey.cluster, source)
         source.sql("SET GLOBAL super_read_only = ON")
+        journey.run("checksum --source old")
         journey.run("source cutover old --yes")
         assert_same_rows(journey.cluster, source, "moved.t")
 

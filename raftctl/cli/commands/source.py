@@ -47,7 +47,8 @@ AllowReplica = Annotated[
 AcceptDifferences = Annotated[
     bool,
     typer.Option(
-        "--accept-differences", help="Go on although rows differ, or a definition would fail or give other results."
+        "--accept-differences",
+        help="Go on although rows differ, a definition would fail or give other results, or a check could not run.",
     ),
 ]
 _COLUMNS = (

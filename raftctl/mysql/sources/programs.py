@@ -73,16 +73,28 @@ class Program(NamedTuple):
 class Findings:
     """`broken`: would fail here. `missing`: only the source has it, which a lag can cause too. `warnings`: may fail.
 
+    `unchecked`: what could not be found out. It may hide anything, so it is refused like what is broken.
     `events_on`, `events_off`: by their status on the source, as far as its account sees them."""
 
     broken: list[str] = dataclasses.field(default_factory=list)
     missing: list[str] = dataclasses.field(default_factory=list)
     warnings: list[str] = dataclasses.field(default_factory=list)
+    unchecked: list[str] = dataclasses.field(default_factory=list)
     events_on: set[Name] = dataclasses.field(default_factory=set)
     events_off: set[Name] = dataclasses.field(default_factory=set)
 
     def joined(self, other: Findings) -> Findings:
-        return dataclasses.replace(self, broken=self.broken + other.broken, warnings=self.warnings + other.warnings)
+        return dataclasses.replace(
+            self,
+            broken=self.broken + other.broken,
+            warnings=self.warnings + other.warnings,
+            unchecked=self.unchecked + other.unchecked,
+        )
+
+    @property
+    def obstacles(self) -> list[str]:
+        """What only `--accept-differences` lets pass."""
+        return self.broken + self.unchecked
 
 
 def read_programs(conn: Connection, databases: Sequence[str]) -> list[Program]:

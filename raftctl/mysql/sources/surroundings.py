@@ -38,7 +38,7 @@ class Surroundings:
 
 
 def compare_surroundings(source: LogIn, members: Mapping[str, LogIn], databases: Sequence[str]) -> Findings:
-    """Any member may become the primary, and each applies the source's statements. What cannot be read is a doubt."""
+    """Any member may become the primary, and each applies the source's statements."""
     result, where = Findings(), defaultdict[Difference, list[str]](list)
     try:
         with source() as reader, source() as without_database:
@@ -49,9 +49,9 @@ def compare_surroundings(source: LogIn, members: Mapping[str, LogIn], databases:
                         for difference in there.differences(Surroundings(conn), found):
                             where[difference].append(name)
                 except RaftctlError as error:
-                    result.warnings.append(_not_compared(f" of {name}", error))
+                    result.unchecked.append(_not_compared(f" of {name}", error))
     except RaftctlError as error:
-        result.warnings.append(_not_compared("", error))
+        result.unchecked.append(_not_compared("", error))
     for difference, names in where.items():
         some = "" if len(names) == len(members) else f"{', '.join(names)}: "
         (result.broken if difference.is_certain else result.warnings).append(f"{some}{difference}")

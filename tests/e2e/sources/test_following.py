@@ -258,6 +258,7 @@ def test_a_cutover_waits_for_the_end_of_all_writes(stage: Stage, source: Outside
 
     primary = stage.healthy_primary()
     source.sql("CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO DO 1")
+    assert stage.raftctl("checksum", "--source", "old").returncode == 0
     assert cut_over().returncode == 1
     source.sql("SET GLOBAL read_only = ON")
     with writing_to(source, "shop"):  # as root

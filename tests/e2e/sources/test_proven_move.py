@@ -215,7 +215,7 @@ def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) ->
     move.source.sql("CREATE TABLE shop.j (id INT PRIMARY KEY, j JSON, e ENUM('😀'))")
     move.source.sql("INSERT INTO shop.j (id, j) VALUES (1, JSON_ARRAY(1.5))")
     move.add("--database shop")
-    assert "no rows were compared" in move.cut_over("--dry-run").stderr
+    assert "no rows were compared" in move.cut_over("--dry-run", code=1).stderr
     wait_followed(move.stage, move.source)
     move.here("UPDATE shop.j SET j = NULL")  # MySQL skips an update to a document that compares as equal
     move.here("UPDATE shop.j SET j = '[1.5]'", "ALTER TABLE shop.j MODIFY e ENUM('?')", "DELETE FROM shop.t")
@@ -233,6 +233,15 @@ def test_a_difference_forbids_the_cutover_until_it_is_seen_mended(move: Move) ->
     move.here("UPDATE shop.j SET j = JSON_ARRAY(1.5)", "ALTER TABLE shop.j MODIFY e ENUM('😀')")
     assert move.differences(code=0) == set()
     move.cut_over()
+
+
+def test_a_cutover_whose_checks_cannot_run_is_refused(move: Move, monkeypatch: pytest.MonkeyPatch) -> None:
+    move.add()
+    move.cut_over("--dry-run")
+    monkeypatch.setenv("RAFTCTL_MYSQL_PASSWORD", "stale")
+    move.cut_over(code=1)
+    assert len(move.stage.status().sources) == 1
+    move.cut_over("--accept-differences")
 
 
 def test_a_copy_that_differs_fails(move: Move) -> None:
