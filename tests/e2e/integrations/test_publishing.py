@@ -129,7 +129,7 @@ def test_only_a_flag_of_bootstrap_takes_the_record_of_another_cluster(estate: Es
     unconfirmed = stage.raftctl("bootstrap", "--take-over-name")
     assert (unconfirmed.returncode, "billing" in unconfirmed.stdout) == (2, True), unconfirmed
     assert (estate.dns.records(NAME), estate.dns.stamp(NAME)) == (["192.0.2.9"], theirs)
-    follow(stage, IssueCode.NOT_PUBLISHED, "bootstrap")
+    follow(stage, IssueCode.NOT_PUBLISHED, "bootstrap --take-over-name")
     estate.wait_for(old)
     assert json.loads(stage.raftctl("bootstrap", "--yes", "-o", "json").stdout)["changed"] == []
 
