@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Collection, Iterable
+from typing import Final
 
 from raftctl.cluster.rules.membership import ZONE_LENGTH_MAX
 from raftctl.cluster.settings import vip
@@ -21,6 +22,8 @@ from raftctl.cluster.state import (
     Settings,
 )
 from raftctl.errors import UsageError
+
+_WORD_LENGTH_MAX: Final = 64  # so that the state stays bounded
 
 
 def required_acks(settings: Settings, data_members: Collection[str]) -> int:
@@ -74,6 +77,9 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     if not vip.is_valid(settings.vip_address, settings.vip_interface):
         return False
     if not re.fullmatch(rf"[^\x00-\x1f\x7f]{{0,{ZONE_LENGTH_MAX}}}", settings.failover_prefer_zone):
+        return False
+    words = (settings.durability, settings.group_name, settings.group_exit_state_action, settings.group_consistency)
+    if max(map(len, words)) > _WORD_LENGTH_MAX:
         return False
     times = (settings.failover_cooldown, settings.heartbeat_interval, settings.election_timeout)
     if not all(map(math.isfinite, times)) or settings.failover_cooldown < 0:

@@ -95,6 +95,11 @@ REJECTIONS = {
         STEADY,
         c.ChangeSettings(replaces=0, settings=some_settings(durability="1" * 5000)),
     ),
+    "a long text as a setting of the group": (
+        Rejection.INVALID_SETTINGS,
+        STEADY,
+        c.ChangeSettings(replaces=0, settings=some_settings(group_consistency="x" * 5000)),
+    ),
     "an unknown policy": (
         Rejection.INVALID_SETTINGS,
         STEADY,
