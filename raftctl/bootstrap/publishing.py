@@ -133,7 +133,8 @@ class PublishSurvey:
 
     def _is_in_use_elsewhere(self, seen: _Seen) -> bool:
         """Whether another cluster's record leads to a host of its own. Nobody can tell that such a host is gone."""
-        return seen.found.stamp is not None and bool(seen.found.hosts - {host.address for host in self._cluster.hosts})
+        own = {place for host in self._cluster.hosts for place in (host.address, host.member.mysql)}
+        return seen.found.stamp is not None and bool(seen.found.places - own)
 
     def owner_findings(self, cluster_id: str, state: ClusterState | None) -> Iterator[Finding]:
         """`state` must have been read after this survey: else a failover in between looks like a later cluster."""
@@ -147,8 +148,11 @@ class PublishSurvey:
         for seen, text in list(self._not_ours(self._own(cluster_id, state))):
             if self._is_in_use_elsewhere(seen):
                 del self._seen[seen.record.target]
-                is_set_up = state and any(self._has_settings(host) for host in self._cluster.hosts if host.has_mysql)
-                found.append((warning if is_set_up else failure)(self._cluster.name, CHECK, text, _TAKE_IT))
+                is_set_up = any(self._has_settings(host) for host in self._cluster.hosts if host.has_mysql)
+                # While no controller answers, the cluster's own record looks like a later one.
+                may_be_ours = state is None and seen.found.stamp and seen.found.stamp.cluster_id == cluster_id
+                if not (is_set_up and may_be_ours):
+                    found.append((warning if is_set_up else failure)(self._cluster.name, CHECK, text, _TAKE_IT))
         return found
 
     def newcomer_findings(self) -> list[Finding]:

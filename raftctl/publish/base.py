@@ -33,14 +33,14 @@ class TakenError(WrongRecordError):
 class Found(Generic[V]):
     """A record as it was read. `leads_to`: for people; "" if nowhere. `content`: for its `Record` alone.
 
-    `hosts`: the addresses or names to which it leads.
+    `places`: the addresses to which it leads, with the port if the record has one.
     `strays`: addresses to which the name also leads, by entries that are not raftctl's to remove."""
 
     stamp: Stamp | None
     leads_to: str
     content: V
     strays: frozenset[str] = frozenset()
-    hosts: frozenset[str] = frozenset()
+    places: frozenset[str] = frozenset()
 
 
 class Record(Protocol[V]):

@@ -90,8 +90,8 @@ class ConsulRecord:
         service = next((one.place for one in instances if one.node.node == self._node), None)
         strays = frozenset(_shown(one.place[0]) for one in instances if one.node.node != self._node)
         content = Content(values, service, below[_STAMP_KEY].modify_index if _STAMP_KEY in below else 0)
-        hosts = frozenset(filter(None, [values.get("/hostname")]))
-        return Found(Stamp.parse(values.get(_STAMP_KEY, "")), _shown(values.get("", "")), content, strays, hosts)
+        places = frozenset(filter(None, [values.get("")]))
+        return Found(Stamp.parse(values.get(_STAMP_KEY, "")), _shown(values.get("", "")), content, strays, places)
 
     def is_right(self, found: Found[Content], primary: Primary) -> bool:
         has_keys = _values(primary).items() <= found.content.values.items()

@@ -64,7 +64,7 @@ class DnsRecord:
         return Found(
             stamp=max(stamps, key=lambda stamp: stamp.position, default=None),
             leads_to=", ".join(one for values in addresses.values() for one in values),
-            hosts=frozenset(one for values in addresses.values() for one in values),
+            places=frozenset(one for values in addresses.values() for one in values),
             content=Content(texts, addresses, any(own[kind].ttl != self._access.ttl for kind in addresses)),
         )
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from msgspec.structs import replace
 from raftctl.bootstrap.publishing import PublishSurvey
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, connect
@@ -124,8 +125,14 @@ def test_only_a_flag_of_bootstrap_takes_the_record_of_another_cluster(estate: Es
     assert sorted(one["severity"] for one in findings if one["check"] == "publish") == ["pass"] * 6 + ["warn"]
     repaired = json.loads(stage.raftctl("bootstrap", "--yes", "-o", "json").stdout)
     assert (repaired["changed"], "publish" in [one["check"] for one in repaired["warnings"]]) == ([], True)
-    copied = PublishSurvey(stage.cluster.inventory, stage.cluster.inventory.hosts).spare_other_clusters("new", None)
-    assert [one.severity for one in copied] == ["fail"]  # Consul's record leads to a host of that inventory
+    inventory = stage.cluster.inventory
+    copied = replace(inventory, hosts=tuple(replace(host, directory=f"{host.directory}-new") for host in inventory.hosts))
+    for cluster, cluster_id, severities in (
+        (copied, "new", ["fail"]),  # not Consul's record too, which leads to a host of that inventory
+        (inventory, "c0ffee", []),  # a repair while no controller answers
+    ):
+        found = PublishSurvey(cluster, inventory.hosts).spare_other_clusters(cluster_id, None)
+        assert [one.severity for one in found] == severities
     unconfirmed = stage.raftctl("bootstrap", "--take-over-name")
     assert (unconfirmed.returncode, "billing" in unconfirmed.stdout) == (2, True), unconfirmed
     assert (estate.dns.records(NAME), estate.dns.stamp(NAME)) == (["192.0.2.9"], theirs)
