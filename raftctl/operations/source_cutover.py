@@ -21,6 +21,7 @@ from raftctl.mysql.sources.survey import enabling, way_back
 from raftctl.mysql.table_definitions import databases
 from raftctl.operations.source_access import SourceAccess
 from raftctl.operations.source_comparison import followed
+from raftctl.operations.source_judge import is_up
 from raftctl.operations.sources import (
     APPLY_SECONDS,
     CALL_SECONDS,
@@ -31,14 +32,11 @@ from raftctl.operations.sources import (
     is_open,
 )
 from raftctl.planner.source_checks import why_behind, why_unusable
-from raftctl.reports.facts import MySQLState
 from raftctl.reports.sources import SourceFacts
 from raftctl.runner.steps import Step
-from raftctl.status.model import MemberRow
 from raftctl.waiting import Deadline
 
 QUIET_SECONDS: Final = 2.0  # a source that commits nothing for this long counts as quiet
-_UP: Final = (MySQLState.PRIMARY, MySQLState.REPLICA)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,10 +47,6 @@ class AfterCutover:
     gtids: GTIDSet
     way_back: list[str]
     events: list[str]
-
-
-def _is_up(row: MemberRow) -> bool:
-    return row.mysql is not None and row.mysql.state in _UP
 
 
 class Cutover(SourceChange):
@@ -134,7 +128,7 @@ class Cutover(SourceChange):
         except RaftctlError as error:  # with --accept-differences, the controllers alone can cut over
             return Findings(unchecked=[f"triggers, views, routines and events are not checked ({error})"])
         if self._surroundings is None:  # once is enough, and the applications are waiting
-            members = {row.name: functools.partial(access.member, row.name) for row in self._now.members if _is_up(row)}
+            members = {row.name: functools.partial(access.member, row.name) for row in self._now.members if is_up(row)}
             self._surroundings = compare_surroundings(functools.partial(access.source, primary), members, names)
         return found.joined(self._surroundings)
 

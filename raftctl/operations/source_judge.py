@@ -24,9 +24,16 @@ from raftctl.mysql.sources.rehearsal import RefusedDefinition, libraries, summar
 from raftctl.mysql.sources.surroundings import compare_surroundings
 from raftctl.operations.backup_jobs import run_on_member
 from raftctl.operations.source_comparison import followed
+from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
+from raftctl.status.model import MemberRow
 
 _CALL_SECONDS: Final = 100.0
+_UP: Final = (MySQLState.PRIMARY, MySQLState.REPLICA)
+
+
+def is_up(row: MemberRow) -> bool:
+    return row.mysql is not None and row.mysql.state in _UP
 
 
 class MoveJudge:
@@ -55,8 +62,15 @@ class MoveJudge:
             return Findings(unchecked=[f"the source's time zones and functions are not compared ({error})"])
 
     def _compare(self, databases: Sequence[str]) -> Findings:
-        names = [name for name, member in self._cluster.inventory.members().items() if member.mysql]
-        return compare_surroundings(self._source, {name: partial(self._member, name) for name in names}, databases)
+        """A member that is down must not stop a move. The cutover compares those that work by then."""
+        members = self._cluster.inventory.members()
+        names = [row.name for row in self._cluster.status().members if is_up(row) and row.name in members]
+        found = compare_surroundings(self._source, {name: partial(self._member, name) for name in names}, databases)
+        if down := [name for name, member in members.items() if member.mysql and name not in names]:
+            found.warnings.append(
+                f"{', '.join(down)}: not compared with the source, because mysqld does not work there"
+            )
+        return found
 
     def _rehearse(self, databases: Sequence[str], tables: int, progress: Progress) -> list[RefusedDefinition]:
         host = self._primary

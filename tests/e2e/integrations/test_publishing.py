@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-
 from msgspec.structs import replace
+
 from raftctl.bootstrap.publishing import PublishSurvey
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, connect
@@ -126,7 +126,9 @@ def test_only_a_flag_of_bootstrap_takes_the_record_of_another_cluster(estate: Es
     repaired = json.loads(stage.raftctl("bootstrap", "--yes", "-o", "json").stdout)
     assert (repaired["changed"], "publish" in [one["check"] for one in repaired["warnings"]]) == ([], True)
     inventory = stage.cluster.inventory
-    copied = replace(inventory, hosts=tuple(replace(host, directory=f"{host.directory}-new") for host in inventory.hosts))
+    copied = replace(
+        inventory, hosts=tuple(replace(host, directory=f"{host.directory}-new") for host in inventory.hosts)
+    )
     for cluster, cluster_id, severities in (
         (copied, "new", ["fail"]),  # not Consul's record too, which leads to a host of that inventory
         (inventory, "c0ffee", []),  # a repair while no controller answers
