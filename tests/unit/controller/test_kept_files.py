@@ -15,6 +15,7 @@ from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.kept_files import COVERED, REQUEST, KeptCopy, Request
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.mysql.observe.files import ServerFiles
+from tests.support.builders.planner_builders import gtids
 
 
 def copy_of(tmp_path, *outside):
@@ -60,6 +61,17 @@ def test_removing_a_copy_follows_no_link(tmp_path):
 def a_keeper(directory, wall):
     history, log = SimpleNamespace(add=lambda *_: None), SimpleNamespace(wall=wall)
     return KeptDataWatch(SimpleNamespace(directory=directory, history=history, log=log, clock=time.monotonic), None)
+
+
+@pytest.mark.parametrize(("copied", "is_covered"), [("", False), ("A:1-5,B:1", False), ("A:1-5,B:1-2", True)])
+def test_an_errant_transaction_that_no_copy_has_proves_a_write_even_after_it_is_mended(tmp_path, copied, is_covered):
+    COVERED.save(tmp_path, kept_files.Covered(executed=str(gtids(copied))))
+    keeper, errant = a_keeper(tmp_path, ClusterClock()), SimpleNamespace(known=gtids("B:1-2"))
+    assert (keeper.covered(errant.known) is not None) == is_covered
+    seen = SimpleNamespace(super_read_only=True, offline_mode=False, gtid_executed=gtids("A:1-9,B:1-2"))
+    keeper._mysqld = SimpleNamespace(last_probe=SimpleNamespace(observation=seen, session=0), watcher=lambda _: errant)
+    keeper.decided()
+    assert (keeper.covered(gtids("")) is not None) == is_covered
 
 
 async def test_no_copy_expires_before_the_clock_was_compared(tmp_path, monkeypatch):

@@ -18,6 +18,7 @@ from raftctl.controller import kept_files
 from raftctl.controller.kept_files import COVERED, REQUEST, Covered, KeptCopy, Request
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.base import Watcher
+from raftctl.controller.watchers.data.errant import ErrantWatch
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.files import ServerFiles, innodb_paths
@@ -43,6 +44,7 @@ class KeptDataWatch(Watcher):
         self._session = 0
         self._read_clock()
         self._is_uncovered = False  # the file COVERED is known to be gone
+        self._errant = GTIDSet()  # those that `decided` has weighed
         self.kept: tuple[Kept, ...] = ()
         self.note = ""  # what the pre-start check does now
         self.copied_bytes = 0  # by that check, as far as `note` tells
@@ -67,10 +69,15 @@ class KeptDataWatch(Watcher):
         if session != self._session:
             self._session, self._is_uncovered, self.note = session, False, ""
             self.poke()
-        if not (self._is_uncovered or seen.super_read_only or seen.offline_mode):
-            with contextlib.suppress(OSError):
+        if self._is_uncovered:
+            return
+        errant = self._mysqld.watcher(ErrantWatch).known & seen.gtid_executed  # a person may mend them before a rebuild
+        with contextlib.suppress(OSError):
+            is_writable = not (seen.super_read_only or seen.offline_mode)
+            if is_writable or (errant != self._errant and self.covered(errant) is None):
                 (self._directory / COVERED.name).unlink(missing_ok=True)
                 self._is_uncovered = True
+            self._errant = errant
 
     def covered(self, errant: GTIDSet) -> GTIDSet | None:
         """Return the transactions in the last copy. None if somebody could write since that copy or a CLONE.
