@@ -30,6 +30,7 @@ from raftctl.mysql.connection.errors import ConnectFailed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.connection.watching import watched
 from raftctl.mysql.own_options import portable
+from raftctl.mysql.replication.applier_errors import without_data
 from raftctl.secret import Secret
 from raftctl.waiting import Patience
 
@@ -288,7 +289,9 @@ class ScratchServer:
         errors = re.findall(r"\[ERROR\] (.*)", self.read(self.log).decode(errors="replace"))
         return ServerFailed(
             f"the mysqld on the copy in {self.directory} {what}",
-            causes=[line[:300] for line in list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]],
+            causes=[
+                without_data(line)[:300] for line in list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]
+            ],
             hint="AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-keyring",
         )
 

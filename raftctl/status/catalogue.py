@@ -371,7 +371,8 @@ class IssueCode(enum.StrEnum):
             ),
             Case.STATEMENT_FAILS: Form(
                 "it fails on a statement, and runs another series of MySQL than the primary",
-                "CLONE cannot copy between two series of MySQL. If the statement changes no data, skip it: {detail}",
+                "CLONE cannot copy between two series of MySQL. Read the statement in the error log of {member}. If it "
+                "changes no data, skip it: {detail}",
             ),
             Case.CANNOT_BE_COPIED: Form(
                 "its applier has another error in such a cluster",

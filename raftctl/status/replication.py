@@ -83,7 +83,7 @@ def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issu
 
 def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error: str) -> Issue:
     """A rebuild ends any such error, but it needs a primary that runs the same series of MySQL."""
-    error += ". Its log has MySQL's full text"
+    error += ". MySQL's error log there has the full text"
     code, text = IssueCode.REPLICA_NOT_REPLICATING, f"replication does not work: {error}"
     donor = evidence.observation(evidence.state.primary) if evidence.state else None
     if donor is None:

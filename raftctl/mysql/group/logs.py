@@ -14,7 +14,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import MAGIC, binlog_files, open_binlog
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.mysql.replication.applier_errors import applier_failure
+from raftctl.mysql.replication.applier_errors import applier_failure, without_data
 from raftctl.reports.group_view import GroupView
 
 ORIGINS_PER_SECOND: Final = 10_000_000  # a group's origin is the Unix time of its bootstrap, in units of 100 ns
@@ -40,17 +40,12 @@ SELECT (SELECT {_ERROR} FROM performance_schema.replication_applier_status_by_wo
 _FIRST_VIEWS: Final = """
 SELECT DATA AS text FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-011503' AND DATA LIKE '% on view %:1.%'
 """
-_OF_APPLIER: Final = re.compile(r"(?:Replica|Slave) SQL[^:]*: (.*)", re.DOTALL)  # in the error log
-_NUMBER: Final = re.compile(r"Error_code: MY-([0-9]{6})$")
 _FIRST_VIEW: Final = re.compile(r" on view (\d+):1\.")
 
 
 def shown(message: str) -> str:
-    """Return an error of the plugin or of a receiver as one short line. Only an applier's errors quote data."""
-    if found := _OF_APPLIER.fullmatch(message):
-        number = _NUMBER.search(message)  # a long line is cut off before it
-        return str(applier_failure(int(number[1]) if number else 0, found[1]))
-    return " ".join(message.removeprefix("Plugin group_replication reported: ").split())[:_TEXT_MAX]
+    """Return a replication error as one short line."""
+    return " ".join(without_data(message).removeprefix("Plugin group_replication reported: ").split())[:_TEXT_MAX]
 
 
 def read_errors(conn: Connection, view: GroupView, *, timeout: float | None) -> GroupView:

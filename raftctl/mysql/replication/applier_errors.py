@@ -50,6 +50,16 @@ _OF_ROWS: Final = re.compile(
 _QUERY: Final = re.compile(r"Error '.*?' on query\. Default database: '.*?'\. Query: '(.*)", re.DOTALL)
 _NAME: Final = r"(?:`[^`]+`|[\w$]+)"
 _OF_STATEMENT: Final = re.compile(rf"(?i)\s*[a-z]+\s+TABLE\s+(?:IF\s+(?:NOT\s+)?EXISTS\s+)?({_NAME}(?:\.{_NAME})?)")
+_IN_LOG: Final = re.compile(r"(?:Replica|Slave) SQL[^:]*: (.*)", re.DOTALL)
+_NUMBER: Final = re.compile(r"Error_code: MY-([0-9]{6})$")
+
+
+def without_data(line: str) -> str:
+    """Return a line of the error log as it is, unless it is an applier's."""
+    if not (found := _IN_LOG.search(line)):
+        return line
+    number = _NUMBER.search(line)  # a long line is cut off before it
+    return str(applier_failure(int(number[1]) if number else 0, found[1]))
 
 
 def applier_failure(code: int, message: str) -> ApplierFailure:

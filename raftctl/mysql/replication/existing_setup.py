@@ -21,6 +21,7 @@ from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.observe.server_facts import global_variables
 from raftctl.mysql.option_files import current_name
+from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.replication.replica import (
     STOP_RECEIVER,
     applier_state,
@@ -113,7 +114,9 @@ def read_state(conn: Connection) -> RunState:
         has_source=bool(replica),
         receiver=receiver_state(conn),
         applies=applier_state(conn) == "ON",
-        applier_error=replica["Last_SQL_Error"] if replica else "",
+        applier_error=str(applier_failure(code, replica["Last_SQL_Error"]))
+        if (code := replica and replica["Last_SQL_Errno"])
+        else "",
         acknowledges=status.get("Rpl_semi_sync_replica_status") == "ON",
         semi_sync_clients=int(status.get("Rpl_semi_sync_source_clients", 0)),
     )

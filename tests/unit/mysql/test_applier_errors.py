@@ -52,7 +52,7 @@ def test_no_value_of_a_row_changes_what_is_told(value):
 @pytest.mark.parametrize(("end", "code"), [(", Error_code: MY-001062", 1062), ("", 0)])
 def test_a_line_of_the_error_log_is_treated_alike(end, code):
     message = WORKER + OF_ROWS.format(MARK)
-    line = f"Replica SQL for channel 'group_replication_applier': {message}{end}"
+    line = f"[MY-010584] [Repl] Replica SQL for channel 'group_replication_applier': {message}{end}"
     assert shown(line) == str(applier_failure(code, message))
 
 
@@ -65,5 +65,4 @@ def test_each_module_that_selects_such_a_message_reduces_it():
     package = Path(raftctl.__file__).parent
     texts = {str(path.relative_to(package)): path.read_text() for path in package.rglob("*.py")}
     readers = {name for name, text in texts.items() if re.search("LAST_ERROR_MESSAGE|Last_SQL_Error", text)}
-    only_for_bootstrap = {"mysql/replication/existing_setup.py"}  # its user can read the hosts' logs
-    assert {name for name in readers if "applier_failure(" not in texts[name]} == only_for_bootstrap
+    assert (len(readers) > 4, {name for name in readers if "applier_failure(" not in texts[name]}) == (True, set())
