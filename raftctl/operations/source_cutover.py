@@ -179,7 +179,7 @@ class Cutover(SourceChange):
         """From now on, what a failover cuts would not come again. So the primary's GTID set is not enough."""
         for deadline in Deadline(self._timeout or APPLY_SECONDS).tries(POLL_SECONDS):
             self._now = now = self._cluster.status()
-            rows = [row.mysql for row in now.members if row.mysql and row.in_sync_set and row.mysql.state in _UP]
+            rows = [row.mysql for row in now.members if row.mysql and row.in_sync_set and is_up(row)]
             held = [GTIDSet.parse(row.gtid_executed or "") | GTIDSet.parse(row.gtid_received or "") for row in rows]
             copies, left = sum(gtids <= one for one in held), (gtids - executed(now)).count()
             if is_open(now) and not left and copies == len(rows) > (now.durability.required_acks or 0):

@@ -371,7 +371,7 @@ class IssueCode(enum.StrEnum):
             ),
             Case.STATEMENT_FAILS: Form(
                 "it fails on a statement, and runs another series of MySQL than the primary",
-                "CLONE cannot copy between two series of MySQL. Read the statement in the error log of {member}. If it "
+                "CLONE cannot copy between two series of MySQL. The error log has the statement. If it "
                 "changes no data, skip it: {detail}",
             ),
             Case.CANNOT_BE_COPIED: Form(
