@@ -50,7 +50,7 @@ def kept_directory(stage, member):
 
     def kept(status):
         rows = [row.mysql for row in status.members if row.name == member and row.mysql.state == "replica"]
-        return [one for row in rows for one in row.kept if one.path.endswith("-data")]
+        return [one for row in rows for one in row.kept or () if one.path.endswith("-data")]
 
     (found,) = kept(stage.wait(lambda s: kept(s) and codes(s) <= {"data-kept"}, "it is rebuilt", timeout=180))
     assert sql(stage, member, "SHOW TABLES FROM app LIKE 'alone'") == ()

@@ -71,9 +71,6 @@ def test_the_rows_are_equal_after_a_move_with_a_failover_and_a_switchover(stage:
     sandbox = stage.sandbox
     first_backup = stage.wait(lambda now: now.backup and now.backup.last_backup, "a backup", 300).backup.last_backup
     assert sql(stage, "db1", "SELECT LEFT(VERSION(), 3)") == "8.4"
-    # A source needs cluster version 5, which is refused while a member is away. A shared variable raises it earlier.
-    raised = stage.raftctl("config", "set", "mysqld.long_query_time=5", "--yes", timeout=400)
-    assert raised.returncode == 0, raised.stderr
     with outside_source(sandbox, is_8_0=True) as source:
         source.sql("CREATE DATABASE shop", "CREATE DATABASE other", "CREATE TABLE other.t (n INT PRIMARY KEY)")
         subprocess.run(sysbench(source, "prepare"), check=True, capture_output=True, timeout=120)

@@ -51,7 +51,7 @@ def named(said: str) -> set[str]:
 
 
 def warnings(said: str) -> list[str]:
-    return re.findall(r"(?m)^warning: (?!cluster version).*", said)
+    return re.findall(r"(?m)^warning: .*", said)
 
 
 def refusal(move: Move) -> str:
