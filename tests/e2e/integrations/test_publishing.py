@@ -167,7 +167,7 @@ def test_a_failing_program_is_repeated(estate: Estate, stage: Stage, old: str) -
     with estate.file("fail"):
         assert stage.raftctl("switchover", "--yes").returncode == 0
         stage.wait(lambda status: any("the API is down" in one.text for one in status.issues), "the error is shown")
-        assert codes(stage.status()) == {IssueCode.NOT_PUBLISHED}
+        stage.wait(lambda status: codes(status) == {IssueCode.NOT_PUBLISHED}, "the former primary is back")
     assert estate.published_primary() != old
 
 
