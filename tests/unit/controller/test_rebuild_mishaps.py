@@ -66,7 +66,7 @@ def rebuilder(tmp_path):
     with ThreadPoolExecutor(2) as threads:
         yield Rebuilder(
             context=context,
-            keeper=mock.Mock(covered=lambda: NOTHING),
+            keeper=mock.Mock(covered=lambda _: NOTHING),
             high_water=Held,
             clone_watch=CloneWatch(tmp_path),
             executor=Executor(saved="", left=""),
@@ -105,7 +105,7 @@ async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_write
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.executed = lambda: (gtids("A:1-100,B:1"), NOTHING)
     rebuilder.executor.saved = rebuilder.errant = lambda: gtids("B:1")
-    rebuilder.keeper.covered, rebuilder.keeper.request = lambda: None, failing(FULL)
+    rebuilder.keeper.covered, rebuilder.keeper.request = lambda _: None, failing(FULL)
     await attempt(rebuilder)
     assert rebuilder.executor.cloned == erases
 
@@ -172,7 +172,7 @@ async def test_a_near_donor_gets_another_chance_once_the_member_has_replicated(r
 
 @pytest.mark.parametrize(("error", "withdrawn"), [(StillExiting("it is slow"), 0), (HostError("not permitted"), 1)])
 async def test_the_request_for_a_copy_stays_only_if_mysqld_will_restart(rebuilder, error, withdrawn):
-    rebuilder.keeper.covered, rebuilder.kill = lambda: None, failing(error)
+    rebuilder.keeper.covered, rebuilder.kill = lambda _: None, failing(error)
     assert bool(await attempt(rebuilder)) == bool(withdrawn)
     assert (rebuilder.keeper.withdraw.call_count, rebuilder.executor.cloned) == (withdrawn, False)
 
