@@ -151,6 +151,14 @@ def _job_of(request: Request) -> Job[Any]:
     if request.version != __version__:
         text = f"this host has raftctl {__version__}, and your machine {request.version}"
         raise RefusedError(text, reason="other-version", hint="run `raftctl bootstrap`")
-    module = importlib.import_module(f"{__package__}.{request.module}")
-    job: Job[Any] = from_json(bytes(request.job), getattr(module, request.kind))
+    job: Job[Any] = from_json(bytes(request.job), job_class(request.module, request.kind))
     return job
+
+
+def module_of(kind: type[Job[Any]]) -> str:
+    """Name the job's module for a request: below this package."""
+    return kind.__module__.removeprefix(f"{__package__}.")
+
+
+def job_class(module: str, name: str) -> Any:
+    return getattr(importlib.import_module(f"{__package__}.{module}"), name)

@@ -9,7 +9,7 @@ from typing import Final, TypeVar, get_type_hints
 import msgspec
 
 from raftctl import __version__
-from raftctl.backup.host_process import Reply, Request
+from raftctl.backup.host_process import Reply, Request, module_of
 from raftctl.backup.jobs import Job
 from raftctl.backup.scratch_server import Progress
 from raftctl.bootstrap.install import runtime
@@ -34,7 +34,7 @@ def run_on_member(
     argv = [*prefix, *program, "controller", "backup-job", "--config", HostLayout(host.directory).config]
     request = Request(
         version=__version__,
-        module=type(job).__module__.rpartition(".")[2],
+        module=module_of(type(job)),
         kind=type(job).__name__,
         job=msgspec.Raw(to_json(job)),
         settings=msgspec.Raw(dump_settings(settings)),
