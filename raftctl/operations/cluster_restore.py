@@ -435,8 +435,11 @@ class ClusterRestore:
         installed = self._run(jobs.Install(route=route))
         if installed.server_uuid == self._seen[self.primary].server_uuid:
             raise HostError(f"{self.primary} has kept its server UUID", hint=f"see `raftctl logs {self.primary}`")
-        primary.write(scheduled_events.FILE.name, to_json(installed.events.known))
+        events, stopped = installed.events.all_disabled() if self._target.cluster else (installed.events.known, [])
+        primary.write(scheduled_events.FILE.name, to_json(events))
         notes = [*self._mark.notes, *installed.obstacles]
+        if names := ", ".join(stopped):
+            notes.append(f"these events run in {self._target.cluster}, and are disabled here: {names}")
         if names := ", ".join(installed.events.undecided):
             notes.append(f"these events may have been disabled, or have run: {names}. Enable those that must run")
         try:

@@ -37,6 +37,12 @@ class Events(msgspec.Struct, frozen=True):
     known: EventList
     undecided: tuple[str, ...]
 
+    def all_disabled(self) -> tuple[EventList, list[str]]:
+        """Return the list for a copy of another cluster, and the names of the events that run in that one."""
+        events = tuple((name, EventStatus.DISABLED) for name, _ in self.known.events)
+        enabled = [".".join(name) for name, status in self.known.events if status is EventStatus.ENABLED]
+        return msgspec.structs.replace(self.known, events=events), enabled
+
 
 def keep_list(site: Site, aside: ScratchServer) -> None:
     """Put the controller's list into the copy for a base backup. Raises OSError and MySQLError.
