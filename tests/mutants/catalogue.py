@@ -1437,4 +1437,32 @@ MUTANTS += [
         "entries",
         STATE_SIZE,
     ),
+    Mutant(
+        "R15: take raftctl's own rebuild for a person's",
+        "planner/members/membership.py",
+        "is_accepted=is_accepted,",
+        "is_accepted=True,",
+        "tests/unit/planner/test_damage_decisions.py",
+    ),
+    Mutant(
+        "R15: take no errant transaction for proof of a write",
+        "controller/watchers/data/kept_data.py",
+        "if covered is None or not errant <= GTIDSet.parse(covered.executed or covered.gtids):",
+        "if covered is None:",
+        "tests/unit/controller/test_kept_files.py",
+    ),
+    Mutant(
+        "R15: delete the kept copies of a former member",
+        "bootstrap/set_up.py",
+        "(*kept_files.WITH_ROWS, clone_mark.FILE,",
+        "(kept_files.SAVED, clone_mark.FILE,",
+        "tests/unit/operations/test_newcomer.py",
+    ),
+    Mutant(
+        "R19: remember a founding that the backups do not name",
+        "migrations/log/seeding.py",
+        "replace(state, founded_ms=0) if is_forgotten else state",
+        "state",
+        "tests/unit/migrations/test_old_logs.py::test_a_founding_time_that_1_5_0_forgot_stays_unknown",
+    ),
 ]

@@ -65,7 +65,7 @@ def bootstrap(
     An existing primary stays the primary, and its replicas keep their data. Empty servers get a copy. If a step fails,
     the servers are put back. You can run the command again at any time: it does only what is missing.
 
-    On a running cluster, it installs this release. Its last step raises the cluster version, which ends the way back.
+    On a running cluster, it installs this release. It then raises the cluster version, which ends the way back.
 
     With a list or pattern in `-c`, it updates those clusters in turn, and stops at the first failure. They must exist.
 

@@ -217,7 +217,7 @@ def test_nothing_is_forgotten_while_the_version_has_not_risen():
 
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
-def test_the_cluster_keeps_the_founding_time_with_which_1_5_0_named_its_backups(is_forgotten):
+def test_a_founding_time_that_1_5_0_forgot_stays_unknown(is_forgotten):
     log = Log(replace(an_init(settings=PLAIN), at_ms=7))
     if is_forgotten:
         log.flood()
