@@ -1465,4 +1465,11 @@ MUTANTS += [
         "state",
         "tests/unit/migrations/test_old_logs.py::test_a_founding_time_that_1_5_0_forgot_stays_unknown",
     ),
+    Mutant(
+        "R4: open once the relay log is empty, whatever became of it",
+        "planner/semi_sync/primary.py",
+        "do.WaitApplied(state.required_gtids - seen.gtid_executed)",
+        "do.WaitApplied()",
+        "tests/unit/planner/semi_sync/test_local_decisions.py",
+    ),
 ]

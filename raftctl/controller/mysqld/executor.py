@@ -151,8 +151,8 @@ class ActionExecutor:
                 replica.start_receiver(conn, timeout=seconds)
             case do.StartApplier():
                 replica.start_applier(conn, timeout=seconds)
-            case do.WaitApplied():
-                left = replica.unapplied(conn)
+            case do.WaitApplied(required):
+                left = replica.unapplied(conn) | required
                 return None if replica.wait_applied(conn, left, timeout=self._apply_slice()) else left
             case do.ForgetSource():
                 replica.forget_source(conn, timeout=seconds)

@@ -521,7 +521,7 @@ class MysqldReconciler:
             if isinstance(action, do.Rebuild):
                 return done or self._rebuilder.begin(action)
             if not await self._do(action, state):
-                return done or (action == do.WaitApplied() and not self.memory.failure)  # it has rested already
+                return done or (isinstance(action, do.WaitApplied) and not self.memory.failure)  # it has rested already
             if action == do.LeaveGroup(kill=True):
                 self._context.history.add(Event.MYSQLD_KILLED, f"to take it out of the MySQL group: {plan.note}")
             done = done or not isinstance(action, _REPEATING)

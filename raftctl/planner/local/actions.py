@@ -48,7 +48,11 @@ class StartApplier(Action, frozen=True):
 
 
 class WaitApplied(Action, frozen=True):
-    """Wait briefly for the applier. If it is not done, skip the remaining actions."""
+    """Wait briefly for the applier. If it is not done, skip the remaining actions.
+
+    It is not done without `required` either: somebody may have reset the relay log since the plan was made."""
+
+    required: GTIDSet = GTIDSet()
 
 
 class FreeApplier(Action, frozen=True):

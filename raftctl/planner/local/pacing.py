@@ -61,7 +61,7 @@ def closes(action: do.Action) -> bool:
 
 def is_step_of_change(state: ClusterState, plan: LocalPlan) -> bool:
     """Whether `plan` quickly does what a change of primary waits for."""
-    if do.WaitApplied() in plan.actions or do.ResumeFsyncs() in plan.actions:
+    if any(isinstance(action, do.WaitApplied | do.ResumeFsyncs) for action in plan.actions):
         return False  # these take long, and replicas that stand by need each report of the backlog
     match state.phase:
         case Phase.SWITCHOVER | Phase.FAILOVER:

@@ -180,14 +180,14 @@ def with_catch_up(plan: LocalPlan, part: CatchUp) -> LocalPlan:
         return _standing_by(plan)
     if part in (CatchUp.DURABLE, CatchUp.GUARD) or any(isinstance(action, do.Fence) for action in plan.actions):
         return plan
-    before_the_wait = tuple(takewhile(lambda action: action != do.WaitApplied(), plan.actions))
+    before_the_wait = tuple(takewhile(lambda action: not isinstance(action, do.WaitApplied), plan.actions))
     needs_fsyncs = any(isinstance(action, do.EnableWrites | do.Rebuild) for action in before_the_wait)
     if part is CatchUp.END or needs_fsyncs:
         return _resuming_fsyncs(plan) if part.is_marked else plan
     if part is CatchUp.BEGIN:
         return replace(plan, actions=(*before_the_wait, do.SkipFsyncs()))
-    if do.WaitApplied() in plan.actions:  # what follows would open the server, so it waits for the next plan
-        return replace(plan, actions=(*before_the_wait, do.WaitApplied()))
+    if before_the_wait != plan.actions:  # what follows the wait would open the server, so it waits for the next plan
+        return replace(plan, actions=plan.actions[: len(before_the_wait) + 1])
     return plan
 
 

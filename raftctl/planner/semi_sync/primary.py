@@ -158,7 +158,7 @@ def _end_replication(state: ClusterState, seen: MySQLObservation, context: Local
     start: tuple[do.Action, ...] = () if channel.applier_running else (do.StartApplier(),)
     if left and seen.by_hand.delay_seconds:
         start = (do.ClearDelay(seen.by_hand.delay_seconds),)
-    actions = (*stop, *start, *free_applier(context), do.WaitApplied())
+    actions = (*stop, *start, *free_applier(context), do.WaitApplied(state.required_gtids - seen.gtid_executed))
     return LocalPlan(actions, note=f"applies {left} received transactions" if left else "stops receiving")
 
 

@@ -242,7 +242,7 @@ class Controller:
     def _carry_out(self, action: Action, task: Task) -> None:
         now, answer = self._world.now, None
         match action:
-            case do.WaitApplied() if self.mysqld.relay:
+            case do.WaitApplied(required) if self.mysqld.relay or not required <= self.mysqld.executed_set:
                 self.local.done(action, task.state.epoch, now, self._world.observe(self.mysqld).backlog)
                 self.task = None
                 return

@@ -147,3 +147,12 @@ async def test_the_wait_for_the_applier_is_short_just_after_a_decision(tmp_path,
     with mock.patch.object(replica, "unapplied"), mock.patch.object(replica, "wait_applied") as wait_applied:
         executor._as_replica(mock.Mock(), do.WaitApplied())
     assert wait_applied.call_args.kwargs["timeout"] == seconds
+
+
+async def test_a_relay_log_that_was_reset_does_not_end_the_wait_for_the_required_transactions(tmp_path):
+    executor, required = Controller(tmp_path, "db2", FAILOVER).reconciler._executor, gtids("A:91-100")
+    with (
+        mock.patch.object(replica, "unapplied", return_value=gtids("")),
+        mock.patch.object(replica, "wait_applied", side_effect=lambda _, wanted, **__: not wanted),
+    ):
+        assert executor._as_replica(mock.Mock(), do.WaitApplied(required)) == required

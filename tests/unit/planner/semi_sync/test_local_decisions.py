@@ -145,6 +145,12 @@ CASES = {
         a_replica(executed="A:1-90", received="A:1-100"),
         (do.WaitApplied(), *ENABLE),
     ),
+    "it waits for the required transactions by name": Case(
+        NEW_REIGN,
+        "db2",
+        a_replica(executed="A:1-40", received="A:1-100"),
+        (do.WaitApplied(gtids("A:41-50")), *ENABLE),
+    ),
     "a switchover does not excuse receiving from somebody else": Case(
         NEW_REIGN,
         "db2",
