@@ -8,6 +8,7 @@ import time
 import pytest
 
 from raftctl.cluster.events import Event
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
 from tests.support.stage import CALM, WAIT_SECONDS, start_stage
@@ -107,5 +108,12 @@ def test_an_idle_replica_with_a_slow_disk_is_named_and_promoted_last():
         primary, (first, second) = roles(stage)
         stage.slow_disk(first, 0.3)
         wait_named(stage, first)
+
+        def has_measured():
+            facts = stage.cluster.fetch_all("/v1/member", None, MemberFacts)[second]
+            return isinstance(facts, MemberFacts) and facts.report.disk
+
+        # Without the primary, only that figure shows that the first disk is slow. The cluster is a few seconds old.
+        wait_until(has_measured, what=f"{second} has measured its disk", timeout=60)
         stage.sandbox.kill(primary, Target.MYSQLD)
         assert stage.wait_new_primary(primary).primary == second

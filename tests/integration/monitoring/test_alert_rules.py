@@ -187,6 +187,7 @@ def test_what_fires(tmp_path, story):
 def test_every_issue_fires_its_own_alert_unless_its_cause_does(tmp_path, absent, quiet):
     codes = set(IssueCode) - {IssueCode.QUORUM_UNKNOWN, IssueCode.NO_QUORUM, IssueCode.PAUSED, absent}
     codes.remove(IssueCode.PRIMARY_CHECK_FAILS)  # no controller reports it: only a login to mysqld can tell
+    codes.remove(IssueCode.CONTROLLER_TOO_OLD)  # such a controller has no connection to one that could report it
     status = replace(sample_of("db2", WELL).status, issues=tuple(Issue(code, "db3", "") for code in codes))
     expected = [f"{code.title().replace('-', '')} db3" for code in codes - {quiet, *AFTER_HOURS}]
     assert_fires(tmp_path, [(310, views(WELL, status=status))], expected)
