@@ -55,6 +55,7 @@ class Fitness(msgspec.Struct, frozen=True):
     `unfit`: why it neither acknowledges nor is promoted.
     `unfit_as_data`: why this async member would be unfit with the role data.
     `missing_rows`: which unprotected rows it lacks. A failover promotes it only if no other member can take over.
+    `emptied`: the tables outside InnoDB whose rows it lacks, because a CLONE has copied them empty.
     `unprotected`: which writes of this primary no replica gets.
     `violations`: the other rows that it violates. `shared` is None until mysqld has been checked."""
 
@@ -64,6 +65,7 @@ class Fitness(msgspec.Struct, frozen=True):
     violations: tuple[Violated, ...] = ()
     shared: Shared | None = None
     unfit_as_data: str = ""
+    emptied: tuple[str, ...] = ()
 
 
 class Kept(msgspec.Struct, frozen=True):
