@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from raftctl import untrusted_files
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.durable_file import sync_directory
 from raftctl.member_files.state_file import StateFile
@@ -37,13 +38,18 @@ _PATHS_AT_ONCE: Final = 500  # a command line has a limit, and a server may have
 
 
 class KeptCopy(msgspec.Struct, frozen=True):
-    """The record of a copy. `until`: when it may be deleted, in Unix seconds; 0 means never."""
+    """The record of a copy. `until`: when it may be deleted, in Unix seconds; 0 means never.
+
+    `is_needed`: somebody has written to the member, so the copy does not give way to a disk that is getting full.
+    `backlog`: the transactions for which a source's relay log is kept. It goes when this member has executed them."""
 
     path: str
     bytes: int
     why: str
     until: int = 0
     is_missed: bool = False
+    is_needed: bool = False
+    backlog: str = ""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -61,7 +67,7 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Covered(msgspec.Struct, frozen=True):
-    """Says that nobody could write to this server since its last CLONE, or since it was kept. See `Request`."""
+    """Says that nobody could write to this server since it was kept. See `Request`."""
 
     gtids: str = ""
     executed: str = ""
@@ -73,6 +79,7 @@ def _file(name: str, kind: type[T]) -> StateFile[T]:
 
 REQUEST: Final = _file("keep-request.json", Request)
 COVERED: Final = _file("covered.json", Covered)
+WRITTEN: Final = "written"  # exists if somebody has written to this replica, or opened it, since its last CLONE
 
 
 # --- room ---------------------------------------------------------------------------------------------
@@ -143,6 +150,12 @@ def recorded(directory: Path) -> list[KeptCopy]:
     """Return the copies, oldest first."""
     paths = sorted((directory / DIRECTORY).glob("*.json"))
     return [copy for path in paths if (copy := _file(path.name, KeptCopy).load(path.parent))]
+
+
+def backlog_in(directory: Path) -> GTIDSet:
+    """Return the sources' transactions that the kept relay logs have."""
+    kept = (copy for copy in recorded(directory) if copy.backlog and Path(copy.path).exists())
+    return GTIDSet.union_of(GTIDSet.parse(copy.backlog) for copy in kept)
 
 
 def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cancelled: Callable[[], bool]) -> bool:
@@ -225,6 +238,7 @@ def copy_logs(logs: Sequence[Path], target: Path, *, owner: int | None) -> None:
                 out.flush()
                 os.fsync(out.fileno())
         sync_directory(target)
+        sync_directory(target.parent)
     except OSError:
         remove(target)
         raise

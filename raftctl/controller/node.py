@@ -549,7 +549,7 @@ class Node:
             source_errors=self.reconciler.watcher(SourceHistoryWatch).errors if self.reconciler else {},
             clocks=self.log.wall.facts(),
             far_clocks=self._distant_clocks.far_off,
-            kept=self.reconciler.keeper.kept if self.reconciler else (),
+            kept=self.reconciler.kept if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
             copies=self.raft.copies,
             router_metadata=self.reconciler.watcher(RouterMetadataWatch).trouble if self.reconciler else None,

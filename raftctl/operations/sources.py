@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import secrets
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -37,6 +38,7 @@ from raftctl.planner.source_checks import (
     why_unusable,
 )
 from raftctl.reports.facts import MemberFacts
+from raftctl.reports.observation import MySQLObservation, ReceiverState, SourceChannel
 from raftctl.reports.sources import SourceFacts
 from raftctl.runner.steps import Progress, Step
 from raftctl.secret import Secret
@@ -46,6 +48,8 @@ from raftctl.waiting import Deadline, Patience
 CALL_SECONDS: Final = 30.0
 START_SECONDS: Final = 60.0
 APPLY_SECONDS: Final = Patience(600.0)
+STALL_SECONDS: Final = Patience(30.0)  # a removal waits so long for an applier that commits nothing
+KEEP_SECONDS: Final = 20.0  # and so long for the copies of the rest
 # A read aims at 20 ms. Only a table without a key takes longer, and the copy has held that one for longer still.
 # Like the copy, the comparison keeps one session of the source busy.
 AFTER_COPY: Final = Limits(statement_seconds=60.0, lag_seconds=60.0, rests=False)
@@ -72,14 +76,84 @@ class SourceChange:
     def row(self) -> SourceRow | None:
         return next((row for row in self._now.sources if row.name == self._name), None)
 
+    def removal_plan(self) -> list[str]:
+        backlogs, primary = self._backlogs(), self._state.primary
+        own = backlogs.pop(primary, GTIDSet())
+        return [
+            *(
+                [f"wait while {primary} applies {own.count()} received transactions; keep what it cannot"]
+                if own
+                else ()
+            ),
+            *(
+                f"keep {(backlog - own).count()} transactions that only {name} has received. To apply them instead, "
+                f"first run `raftctl switchover --to {name}`"
+                for name, backlog in backlogs.items()
+                if backlog - own
+            ),
+            f"end the channel from {self.source.address}, and forget its password",
+        ]
+
+    def _backlogs(self) -> dict[str, GTIDSet]:
+        """Return by member what it has received of this source, and the primary has not applied."""
+        seen = self._observations()
+        applied = seen[self._state.primary].gtid_executed if self._state.primary in seen else GTIDSet()
+        found = {name: self._channel_in(one).received - one.gtid_executed - applied for name, one in seen.items()}
+        return {name: backlog for name, backlog in found.items() if backlog}
+
+    def apply_backlog(self, progress: Checking) -> None:
+        """Wait while the primary applies what it has received by now. What it cannot apply will be kept."""
+        primary, wanted, most, stall = self._state.primary, None, 0, Deadline(STALL_SECONDS)
+        deadline = Deadline(self._timeout or math.inf)
+        for _ in deadline.tries(POLL_SECONDS):
+            if (seen := self._observations().get(primary)) is not None:
+                channel = self._channel_in(seen)
+                wanted = channel.received if wanted is None else wanted
+                if not (left := (wanted - seen.gtid_executed).count()) or channel.applier_error:
+                    return
+                stall.note_backlog(left)
+                progress("applying the backlog", 1 - left / (most := max(most, left)))
+            if stall.has_passed:
+                return
+        text = f"{primary} has not applied the backlog of {self._name} after {deadline}, so the source stays"
+        raise RefusedError(text, reason="source", hint="run the command again, without --timeout")
+
+    def kept_backlogs(self) -> list[str]:
+        """After `remove`, wait for the members' copies. Say what is kept, unless the source still has it."""
+        for _ in Deadline(KEEP_SECONDS).tries(POLL_SECONDS):
+            if not (left := self._backlogs()):
+                break
+        return [
+            *(
+                f"{name} keeps {kept.why}. It is in {kept.path}"
+                for name, facts in self._facts_of_all().items()
+                for kept in facts.kept
+                if kept.is_missed and self.source.channel in kept.path and name not in left
+            ),
+            *(
+                f"{name} keeps {one.count()} transactions that are not applied; {SEE_STATUS}"
+                for name, one in left.items()
+            ),
+        ]
+
+    def _facts_of_all(self) -> dict[str, MemberFacts]:
+        found = self._cluster.fetch_all("/v1/member", None, MemberFacts)
+        return {name: one for name, one in found.items() if isinstance(one, MemberFacts)}
+
+    def _observations(self) -> dict[str, MySQLObservation]:
+        return {name: seen for name, one in self._facts_of_all().items() if (seen := one.report.observation)}
+
+    def _channel_in(self, seen: MySQLObservation) -> SourceChannel:
+        absent = SourceChannel(self.source.channel, ReceiverState.OFF, applies=False)
+        return next((one for one in seen.sources if one.name == absent.name), absent)
+
     def remove(self, *, epoch: int | None = None) -> None:
         """Return when the primary applies no more of it. With `epoch`, this is a cutover."""
         channel = self.source.channel
         self._post("remove", RemoveSourceRequest(by=requester(), name=self._name, epoch=epoch))
         deadline = Deadline(self._timeout or START_SECONDS)
         for _ in deadline.tries(POLL_SECONDS):
-            found = self._cluster.fetch_all("/v1/member", None, MemberFacts).values()
-            primaries = [one for one in found if isinstance(one, MemberFacts) and one.node == one.state.primary]
+            primaries = [one for one in self._facts_of_all().values() if one.node == one.state.primary]
             seen = [one.report.observation for one in primaries if self._name not in one.state.sources]
             if seen and all(one and not any(c.name == channel and c.applies for c in one.sources) for one in seen):
                 return

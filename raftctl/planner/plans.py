@@ -156,6 +156,7 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     outsiders_in_the_way: tuple[int, ...] = ()  # commits wait for these sessions, although enough members have them
     answering_sources: frozenset[str] = frozenset()  # the channels whose source could send all that is missing
     unchecked_sources: frozenset[str] = frozenset()  # those of them whose history is being checked
+    kept_backlog: GTIDSet = GTIDSet()  # the sources' transactions that are in kept copies of their relay logs
 
     # As a replica
     suitability: Suitability = Suitability.FIT

@@ -136,7 +136,9 @@ class Channel(msgspec.Struct, frozen=True):
 
 
 class SourceChannel(msgspec.Struct, frozen=True):
-    """The channel from an outside source. `lag_seconds` is None unless both threads run."""
+    """The channel from an outside source. `lag_seconds` is None unless both threads run.
+
+    `received`: what its relay log has, or has had. Without the executed ones, that is its backlog."""
 
     name: str
     receiver: ReceiverState
@@ -145,6 +147,7 @@ class SourceChannel(msgspec.Struct, frozen=True):
     applier_error: str = ""
     lag_seconds: float | None = None
     receiver_error_code: int = 0
+    received: GTIDSet = GTIDSet()
 
     @property
     def runs(self) -> bool:

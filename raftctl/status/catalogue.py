@@ -605,7 +605,8 @@ class IssueCode(enum.StrEnum):
     )
     DATA_KEPT = Entry(
         "data-kept",
-        meaning="before a rebuild, raftctl has kept committed transactions that the cluster lacks",
+        meaning="raftctl has kept committed transactions that the cluster lacks: from before a rebuild, or the "
+        "backlog of an outside source",
         topics=(Topic.REPLICATION,),
         manual="copy what you need to the primary, then run the command in the line",
         attention=Attention.LATER,

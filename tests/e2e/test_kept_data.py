@@ -123,6 +123,25 @@ def test_unlogged_rows_are_kept_that_no_controller_saw_being_written(either):
     remove(either, kept)
 
 
+def test_unlogged_rows_are_kept_that_no_gtid_betrays(either):
+    primary, (replica, other) = roles(either)
+    either.raftctl("member", "rebuild", replica, "--yes").check_returncode()
+    either.wait_healthy()
+    either.sandbox.stop(replica, Target.CONTROLLER)
+    sql(either, replica, "STOP GROUP_REPLICATION" if either.status().engine == "group" else "STOP REPLICA")
+    write(either, replica, "SET sql_log_bin = 0", *ONLY_HERE)
+    sql(either, primary, "CREATE TABLE app.missed (id INT PRIMARY KEY)")
+    for name in (primary, other):
+        wait_until(lambda name=name: sql(either, name, "SHOW TABLES FROM app LIKE 'missed'"), what=name, timeout=30)
+        sql(either, name, "FLUSH BINARY LOGS", "DO SLEEP(1)", *PURGE)
+    either.sandbox.start(replica, Target.CONTROLLER)
+
+    kept = kept_directory(either, replica)
+
+    assert rows_in(either, kept) == ((7,),)
+    remove(either, kept)
+
+
 def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
     """Then it is kept, with the logs that are outside its data directory."""
     elsewhere = (

@@ -547,6 +547,17 @@ MUTANTS += [
 FOLLOWING, SOURCES = "planner/local/sources.py", "tests/unit/planner/local/test_sources.py"
 MUTANTS += [
     Mutant("R22: follow on a read-only server", FOLLOWING, "if not seen.writable or ", "if ", SOURCES),
+    Mutant("R15: fetch a backlog again", FOLLOWING, "not found.runs and is_spent", "not found.runs", SOURCES),
+    Mutant(
+        "R15: drop a removed source's backlog",
+        FOLLOWING,
+        "return _is_spent(channel, seen, context)",
+        "return True",
+        SOURCES,
+    ),
+    Mutant(
+        "R15: drop a former primary's backlog", FOLLOWING, " and channel.received <= seen.gtid_executed", "", SOURCES
+    ),
     Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
     Mutant("R22: follow without a lease", STEP, "FollowSource) and not ", "FollowSource) and 0 and not ", SOURCES),
     Mutant("R22: acknowledge to the source", FOLLOWING, "seen.semi_sync.replica_enabled or ", "", SOURCES),
@@ -1450,6 +1461,20 @@ MUTANTS += [
         "if covered is None or not errant <= GTIDSet.parse(covered.executed or covered.gtids):",
         "if covered is None:",
         "tests/unit/controller/test_kept_files.py",
+    ),
+    Mutant(
+        "R15: let a needed copy give way to a full disk",
+        "controller/watchers/data/kept_data.py",
+        "and not copy.is_needed and ",
+        "and ",
+        "tests/unit/controller/test_kept_files.py",
+    ),
+    Mutant(
+        "R15: erase a member that was written to, for lack of room",
+        "controller/mysqld/rebuilder.py",
+        " or (is_needed and self._can_wait())",
+        "",
+        "tests/unit/controller/test_rebuild_mishaps.py",
     ),
     Mutant(
         "R15: delete the kept copies of a former member",

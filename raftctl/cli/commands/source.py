@@ -192,9 +192,10 @@ def cutover(
 @app.command()
 @with_options
 def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
-    """Stop following a source, without waiting for its transactions.
+    """Stop following a source, without asking it for its last transactions.
 
-    The data stay, also those of an unfinished copy. It works while the source is down.
+    The primary first applies what it has received. What it cannot apply is kept, and `status` shows where. The data
+    stay, also those of an unfinished copy. It works while the source is down.
 
     Example: raftctl source remove rds
     """
@@ -203,12 +204,16 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     cluster = _open(options)
     change = SourceChange(cluster, name, lambda _: None, options.timeout)
     source = change.source
-    plan = [f"end the channel from {source.address}, and forget its password. What is not applied yet stays missing"]
-    if approved(f"Remove the source {name}?", plan, options.output, dry_run=dry_run, yes=yes):
-        change.remove()
-        if source.loaded is None:
-            warn(f"its copy was unfinished: drop {', '.join(source.databases)} on the primary")
-        result([f"{cluster.name} no longer follows {source.address}"], {"removed": name}, options.output)
+    if not approved(f"Remove the source {name}?", change.removal_plan(), options.output, dry_run=dry_run, yes=yes):
+        return
+    with shown() as progress:
+        change.apply_backlog(progress)
+    change.remove()
+    for text in change.kept_backlogs():
+        warn(text)
+    if source.loaded is None:
+        warn(f"its copy was unfinished: drop {', '.join(source.databases)} on the primary")
+    result([f"{cluster.name} no longer follows {source.address}"], {"removed": name}, options.output)
 
 
 def _open(options: Options) -> Cluster:

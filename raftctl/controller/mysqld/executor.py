@@ -15,6 +15,7 @@ from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import ClusterState, Member, MemberRole
+from raftctl.controller import kept_files
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.source_names import host_for_clone
@@ -248,7 +249,7 @@ class ActionExecutor:
                 end_channels(conn, seconds=APPLY_SLICE_SECONDS, keep=keep)
             case do.ForgetChannels(names):
                 for name in names:
-                    source_channel.forget(conn, name)
+                    source_channel.forget(conn, name, kept_files.backlog_in(self._context.directory))
             case do.RecordCopy(gtids):
                 source_channel.record_copy(conn, gtids)
 

@@ -13,7 +13,7 @@ import contextlib
 import dataclasses
 import enum
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
@@ -282,6 +282,7 @@ class Rebuilder:
     kill: Callable[[], None]
     verdict: Callable[[str, int], bool | None]
     errant: Callable[[], GTIDSet] = GTIDSet  # what somebody has written to this replica
+    keep_backlogs: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)  # those of the sources
     ended: Callable[[str], None]
     _task: asyncio.Task[None] | None = dataclasses.field(default=None, init=False)  # keeps the task alive
     _aborted: str | None = dataclasses.field(default=None, init=False)  # why mysqld was killed during this attempt
@@ -341,7 +342,8 @@ class Rebuilder:
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):
-                    await self._act(self.keeper.clone_needs_room)
+                    if removal := await self._act(self.keeper.clone_needs_room, writes_wait):
+                        failure += f". Free some space, or move the kept data to another disk, and run here: {removal}"
             if isinstance(error, NotVerified):
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
                 await self.end_mysqld()
@@ -421,7 +423,12 @@ class Rebuilder:
         saved, why_not = await self._save(alone, donor, epoch)
         covered = await self._act(self.keeper.covered, self._written_here(alone))
         unsaved = alone - saved - (covered or GTIDSet())
-        if self.clone_watch.is_cleared or me in state.accepted_rebuilds:  # by an earlier CLONE, or by a person
+        is_accepted = self.clone_watch.is_cleared or me in state.accepted_rebuilds  # by an earlier CLONE, or a person
+        try:
+            await self.keep_backlogs()
+        except (OSError, MySQLError) as error:
+            self._do_without("a source's backlog", error, epoch, must_wait=not is_accepted and self._can_wait())
+        if is_accepted:
             if unsaved:
                 self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
             return clear(unsaved, accepted=True)
@@ -433,19 +440,32 @@ class Rebuilder:
         if unsaved:
             why = f"the data from before a rebuild, with {unsaved.count()} transactions that {donor} lacks: {unsaved}"
         is_missed = bool(unsaved & purged or (unsaved and state.may_lack_writes))  # else nobody acknowledged them
+        is_needed = await self._was_written(alone)
+        keep = partial(self.keeper.request, is_precaution=is_precaution, is_missed=is_missed, is_needed=is_needed)
         try:
-            keep = partial(self.keeper.request, executed, why, is_precaution=is_precaution, is_missed=is_missed)
-            await self._act(keep)
+            await self._act(keep, executed, why)
         except (OSError, MySQLError) as error:
-            if is_precaution and not (alone & self.errant() and self._can_wait()):
-                self.context.history.add(Event.DATA_NOT_KEPT, f"the data from before the rebuild: {error}", epoch=epoch)
-                return clear(unsaved)
             what = "rows written with sql_log_bin = 0" if is_precaution else "rows whose GTIDs were reset"
             if unsaved:
                 what = f"transactions that {donor} lacks ({why_not})"
-            fix = f"Free some space. To erase them instead, run `raftctl member rebuild {me}`"
-            raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
+            self._do_without(what, error, epoch, must_wait=not is_precaution or (is_needed and self._can_wait()))
+            return clear(unsaved)
         return None  # the pre-start check tells the history when the copy is complete
+
+    def _do_without(self, what: str, error: Exception, epoch: int, *, must_wait: bool) -> None:
+        """A copy of `what` has failed. Raise OnlyCopy if the rebuild `must_wait` for it, else tell the history."""
+        me = self.context.me
+        if must_wait:
+            fix = f"Free some space. To erase that instead, run `raftctl member rebuild {me}`"
+            raise OnlyCopy(f"{me} may have the only copy of {what}, and cannot keep it: {error}. {fix}") from None
+        self.context.history.add(Event.DATA_NOT_KEPT, f"the rebuild may erase {what}: {error}", epoch=epoch)
+
+    async def _was_written(self, alone: GTIDSet) -> bool:
+        """Whether somebody has written past replication. The last semi-sync primary's own UUID does not prove that."""
+        state = self.context.log.state
+        was_primary = state.engine.traits.uses_channel and state.previous_primary == self.context.me
+        errant = alone & self.errant() if was_primary else self._written_here(alone)
+        return bool(errant) or await self._act(self.keeper.was_written)
 
     def _written_here(self, alone: GTIDSet) -> GTIDSet:
         """Return those of `alone` that did not come by replication. In a MySQL group, only their UUID tells."""
@@ -454,10 +474,9 @@ class Rebuilder:
         return (alone & self.errant()) | (alone.restrict(seen.server_uuid) if seen else GTIDSet())
 
     def _can_wait(self) -> bool:
-        """Whether the leader has requested this rebuild although the data are intact and no write waits for it."""
-        state, me = self.context.log.state, self.context.me
-        report = self.context.reports().get(me)
-        return me in state.rebuilds and not state.is_short_of_replicas() and not (report and report.damage)
+        """Whether no write waits for this rebuild. A MySQL group that has a donor also takes writes."""
+        state = self.context.log.state
+        return not (state.engine.traits.uses_channel and state.is_short_of_replicas())
 
     async def _save(self, alone: GTIDSet, donor: str, epoch: int) -> tuple[GTIDSet, str]:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""

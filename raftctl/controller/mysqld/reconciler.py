@@ -57,6 +57,7 @@ from raftctl.controller.watchers.replication.flow_control import FlowControlWatc
 from raftctl.controller.watchers.replication.moved_names import MovedNameWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
+from raftctl.controller.watchers.sources.backlog import BacklogWatch
 from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
 from raftctl.controller.watchers.sources.history import SourceHistoryWatch
 from raftctl.controller.watchers.sources.passwords import SourceWatch
@@ -80,7 +81,7 @@ from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.plans import LocalPlan
 from raftctl.planner.primary.lease import Lease
-from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.facts import Kept, MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
 
 logger = logging.getLogger(__name__)
@@ -117,6 +118,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     SourceWatch,
     SourceFindingsWatch,
     SourceHistoryWatch,
+    BacklogWatch,
     VariablesWatch,
     ClientUsageWatch,
     ScheduledEventsWatch,
@@ -153,7 +155,9 @@ class MysqldReconciler:
             with_group=lambda: log.state.engine is Engine.GROUP,
             is_busy=lambda: self.watcher(pulse.PulseWatch).is_busy(),
             is_in_a_hurry=lambda: log.state.epoch != self.memory.report.epoch,  # a change of primary awaits the report
-            prepare=lambda conn: self._clone_watch.clean_copy(conn, has_sources=bool(log.state.sources)),
+            prepare=lambda conn: self._clone_watch.clean_copy(
+                conn, has_sources=bool(log.state.sources or log.state.followed)
+            ),
             clock=context.clock,
         )
         self._lag = LagMeter()
@@ -190,6 +194,7 @@ class MysqldReconciler:
             errant=lambda: self.watcher(ErrantWatch).known,
             context=context,
             keeper=self.keeper,
+            keep_backlogs=self.watcher(BacklogWatch).before_clone,
             high_water=lambda: self.memory.high_water.held,
             clone_watch=self._clone_watch,
             executor=self._executor,
@@ -233,6 +238,10 @@ class MysqldReconciler:
     def observation(self) -> MySQLObservation | None:
         """The result of the last probe. None if mysqld did not answer."""
         return self.last_probe.observation
+
+    @property
+    def kept(self) -> tuple[Kept, ...]:
+        return (*self.keeper.kept, *self.watcher(BacklogWatch).uncopied)
 
     @property
     def files(self) -> ServerFiles | None:

@@ -46,6 +46,13 @@ class RelayLogs:
         index = self.datadir / self.index
         return sorted(p for p in index.parent.iterdir() if p.stem == index.stem and p.suffix[1:].isdigit())
 
+    def listed_files(self) -> list[Path]:
+        """Return the files that the index lists, and that exist. Raises OSError if there is none."""
+        names = listed(self.datadir / self.index, self.owner)
+        if found := [path for name in names if (path := self.datadir / name).exists()]:
+            return found
+        raise FileNotFoundError(errno.ENOENT, f"{self.datadir / self.index} lists no relay log")
+
     def check(self) -> None:
         """Raise OSError if `sync` would not find the files. A sync here could swallow an I/O error (rule R13)."""
         index = self.datadir / self.index
@@ -74,9 +81,13 @@ def in_time(sync: Callable[[], T], what: str, timeout: float) -> T:
         raise MySQLError(f"cannot sync {what}: {why}", hint=hint) from error
 
 
-def locate(conn: Connection) -> RelayLogs:
+def locate(conn: Connection, channel: str = "") -> RelayLogs:
+    """`channel`: a source's, or the default one. Of the characters in a source's name, MySQL encodes only the dash."""
     row = conn.query("SELECT @@GLOBAL.relay_log_index AS place, @@GLOBAL.datadir AS datadir")[0]
-    return RelayLogs(Path(row["datadir"]), row["place"] or "", conn.server_user())
+    index = row["place"] or ""
+    if channel:
+        index = f"{index.removesuffix('.index')}-{channel.replace('-', '@002d')}.index"
+    return RelayLogs(Path(row["datadir"]), index, conn.server_user())
 
 
 def sync_relay_logs(conn: Connection, *, timeout: float) -> None:

@@ -38,6 +38,7 @@ SELECT JSON_OBJECT(
   'worker_error', (SELECT {_FAILURE} FROM {_APPLIER}_by_worker {_OWN} AND LAST_ERROR_NUMBER
                    ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1),
   'coordinator_error', (SELECT {_FAILURE} FROM {_APPLIER}_by_coordinator {_OWN} AND LAST_ERROR_NUMBER),
+  'received', RECEIVED_TRANSACTION_SET,
   'all_applied', GTID_SUBSET(RECEIVED_TRANSACTION_SET, @@GLOBAL.gtid_executed),
   'applying_s', (SELECT MIN(UNIX_TIMESTAMP(APPLYING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP))
                  FROM {_APPLIER}_by_worker {_OWN} AND APPLYING_TRANSACTION <> ''),
@@ -61,6 +62,7 @@ def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[So
             applier_error=_applier_error(row["worker_error"] or row["coordinator_error"]),
             lag_seconds=_lag(row),
             receiver_error_code=row["receiver_error_code"],
+            received=GTIDSet.parse(row["received"] or ""),
         )
         for row in (json.loads(one["found"]) for one in conn.query(_CHANNELS, timeout=timeout))
     )
@@ -96,7 +98,7 @@ def follow(
     if now is None:
         erase(
             conn,
-            clear(NOTHING),
+            clear(backlog(conn, name)),
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1,"
             " SOURCE_SSL_CA = %s, SOURCE_SSL_VERIFY_SERVER_CERT = %s, SOURCE_HEARTBEAT_PERIOD = 0.5,"
             " SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 1 FOR CHANNEL %s",
@@ -141,9 +143,15 @@ def patterns(databases: Sequence[str]) -> list[str]:
     return [re.sub(r"([\\%_])", r"\\\1", name) + ".%" for name in databases]
 
 
-def forget(conn: Connection, channel: str) -> None:
-    """Remove a channel whose threads have ended. The source has all that was in its relay log."""
-    erase(conn, clear(NOTHING), "RESET REPLICA ALL FOR CHANNEL %s", (channel,))
+def backlog(conn: Connection, channel: str) -> GTIDSet:
+    """Return what the channel has received and not applied."""
+    received = next((one.received for one in read_channels(conn) if one.name == channel), NOTHING)
+    return received - gtid_executed(conn)
+
+
+def forget(conn: Connection, channel: str, kept: GTIDSet) -> None:
+    """Remove a channel whose threads have ended, with its relay log. Raises OnlyCopy unless its backlog is `kept`."""
+    erase(conn, clear(backlog(conn, channel), elsewhere=kept), "RESET REPLICA ALL FOR CHANNEL %s", (channel,))
 
 
 def record_copy(conn: Connection, gtids: GTIDSet) -> None:

@@ -126,6 +126,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     failed_paths: dict[str, PathFailure] = {}
     answering_sources: frozenset[str] = frozenset()
     unchecked_sources: frozenset[str] = frozenset()
+    kept_backlog: GTIDSet = GTIDSet()
 
     @property
     def heard(self) -> dict[str, MemberReport]:
@@ -371,6 +372,7 @@ class Memory:
             outsiders_in_the_way=self.outside_acks.in_the_way,
             answering_sources=known.answering_sources,
             unchecked_sources=known.unchecked_sources,
+            kept_backlog=known.kept_backlog,
             held_up=self._lock_wait or self._applier.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,

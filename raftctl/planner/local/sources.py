@@ -1,7 +1,8 @@
 """Rule R22: only an open primary follows an outside source. For both engines; times are monotonic seconds.
 
 A source's applier is a writer that super_read_only does not stop. So it starts last, as an opening action, and ends
-first. Its transactions keep their GTIDs: what a failover cuts comes again, and nothing is applied twice."""
+first. Its transactions keep their GTIDs: what a failover cuts comes again, and nothing is applied twice.
+A channel goes only when its backlog, which it has received and not applied, is executed or kept (rule R15)."""
 
 from __future__ import annotations
 
@@ -13,6 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
+from raftctl.cluster.rules.sources import source_with
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.pacing import closes
@@ -75,8 +77,7 @@ class Following:
     def _keep(
         self, state: ClusterState, seen: MySQLObservation, context: LocalContext, allowed: Collection[str], now: float
     ) -> Iterator[do.Action]:
-        own = [source.channel for source in state.sources.values()] if state.primary == self._me else []
-        left = tuple(channel.name for channel in seen.sources if channel.name not in own)
+        left = tuple(channel.name for channel in seen.sources if self._is_over(channel, state, seen, context))
         if left and now - self._forgot_at >= RETRY_SECONDS:
             yield do.ForgetChannels(left)
         if seen.semi_sync.replica_enabled or seen.channel is not None or context.commits is not Commits.FLOWING:
@@ -87,17 +88,31 @@ class Following:
             found = next((channel for channel in seen.sources if channel.name == name), None)
             is_due = name not in self._starts or self._starts[name].is_due(now)
             if is_due and name not in context.unchecked_sources and not (found and found.is_started):
-                yield from _start(name, found, answers=name in context.answering_sources)
+                is_spent = found is not None and _is_spent(found, seen, context)
+                yield from _start(name, found, answers=name in context.answering_sources, is_spent=is_spent)
+
+    def _is_over(
+        self, channel: SourceChannel, state: ClusterState, seen: MySQLObservation, context: LocalContext
+    ) -> bool:
+        """A former primary leaves even a kept backlog in its channel, and applies it if it gets the role back."""
+        if source_with(state, channel.name) is None:
+            return _is_spent(channel, seen, context)
+        return state.primary != self._me and channel.received <= seen.gtid_executed
 
 
-def _start(name: str, found: SourceChannel | None, *, answers: bool) -> Iterator[do.Action]:
-    """The relay log of a channel that has ended may be torn. But unless the source answers, it may be the only copy.
+def _is_spent(channel: SourceChannel, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether its relay log may go."""
+    return channel.received <= seen.gtid_executed | context.kept_backlog
+
+
+def _start(name: str, found: SourceChannel | None, *, answers: bool, is_spent: bool) -> Iterator[do.Action]:
+    """The relay log of a channel that has ended may be torn, so it goes if it can. Else its backlog is applied.
 
     MySQL stops a receiver for good if the source's history does not fit. A retry would succeed once the source has
     used the same GTIDs for other rows, so there is none (rule R23)."""
     is_refused = found is not None and found.receiver_error_code in READING_ERRORS
     if answers and not is_refused:
-        if found is not None and not found.runs:
+        if found is not None and not found.runs and is_spent:
             yield do.ForgetChannels((name,))
         yield do.FollowSource(name)
     elif found is not None and not found.applies:

@@ -65,13 +65,37 @@ def a_keeper(directory, wall):
 
 @pytest.mark.parametrize(("copied", "is_covered"), [("", False), ("A:1-5,B:1", False), ("A:1-5,B:1-2", True)])
 def test_an_errant_transaction_that_no_copy_has_proves_a_write_even_after_it_is_mended(tmp_path, copied, is_covered):
-    COVERED.save(tmp_path, kept_files.Covered(executed=str(gtids(copied))))
     keeper, errant = a_keeper(tmp_path, ClusterClock()), SimpleNamespace(known=gtids("B:1-2"))
+    COVERED.save(tmp_path, kept_files.Covered(executed=str(gtids(copied))))
     assert (keeper.covered(errant.known) is not None) == is_covered
     seen = SimpleNamespace(super_read_only=True, offline_mode=False, gtid_executed=gtids("A:1-9,B:1-2"))
     keeper._mysqld = SimpleNamespace(last_probe=SimpleNamespace(observation=seen, session=0), watcher=lambda _: errant)
     keeper.decided()
     assert (keeper.covered(gtids("")) is not None) == is_covered
+    assert a_keeper(tmp_path, ClusterClock()).was_written() != is_covered
+
+
+def test_neither_a_clone_nor_a_copy_from_before_the_controllers_start_covers_unlogged_rows(tmp_path):
+    COVERED.save(tmp_path, kept_files.Covered())
+    keeper = a_keeper(tmp_path, ClusterClock())
+    assert keeper.covered(gtids("")) is None
+    COVERED.save(tmp_path, kept_files.Covered())
+    (tmp_path / kept_files.WRITTEN).touch()
+    keeper.cloned()
+    assert (keeper.covered(gtids("")), keeper.was_written()) == (None, False)
+
+
+@pytest.mark.parametrize(
+    ("executed", "copied", "stays"), [("C:1-8", "", True), ("C:1-9", "", False), ("C:1-9", "C:1-9", True)]
+)
+async def test_a_sources_backlog_is_kept_until_it_is_applied(tmp_path, executed, copied, stays):
+    (path := tmp_path / "kept" / "backlog").mkdir(parents=True)
+    kept_files.record(tmp_path, KeptCopy(str(path), 1, "a test", backlog=str(gtids("C:5-9"))))
+    keeper, seen = a_keeper(tmp_path, ClusterClock()), SimpleNamespace(gtid_executed=gtids(executed))
+    keeper._mysqld = SimpleNamespace(last_probe=SimpleNamespace(observation=seen), confirmed=True)
+    keeper._context.log.state = SimpleNamespace(copied_gtids=gtids(copied))
+    await keeper.check()
+    assert (path.exists(), keeper.backlog) == (stays, gtids("C:5-9" if stays else ""))
 
 
 async def test_no_copy_expires_before_the_clock_was_compared(tmp_path, monkeypatch):
@@ -82,12 +106,13 @@ async def test_no_copy_expires_before_the_clock_was_compared(tmp_path, monkeypat
     assert path.exists()
 
 
-@pytest.mark.parametrize(("is_crowded", "left"), [(False, ["only", "recent"]), (True, ["only"])])
+@pytest.mark.parametrize(("is_crowded", "left"), [(False, ["needed", "only", "recent"]), (True, ["needed", "only"])])
 async def test_only_a_precaution_gives_way_to_time_or_a_full_disk(tmp_path, monkeypatch, is_crowded, left):
     monkeypatch.setattr(kept_files, "is_crowded", lambda *_: is_crowded)
-    for name, until in {"old": 1, "only": 0, "recent": int(time.time()) + 3600}.items():
+    soon = int(time.time()) + 3600
+    for name, until in {"old": 1, "needed, but old": 1, "needed": soon, "only": 0, "recent": soon}.items():
         (tmp_path / "kept" / name).mkdir(parents=True)
-        kept_files.record(tmp_path, KeptCopy(str(tmp_path / "kept" / name), 1, name, until))
+        kept_files.record(tmp_path, KeptCopy(str(tmp_path / "kept" / name), 1, name, until, is_needed="needed" in name))
     keeper = a_keeper(tmp_path, ClusterClock())
     running = asyncio.create_task(keeper.run())
     async with asyncio.timeout(30):

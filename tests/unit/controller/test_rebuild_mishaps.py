@@ -17,6 +17,7 @@ from unittest import mock
 import pytest
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.state import Engine
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -44,7 +45,7 @@ from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
-from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
+from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
 from tests.unit.controller.test_executor import a_new_controller
 from tests.unit.controller.test_fencing_retries import reconciler_of
 from tests.unit.controller.test_rebuilder import Executor
@@ -60,13 +61,13 @@ def failing(error):
 
 @pytest.fixture
 def rebuilder(tmp_path):
-    """Its member has nothing that the donor lacks, and its data are a fresh copy."""
+    """Its member has nothing that the donor lacks, and its data are kept."""
     context = mock.Mock(me="db2", log=SimpleNamespace(state=a_state()), reports=dict)
     context.clock.return_value, context.held_by = 0.0, mock.AsyncMock(return_value=gtids("A:1-200,B:1-3"))
     with ThreadPoolExecutor(2) as threads:
         yield Rebuilder(
             context=context,
-            keeper=mock.Mock(covered=lambda _: NOTHING),
+            keeper=mock.Mock(covered=lambda _: NOTHING, was_written=lambda: False),
             high_water=Held,
             clone_watch=CloneWatch(tmp_path),
             executor=Executor(saved="", left=""),
@@ -99,13 +100,49 @@ async def test_a_clone_that_lacks_room_gets_that_of_the_precautionary_copies(reb
     assert (rebuilder.keeper.clone_needs_room.call_count, rebuilder.kill.call_count) == (1, 0)
 
 
+@pytest.mark.parametrize("rebuilds", [{"db2": "uuid"}, {}], ids=["by the leader", "by itself"])
 @pytest.mark.parametrize(("sync_set", "erases"), [(("db1", "db3"), False), (("db1",), True)])
-async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_writes_wait(rebuilder, sync_set, erases):
-    rebuilder.context.log.state = a_state(rebuilds={"db2": "uuid"}, sync_set=sync_set)
+async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_writes_wait(
+    rebuilder, rebuilds, sync_set, erases
+):
+    rebuilder.context.log.state = a_state(rebuilds=rebuilds, sync_set=sync_set)
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.executed = lambda: (gtids("A:1-100,B:1"), NOTHING)
     rebuilder.executor.saved = rebuilder.errant = lambda: gtids("B:1")
     rebuilder.keeper.covered, rebuilder.keeper.request = lambda _: None, failing(FULL)
+    await attempt(rebuilder)
+    assert rebuilder.executor.cloned == erases
+
+
+@pytest.mark.parametrize(
+    ("state", "erases"),
+    [(a_state(engine=Engine.GROUP), False), (a_state(), False), (a_state(previous_primary="db2"), True)],
+    ids=["group", "replica", "unacknowledged writes of a former primary"],
+)
+async def test_a_members_own_uuid_proves_a_write_unless_it_was_the_primary(rebuilder, state, erases):
+    report = SimpleNamespace(observation=SimpleNamespace(server_uuid=UUIDS["B"]), mysql=None)
+    rebuilder.context.log.state, rebuilder.context.reports = state, lambda: {"db2": report}
+    rebuilder.context.held_by.return_value = gtids("A:1-200")
+    rebuilder.executor.saved = lambda: gtids("B:1-3")
+    rebuilder.keeper.covered, rebuilder.keeper.request = lambda _: None, failing(FULL)
+    failure = await attempt(rebuilder)
+    assert (rebuilder.executor.cloned, "`raftctl member rebuild db2`" in failure) == (erases, not erases)
+
+
+@pytest.mark.parametrize("was_written", [True, False])
+async def test_a_write_whose_gtid_was_mended_still_makes_the_copy_needed(rebuilder, was_written):
+    rebuilder.keeper.covered, rebuilder.keeper.request = lambda _: None, failing(FULL)
+    rebuilder.keeper.was_written = lambda: was_written
+    await attempt(rebuilder)
+    assert (rebuilder.executor.cloned, rebuilder.keeper.request.call_args.kwargs["is_needed"]) == (
+        not was_written,
+        was_written,
+    )
+
+
+@pytest.mark.parametrize(("sync_set", "erases"), [(("db1", "db3"), False), (("db1",), True)])
+async def test_a_backlog_that_cannot_be_kept_is_erased_only_if_writes_wait(rebuilder, sync_set, erases):
+    rebuilder.context.log.state, rebuilder.keep_backlogs = a_state(sync_set=sync_set), mock.AsyncMock(side_effect=FULL)
     await attempt(rebuilder)
     assert rebuilder.executor.cloned == erases
 
@@ -280,11 +317,19 @@ def test_no_copy_is_requested_without_known_files_or_without_room(keeper, tmp_pa
     assert REQUEST.load(tmp_path) is None
 
 
+@pytest.mark.parametrize("writes_wait", [True, False])
+def test_a_clone_gets_the_room_of_a_needed_copy_only_if_writes_wait(keeper, tmp_path, writes_wait):
+    (path := tmp_path / kept_files.DIRECTORY / "needed").mkdir(parents=True)
+    kept_files.record(tmp_path, KeptCopy(str(path), 1, "test", 1 << 40, is_needed=True))
+    removal = keeper.clone_needs_room(writes_wait)
+    assert (path.exists(), str(path) in removal) == (not writes_wait, not writes_wait)
+
+
 def test_a_clone_never_gets_the_room_of_an_only_copy(keeper, tmp_path):
     for name, until in (("only", 0), ("precaution", 1 << 40)):
         (path := tmp_path / kept_files.DIRECTORY / name).mkdir(parents=True)
         kept_files.record(tmp_path, KeptCopy(str(path), 1, "test", until))
-    keeper.clone_needs_room()
+    keeper.clone_needs_room(True)
     assert [Path(copy.path).name for copy in kept_files.recorded(tmp_path)] == ["only"]
     assert [path.name for path in (tmp_path / kept_files.DIRECTORY).iterdir() if path.is_dir()] == ["only"]
     assert keeper._context.history.add.call_args.args[0] is Event.KEPT_DATA_REMOVED

@@ -43,6 +43,9 @@ class FullDisk:
     def covered(self, _):
         return None
 
+    def was_written(self):
+        return False
+
     def request(self, *_, **__):
         raise OSError("no room")
 

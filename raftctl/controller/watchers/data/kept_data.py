@@ -8,14 +8,17 @@ import dataclasses
 import os
 import shlex
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.maintenance import utc
 from raftctl.controller import kept_files
-from raftctl.controller.kept_files import COVERED, REQUEST, Covered, KeptCopy, Request
+from raftctl.controller.kept_files import COVERED, REQUEST, KeptCopy, Request
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.data.errant import ErrantWatch
@@ -48,6 +51,9 @@ class KeptDataWatch(Watcher):
         self.kept: tuple[Kept, ...] = ()
         self.note = ""  # what the pre-start check does now
         self.copied_bytes = 0  # by that check, as far as `note` tells
+        self.backlog = GTIDSet()  # the sources' transactions that the kept relay logs have
+        with contextlib.suppress(OSError):
+            self._uncover()  # nobody has watched mysqld while no controller ran
 
     def _read_clock(self) -> None:
         """Only the event loop may ask for the cluster's time. The threads count on from here."""
@@ -69,32 +75,47 @@ class KeptDataWatch(Watcher):
         if session != self._session:
             self._session, self._is_uncovered, self.note = session, False, ""
             self.poke()
-        if self._is_uncovered:
-            return
         errant = self._mysqld.watcher(ErrantWatch).known & seen.gtid_executed  # a person may mend them before a rebuild
+        is_writable = not (seen.super_read_only or seen.offline_mode)
         with contextlib.suppress(OSError):
-            is_writable = not (seen.super_read_only or seen.offline_mode)
-            if is_writable or (errant != self._errant and self.covered(errant) is None):
-                (self._directory / COVERED.name).unlink(missing_ok=True)
-                self._is_uncovered = True
+            is_opened = is_writable and seen.channel is not None and self._is_replica()
+            has_written = bool(errant) and errant != self._errant and self.covered(errant) is None
+            if is_opened or has_written:
+                (self._directory / kept_files.WRITTEN).touch(mode=0o600)
+            if has_written or (is_writable and not self._is_uncovered):
+                self._uncover()
             self._errant = errant
 
-    def covered(self, errant: GTIDSet) -> GTIDSet | None:
-        """Return the transactions in the last copy. None if somebody could write since that copy or a CLONE.
+    def _is_replica(self) -> bool:
+        return self._mysqld.confirmed and self._context.log.state.primary not in ("", self._context.me)
 
-        An `errant` transaction from after that proves a write, also one while no controller was watching."""
+    def _uncover(self) -> None:
+        (self._directory / COVERED.name).unlink(missing_ok=True)
+        self._is_uncovered = True
+
+    def covered(self, errant: GTIDSet) -> GTIDSet | None:
+        """Return the transactions in the last copy. None if there is none, or somebody could write since.
+
+        An `errant` transaction from after that copy proves a write. A CLONE covers nothing: a DBA can open a replica,
+        write and close it between two probes."""
         covered = COVERED.load(self._directory)
         if covered is None or not errant <= GTIDSet.parse(covered.executed or covered.gtids):
             return None
         return GTIDSet.parse(covered.gtids)
 
+    def was_written(self) -> bool:
+        """Whether somebody is known to have written to this replica, or to have opened it, since its last CLONE."""
+        return (self._directory / kept_files.WRITTEN).exists()
+
     def cloned(self) -> None:
         """Record that the data are a fresh copy of another member's."""
-        self._is_uncovered = False
-        with contextlib.suppress(OSError):  # then the next CLONE keeps them without need
-            COVERED.save(self._directory, Covered())
+        with contextlib.suppress(OSError):
+            self._uncover()
+            (self._directory / kept_files.WRITTEN).unlink(missing_ok=True)
 
-    def request(self, gtids: GTIDSet, why: str, *, is_precaution: bool, is_missed: bool) -> None:
+    def request(
+        self, gtids: GTIDSet, why: str, *, is_precaution: bool, is_missed: bool, is_needed: bool = False
+    ) -> None:
         """Ask the pre-start check to copy the data directory at mysqld's next start. Raises OSError, MySQLError."""
         if earlier := REQUEST.load(self._directory):
             self.withdraw()
@@ -108,7 +129,7 @@ class KeptDataWatch(Watcher):
         if place is None:
             raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
         until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
-        copy = KeptCopy(str(place / _name("data", self._now())), size, why, until, is_missed)
+        copy = KeptCopy(str(place / _name("data", self._now())), size, why, until, is_missed, is_needed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
         REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured, executed=str(gtids)))
         self.note = _copies(copy)
@@ -131,29 +152,40 @@ class KeptDataWatch(Watcher):
         inside = tuple(name for name in kept_files.names_in(files) if name not in left_out)
         return inside, sorted(path for path in wanted if not path.is_relative_to(datadir))
 
-    def clone_needs_room(self) -> None:
-        """Delete the copies that are only a precaution."""
+    def clone_needs_room(self, writes_wait: bool) -> str:
+        """Delete the copies that are only a precaution. Return how a person removes the others, "" if none is left."""
+        left = []
         for copy in kept_files.recorded(self._directory):
-            if copy.until:
+            if copy.until and (writes_wait or not copy.is_needed):
                 self._remove(copy, "the rebuild needs the room")
+            else:
+                left.append(_removal(Path(copy.path)))
+        return "; ".join(left)
 
     # --- before the relay log is discarded -------------------------------------------------------------
 
     def keep_relay_log(self, conn: Connection, why: str, *, is_missed: bool) -> None:
         """Raises OSError, MySQLError."""
         logs = relay_log.locate(conn)
-        files = logs.files()
+        self._keep_logs(logs.files(), logs.owner, KeptCopy(self._place("relay-log"), 0, why, is_missed=is_missed))
+
+    def keep_backlog(
+        self, logs: relay_log.RelayLogs, channel: str, backlog: GTIDSet, why: str, *, is_precaution: bool
+    ) -> None:
+        """Copy the relay log of a source's `channel`. Raises OSError."""
+        until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
+        copy = KeptCopy(self._place(f"{channel}-relay-log"), 0, why, until, not is_precaution, backlog=str(backlog))
+        self._keep_logs(logs.listed_files(), logs.owner, copy)
+
+    def _place(self, what: str) -> str:
+        return str(self._directory / kept_files.DIRECTORY / _name(what, self._now()))
+
+    def _keep_logs(self, files: Sequence[Path], owner: int | None, copy: KeptCopy) -> None:
         size = kept_files.size_of(files)
         if kept_files.spare_bytes(self._directory, size) < size:
             raise OSError(f"{self._directory} has no room for {size >> 20} MiB of relay log and a reserve")
-        copy = KeptCopy(
-            str(self._directory / kept_files.DIRECTORY / _name("relay-log", self._now())),
-            size,
-            why,
-            is_missed=is_missed,
-        )
-        kept_files.copy_logs(files, Path(copy.path), owner=logs.owner)
-        kept_files.record(self._directory, copy)
+        kept_files.copy_logs(files, Path(copy.path), owner=owner)
+        kept_files.record(self._directory, replace(copy, bytes=size))
 
     # --- afterwards ------------------------------------------------------------------------------------
 
@@ -161,6 +193,7 @@ class KeptDataWatch(Watcher):
         self._loop = asyncio.get_running_loop()
         self._read_clock()
         self.kept = await asyncio.to_thread(self._review)
+        self.backlog = await asyncio.to_thread(kept_files.backlog_in, self._directory)
         if self.note and self._mysqld.last_probe.state is MySQLState.DOWN:
             note = await asyncio.to_thread(self._progress)
             self.note = note if self._mysqld.last_probe.observation is None else ""
@@ -182,8 +215,10 @@ class KeptDataWatch(Watcher):
                 kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
             elif copy.until and self._knows_time and self._now() >= copy.until:
                 self._remove(copy, "its time is over")
-            elif copy.until and kept_files.is_crowded(path, copy.bytes):
+            elif copy.until and not copy.is_needed and kept_files.is_crowded(path, copy.bytes):
                 self._remove(copy, "the disk is getting full")
+            elif copy.backlog and GTIDSet.parse(copy.backlog) <= self._applied():
+                self._remove(copy, "its transactions are applied")
             else:
                 until = utc(1000 * copy.until) if copy.until else None
                 kept.append(Kept(copy.path, copy.bytes, copy.why, _removal(path), until, copy.is_missed))
@@ -191,6 +226,13 @@ class KeptDataWatch(Watcher):
         if size := kept_files.size_of([saved]):
             kept.append(Kept(str(saved), size, "transactions that raftctl has removed", _removal(saved)))
         return tuple(kept)
+
+    def _applied(self) -> GTIDSet:
+        """A copy of a source records its GTIDs, but brings only some databases."""
+        seen = self._mysqld.last_probe.observation
+        if seen is None or not self._mysqld.confirmed:
+            return GTIDSet()
+        return seen.gtid_executed - self._context.log.state.copied_gtids
 
     def _remove(self, copy: KeptCopy, why: str) -> None:
         kept_files.remove(Path(copy.path))

@@ -125,6 +125,25 @@ def test_the_primary_keeps_and_applies_the_relay_log_of_a_silent_source() -> Non
     assert actions(STEADY, seen) == (forget, FOLLOW)
 
 
+BEHIND, FORGET = replace(ENDED, received=gtids("C:1-9")), do.ForgetChannels((OLD.channel,))
+
+
+@pytest.mark.parametrize(("kept", "expected"), [("C:1-8", (FOLLOW,)), ("C:1-9", (FORGET, FOLLOW))])
+def test_the_primary_applies_a_backlog_instead_of_fetching_it_again(kept, expected) -> None:
+    assert actions(STEADY, a_source(sources=(BEHIND,)), kept_backlog=gtids(kept)) == expected
+
+
+@pytest.mark.parametrize(("kept", "expected"), [("C:1-8", ()), ("C:1-9", (FORGET,))])
+def test_the_channel_of_a_removed_source_goes_when_its_backlog_is_kept(kept, expected) -> None:
+    assert actions(a_state(), a_source(sources=(BEHIND,)), kept_backlog=gtids(kept)) == expected
+
+
+@pytest.mark.parametrize(("applied_too", "forgets"), [("C:1-8", False), ("C:1-9", True)])
+def test_a_former_primary_has_its_backlog_until_the_cluster_has_applied_it(applied_too, forgets) -> None:
+    seen = a_replica(executed=f"A:1-100,{applied_too}", sources=(BEHIND,))
+    assert (FORGET in actions(STEADY, seen, "db2", kept_backlog=gtids("C:1-9"))) == forgets
+
+
 def test_a_restarted_controller_leaves_the_channel_alone() -> None:
     assert actions(a_state(), a_source(sources=(RUNNING,)), confirmed=False) == ()
 
