@@ -140,6 +140,7 @@ class Promote(Decision, frozen=True, kw_only=True, tag="promote"):
     why: str = ""
     passive: tuple[str, ...] = ()  # none of them may be able to acknowledge to `target`
     in_one_zone: bool = False  # for the history: `durability: zone` has no other zone left
+    lacks_rows: bool = False  # for the history: `target` lacks rows that the previous primary had
 
 
 class AbortSwitchover(Decision, frozen=True, kw_only=True, tag="abort-switchover"):
@@ -159,6 +160,7 @@ class FollowGroup(Decision, frozen=True, kw_only=True, tag="group-elected"):
 
     primary: str
     why: str = ""
+    lacks_rows: bool = False  # as in `Promote`
 
 
 class Lockout(Decision, frozen=True, kw_only=True, tag="lockout"):

@@ -176,6 +176,10 @@ def _marks(command: c.AnyCommand) -> dict[str, Any]:
             return {"announcement": command.announcement}
         case c.Lockout(becomes_passive=True):
             return {"becomes_passive": True}
+        case c.Promote(lacks_rows=True, in_one_zone=True):
+            return {"lacks_rows": True, "in_one_zone": True}
+        case c.Promote(lacks_rows=True) | c.FollowGroup(lacks_rows=True):
+            return {"lacks_rows": True}
         case c.Promote(in_one_zone=True) | c.GrowSyncSet(in_one_zone=True):
             return {"in_one_zone": True}
         case c.CompleteRebuild(is_cancelled=True):

@@ -23,6 +23,7 @@ from raftctl.status.history import (
     changes_in,
     entry_why,
     is_failed_role_hook,
+    promotes_without_rows,
     was_out_of_reach,
 )
 from raftctl.status.model import ClusterStatus, Issue, IssueCode
@@ -167,6 +168,8 @@ def _change(change: PrimaryChange, history: Sequence[HistoryEntry], noticed: Map
         advice = f"when {old} returns, `raftctl history` says whether it had such writes, and where they are saved"
     if any(accepts_failover_loss(e) and first.index < e.index < last.index for e in history):
         loss = "Acknowledged writes may be lost: a person has accepted that."
+    if lacking := next((step for step in change.decisions if promotes_without_rows(step)), None):
+        loss = f"Rows are lost that the new primary lacks: {lacking.why.rstrip('.')}."
     why = (failure or first).why.rstrip(".")
     return Occurrence(
         id=make_id(kind, last.index, last.at_ms),

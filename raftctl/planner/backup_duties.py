@@ -16,6 +16,7 @@ from typing import Final
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules import losses
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.reports.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
@@ -195,12 +196,10 @@ def whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
     """Return the replicas whose rows are the primary's. Those that are least likely to be promoted come first."""
 
     def is_whole(report: MemberReport) -> bool:
-        mysql, seen, fitness = report.mysql, report.observation, report.fitness
+        mysql, seen = report.mysql, report.observation
         if mysql is None or seen is None or mysql.state not in (MySQLState.REPLICA, MySQLState.PRIMARY):
             return False
-        differs = report.errant or report.damage or mysql.incomplete or seen.by_hand.filters
-        is_unfit = fitness.unfit or fitness.unfit_as_data or fitness.missing_rows
-        return report.epoch == state.epoch and not (differs or is_unfit or seen.by_hand.delay_seconds)
+        return report.epoch == state.epoch and distrust(report, Use.COPY) is None
 
     others = [member for name, member in state.members.items() if name in reports and name != state.primary]
     others = [member for member in others if member.name not in state.drains and not state.is_to_go(member.name)]

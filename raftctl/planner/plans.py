@@ -120,7 +120,7 @@ class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
     newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
     primary_awaits_members: bool = False  # a new primary's backlog waits for the other members' appliers
-    is_poor_successor: bool = False  # it is slow, or too few members could get its binary log (rule R17)
+    is_poor_successor: bool = False  # it is slow, its rows are in doubt, or too few could get its binary log (R17)
 
 
 class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -160,6 +160,7 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
 
     # As a replica
     suitability: Suitability = Suitability.FIT
+    last_writes_from: str = ""  # in a failover: the member to follow for now (`semi_sync/last_writes.py`)
     # A CLONE would bring back the rows that a filter dropped, and destroy nothing. Such an async member is still FIT.
     rebuildable: bool = False
     password_in_use: bool = True  # replication uses the current password, and also the current CA file

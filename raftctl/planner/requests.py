@@ -34,6 +34,7 @@ from raftctl.cluster.rules.stops import is_being_restarted
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, MemberRole, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.high_water import accepting_loss, missing_text
+from raftctl.planner.evidence.trust import lacking_rows
 from raftctl.planner.members import absences
 from raftctl.planner.members.membership import Membership, Requested, not_steady, unknown_member
 from raftctl.planner.members.rebuilds import request_cancellation
@@ -144,7 +145,8 @@ def _plan_switchover(
 def _plan_failover(state: ClusterState, view: ClusterView, request: FailoverRequest) -> RequestPlan | list[Refusal]:
     rules, accepts, by = rules_for(state.engine), request.accept_data_loss, request.by
     trusted = accepting_loss(view) if accepts else view
-    known = missing_text(state, view, [r for m in state.data_members if (r := view.up(state, m))])
+    up = [report for m in state.data_members if (report := view.up(state, m))]
+    known = "; ".join(filter(None, [missing_text(state, view, up), *(lacking_rows(state, report) for report in up)]))
     loss = "acknowledged writes may be lost" + (f": {known}" if known else "")
     if state.phase is Phase.FAILOVER:
         verdict = rules.decide(state, trusted)

@@ -79,7 +79,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     `resting`: locked-out replicas that have failed too often in a row to be admitted again now.
     `stopping`: replicas that have just announced a planned stop of their mysqld.
     `restarting`: members whose controllers have stopped on purpose.
-    `primary_restarts`: a short time ago, the primary's mysqld had a planned stop, while no replica worked."""
+    `primary_restarts`: a short time ago, the primary's mysqld had a planned stop, while no replica worked.
+    `accepts_loss`: a person has accepted that the failover may lose data (`high_water.accepting_loss`)."""
 
     members: dict[str, Seen]
     listening_seconds: float
@@ -92,6 +93,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     stopping: tuple[str, ...] = ()
     restarting: tuple[str, ...] = ()
     primary_restarts: bool = False
+    accepts_loss: bool = False
 
     @classmethod
     def of(cls, reports: Mapping[str, MemberReport]) -> ClusterView:

@@ -54,7 +54,8 @@ class Fitness(msgspec.Struct, frozen=True):
 
     `unfit`: why it neither acknowledges nor is promoted.
     `unfit_as_data`: why this async member would be unfit with the role data.
-    `missing_rows`: which unprotected rows it lacks. A failover promotes it only if no other member can take over.
+    `missing_rows`: which rows it lacks although it has their GTIDs (`planner/evidence/trust.py`).
+    `only_filtered`: all of these were dropped by a filter that every data member had.
     `emptied`: the tables outside InnoDB whose rows it lacks, because a CLONE has copied them empty.
     `unprotected`: which writes of this primary no replica gets.
     `violations`: the other rows that it violates. `shared` is None until mysqld has been checked."""
@@ -66,6 +67,7 @@ class Fitness(msgspec.Struct, frozen=True):
     shared: Shared | None = None
     unfit_as_data: str = ""
     emptied: tuple[str, ...] = ()
+    only_filtered: bool = False
 
 
 class Kept(msgspec.Struct, frozen=True):

@@ -476,7 +476,8 @@ class IssueCode(enum.StrEnum):
     ROWS_MISSING = Entry(
         "rows-missing",
         meaning="a rebuild has emptied tables that do not use InnoDB, you have removed a filter that all members had, "
-        "or `SET GLOBAL gtid_purged` has skipped transactions. The member is promoted only as a last resort",
+        "or `SET GLOBAL gtid_purged` has skipped transactions. The member gets no reads. A failover promotes it only "
+        "if you accept the loss; after a removed filter, also as a last resort",
         topics=(Topic.REPLICATION,),
         manual="convert such tables on the primary, then run `raftctl member rebuild NAME`",
         urgency=Urgency.URGENT,

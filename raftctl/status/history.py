@@ -234,6 +234,10 @@ def accepts_failover_loss(entry: HistoryEntry) -> bool:
     return entry.kind == Event.LOSS_ACCEPTED and "failover" in entry.detail
 
 
+def promotes_without_rows(entry: HistoryEntry) -> bool:
+    return bool(entry.detail.get("lacks_rows"))
+
+
 def is_failed_role_hook(entry: HistoryEntry) -> bool:
     """Whether `after_promote` or `after_demote` has failed. Only these hooks have that detail."""
     return entry.kind == Event.HOOK and bool(entry.detail.get("failed"))

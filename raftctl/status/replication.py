@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.planner.view import version_of
 from raftctl.reports.applier_failure import ApplierFailure
 from raftctl.reports.facts import STALLED_SECONDS, MySQLFacts, MySQLState
@@ -17,8 +17,6 @@ from raftctl.status.catalogue import sql_on, without_commands
 from raftctl.status.entry import Case
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow
-
-LAG_WARNING_SECONDS: Final = 10.0
 
 
 def has_stopped(evidence: Evidence, name: str) -> bool:
@@ -111,7 +109,7 @@ def _has_lost_its_primary(evidence: Evidence) -> bool:
 
 def lag_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
     lag, told = mysql.lag_seconds or 0.0, evidence.mysql(row.name)
-    if row.drained_until or lag <= LAG_WARNING_SECONDS + (mysql.delay_seconds or 0) or told is None:
+    if row.drained_until or lag <= READERS_LAG_SECONDS + (mysql.delay_seconds or 0) or told is None:
         return
     if told.blockers:
         text = f"{lag:.0f} s behind: {_lock_text(told)}"

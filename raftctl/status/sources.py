@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from raftctl.cluster.state import ClusterState, OutsideSource
+from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import Issue, IssueCode, SourceRow, SourceState
-from raftctl.status.replication import LAG_WARNING_SECONDS
 
 
 def judge_sources(evidence: Evidence) -> tuple[tuple[SourceRow, ...], tuple[Issue, ...]]:
@@ -55,7 +55,7 @@ def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator
         yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_quoted(row.error)}")
     if row.state is not SourceState.FOLLOWING:
         return
-    if (row.lag_seconds or 0.0) > LAG_WARNING_SECONDS:
+    if (row.lag_seconds or 0.0) > READERS_LAG_SECONDS:
         yield Issue(IssueCode.SOURCE_LAGGING, None, f"is {row.lag_seconds:.0f} s behind {which}")
     for member in state.data_members:
         if error := _error_on(evidence, member, state.sources[row.name]):

@@ -429,7 +429,7 @@ MUTANTS += [
     Mutant(
         "R19: archive an unacknowledged tail", DUTIES, "return executed & GTIDSet", "return executed or GTIDSet", KEPT
     ),
-    Mutant("R19: copy a replica with errant writes", DUTIES, "report.errant or ", "", KEPT),
+    Mutant("R19: copy a replica with errant writes", DUTIES, " and distrust(report, Use.COPY) is None", "", KEPT),
     Mutant("R19: replay what a restore gave up", CATALOG, "part.gtids & start.gtids", "part.gtids", RESTORES),
     Mutant("R19: begin with a backup that was given up", CATALOG, " if base.gtids <= start.gtids]", "]", RESTORES),
     Mutant("R19: replay across a gap", CATALOG, "None if missing else Route", "Route", RESTORES),
@@ -579,6 +579,19 @@ MUTANTS += [
         "signal.SIG_DFL",
         "tests/unit/controller/test_pre_start_check.py",
     ),
+]
+TRUST, TRUSTED = "planner/evidence/trust.py", "tests/unit/planner/test_trust.py"
+FETCH, FOLLOWER = "planner/semi_sync/last_writes.py", "planner/semi_sync/replica.py"
+MUTANTS += [
+    Mutant("R25: promote a member that lacks rows", TRUST, '"rows-missing", _ALL', '"rows-missing", _CHOICES', TRUSTED),
+    Mutant("R25: no failover after a filter", TRUST, '"rows-filtered", _CHOICES', '"rows-filtered", _ALL', TRUSTED),
+    Mutant("R25: no reads beside a delay", TRUST, '"delayed", Use.COPY', '"delayed", _CHOICES', TRUSTED),
+    Mutant("R25: serve wrong rows", "controller/api/role.py", "None or distrust(report, Use.READS)", "None", TRUSTED),
+    Mutant("R25: fetch from a member that receives", FETCH, " and report.fenced_epoch == state.epoch", "", TRUSTED),
+    Mutant(
+        "R25: fetch from the old primary", FETCH, "(state.previous_primary, *state.passive)", "state.passive", TRUSTED
+    ),
+    Mutant("R25: go on receiving from any source", FOLLOWER, "if works else None", "if True else None", TRUSTED),
 ]
 NO_HARM, REBUILDS = "tests/unit/planner/test_no_harm.py", "planner/members/rebuilds.py"
 ERRANT = "planner/semi_sync/errant.py"

@@ -19,7 +19,8 @@ from raftctl.controller.node import Node
 from raftctl.inventory.fields import parse_duration
 from raftctl.listener import PLACES, PLACES_RESERVED, network
 from raftctl.planner.engines import rules_for
-from raftctl.reports.facts import MySQLFacts, MySQLState
+from raftctl.planner.evidence.trust import READERS_LAG_SECONDS, Use, distrust
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState
 
 WAIT_SECONDS_MAX: Final = 30.0
 HELD_MAX: Final = PLACES // 2  # the others stay free. Further requests are answered at once
@@ -51,11 +52,14 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     wait: float
 
 
-def is_healthy_replica(mysql: MySQLFacts | None, lag_max: float) -> bool:
-    if mysql is None or mysql.state is not MySQLState.REPLICA or mysql.observation is None or mysql.incomplete:
+def is_healthy_replica(report: MemberReport, lag_max: float | None = None) -> bool:
+    """Whether the member may get reads. Without `lag_max`, the limit is the one at which `status` warns."""
+    mysql, seen = report.mysql, report.observation
+    if mysql is None or mysql.state is not MySQLState.REPLICA or seen is None or distrust(report, Use.READS):
         return False
-    lag, applies = mysql.lag_seconds, mysql.observation.apply_lag_seconds is not None
-    return applies and lag is not None and lag <= lag_max
+    if lag_max is None:
+        lag_max = READERS_LAG_SECONDS + seen.by_hand.delay_seconds
+    return seen.apply_lag_seconds is not None and mysql.lag_seconds is not None and mysql.lag_seconds <= lag_max
 
 
 def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open: bool, confirmed: bool) -> RoleAnswer:
@@ -77,12 +81,13 @@ def primary_verdict(state: ClusterState, me: str, mysql: MySQLFacts, *, is_open:
     return RoleAnswer.UNKNOWN if lacks_lease else RoleAnswer.NO
 
 
-def replica_verdict(mysql: MySQLFacts, lag_max: float, *, confirmed: bool) -> RoleAnswer:
-    if is_healthy_replica(mysql, lag_max):
+def replica_verdict(report: MemberReport, lag_max: float | None, *, confirmed: bool) -> RoleAnswer:
+    if is_healthy_replica(report, lag_max):
         return RoleAnswer.YES
-    if mysql.state is MySQLState.DOWN or mysql.incomplete:
+    mysqld = report.mysql.state if report.mysql else MySQLState.UNKNOWN
+    if mysqld is MySQLState.DOWN or distrust(report, Use.READS):
         return RoleAnswer.NO
-    return RoleAnswer.NO if confirmed and mysql.state is not MySQLState.UNKNOWN else RoleAnswer.UNKNOWN
+    return RoleAnswer.NO if confirmed and mysqld is not MySQLState.UNKNOWN else RoleAnswer.UNKNOWN
 
 
 class RoleWatch:
@@ -99,7 +104,7 @@ class RoleWatch:
 
     async def answer(self, request: web.Request) -> web.Response:
         """Answer when the tag differs from `?seen=`, at the latest after `?wait=`. `?lag=` is as for `/replica`."""
-        lag_max, wait = _duration(request, "lag", "24h"), min(_duration(request, "wait", "0s"), WAIT_SECONDS_MAX)
+        lag_max, wait = _duration(request, "lag"), min(_duration(request, "wait") or 0.0, WAIT_SECONDS_MAX)
         seen, host = request.query.get("seen"), network(request.remote or "::")
         if seen is not None and request.remote and (reconciler := self._node.reconciler):
             reconciler.drain.proxy_asks(request.remote, holds=seen == RoleAnswer.STALLED, wait=wait)
@@ -128,10 +133,11 @@ class RoleWatch:
         for changed in self._held:
             changed.set()
 
-    def _role(self, lag_max: float, wait: float) -> Role:
+    def _role(self, lag_max: float | None, wait: float) -> Role:
         node, state, reconciler = self._node, self._node.state, self._node.reconciler
         # The report has nothing about mysqld before the first probe, and on a witness.
-        mysql = node.report().mysql or MySQLFacts(MySQLState.UNKNOWN if reconciler else MySQLState.DOWN)
+        report = node.report()
+        mysql = report.mysql or MySQLFacts(MySQLState.UNKNOWN if reconciler else MySQLState.DOWN)
         is_open, confirmed = (reconciler.takes_clients, reconciler.confirmed) if reconciler else (False, True)
         primary = primary_verdict(state, node.name, mysql, is_open=is_open, confirmed=confirmed)
         if reconciler and reconciler.drain.holds and mysql.state is not MySQLState.DOWN:
@@ -142,8 +148,8 @@ class RoleWatch:
             member=node.name,
             primary=primary,
             replica=RoleAnswer.NO
-            if node.name in state.drains
-            else replica_verdict(mysql, lag_max, confirmed=confirmed),
+            if node.name in state.drains or reconciler is None
+            else replica_verdict(report, lag_max, confirmed=confirmed),
             incarnation=state.incarnation if confirmed else 0,
             epoch=state.epoch if confirmed else 0,
             elected=state.serving,
@@ -152,8 +158,8 @@ class RoleWatch:
         )
 
 
-def _duration(request: web.Request, name: str, default: str) -> float:
+def _duration(request: web.Request, name: str) -> float | None:
     try:
-        return parse_duration(request.query.get(name, default))
+        return parse_duration(request.query[name]) if name in request.query else None
     except ValueError as error:
         raise web.HTTPBadRequest(text=f"{name}: {error}") from None

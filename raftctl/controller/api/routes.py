@@ -79,6 +79,7 @@ from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.reports import news
+from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.prediction.fault_tolerance import explain_zone, tolerance_of_answers
 from raftctl.planner.prediction.forecast import with_forecast
 from raftctl.planner.refusal import not_now
@@ -225,15 +226,17 @@ class Api:
         )
 
     async def replica(self, request: web.Request) -> web.Response:
-        """Answer 200 if this is a healthy replica. `?lag=5s` also limits its replication lag."""
+        """Answer 200 if this is a healthy replica. `?lag=5s` sets another limit for its replication lag."""
         try:
-            lag_max = parse_duration(request.query.get("lag", "24h"))
+            lag_max = parse_duration(request.query["lag"]) if "lag" in request.query else None
         except ValueError as error:
             return _answer(400, reason="bad-request", text=f"lag: {error}")
         if self._node.name in self._node.state.drains:
             return _health(False, "", "drained")
-        is_healthy = is_healthy_replica(self._node.report().mysql, lag_max)
-        return _health(is_healthy, "a healthy replica", "not a healthy replica")
+        report = self._node.report()
+        found = distrust(report, Use.READS)  # anybody may ask here, so the answer has only its code
+        no = "not a healthy replica" + (f": {found.code}" if found else "")
+        return _health(is_healthy_replica(report, lag_max), "a healthy replica", no)
 
     async def health(self, _: web.Request) -> web.Response:
         status = self._node.raft.status()

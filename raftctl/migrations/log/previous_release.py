@@ -26,6 +26,7 @@ _RECORDED: Final = (c.AcceptLoss, c.AcceptRebuild, c.CancelRebuild, c.AnnounceSt
 # that it lacks must have its default.
 _IN_WORDS: Final = frozenset(
     {"motive", "takes_back", "is_accepted", "from_primary", "is_cancelled", "becomes_passive", "in_one_zone", "chosen"}
+    | {"lacks_rows"}  # only `why` tells it
 )
 
 

@@ -96,7 +96,7 @@ class _Candidates(NamedTuple):
 def _sift(eligible: list[str], probes: Mapping[str, SurvivorProbe]) -> _Candidates:
     running = {m: seen for m in eligible if (seen := probes[m].mysql)}
     held = {m: seen.holds for m, seen in running.items() if not probes[m].is_half_copied}
-    sound = {m: gtids for m, gtids in held.items() if not (probes[m].damage or probes[m].unfit)}
+    sound = {m: gtids for m, gtids in held.items() if not (probes[m].damage or probes[m].flaw)}
     return _Candidates(running, held, sound)
 
 
@@ -353,9 +353,9 @@ def _unsound(probes: Mapping[str, SurvivorProbe], names: Iterable[str], instead:
         why = (
             f"InnoDB of {name} reports damaged data ({probes[name].damage}). To use the data anyway, add `--to {name}`"
         )
-        if probes[name].unfit:
+        if probes[name].flaw:
             without = f", or `--to {instead}` to go on without its last transactions" if instead else ""
-            why = f"{name} is unfit: {probes[name].unfit}. To use its data anyway, add `--to {name}`{without}"
+            why = f"{name} is unfit: {probes[name].flaw}. To use its data anyway, add `--to {name}`{without}"
         if probes[name].is_half_copied:
             why = f"{name} has no usable data: a CLONE did not finish, or it lost power in a catch-up"
         yield ForceRefusal(ForceReason.UNSOUND_DATA, why, name)
@@ -374,7 +374,7 @@ def _no_unsound_member_is_ahead(survey: _Survey) -> Iterable[ForceRefusal]:
     if survey.target or not chosen:
         return
     ahead = {m: alone for m in held if (alone := held[m] - held[chosen])}
-    yield from _unsound(probes, [m for m in ahead if probes[m].unfit], instead=chosen)
+    yield from _unsound(probes, [m for m in ahead if probes[m].flaw], instead=chosen)
     for name, alone in ahead.items():
         if probes[name].damage:
             why = (
@@ -464,8 +464,8 @@ def _losses(survey: _Survey, lost: GTIDSet) -> Iterable[str]:
         if said := survey.probes[name].damage:
             what = "any unreadable data will be lost" if name == target else f"it is rebuilt from {target}"
             yield f"InnoDB of {name} reports damaged data ({said}): {what}"
-    if unfit := survey.probes[target].unfit:
-        yield f"any rows that {target} lacks will be lost: {unfit}"
+    if flaw := survey.probes[target].flaw:
+        yield f"any rows that {target} lacks will be lost: {flaw}"
 
 
 def _about_acknowledged_writes(survey: _Survey) -> str:

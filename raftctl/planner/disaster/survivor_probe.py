@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from raftctl.planner.evidence.trust import Use, lacking_rows, refuse_promotion
+from raftctl.planner.refusal import Reason
 from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.reports.observation import MySQLObservation
 
@@ -45,6 +47,15 @@ class SurvivorProbe(msgspec.Struct, frozen=True, kw_only=True):
         if self.facts.state.engine.traits.vets_members and self.mysql and self.mysql.by_hand.filters:
             return f"it has {', '.join(self.mysql.by_hand.filters)}, which a member of a group must not have"
         return self.facts.report.unfit or self.facts.report.fitness.unfit_as_data
+
+    @property
+    def flaw(self) -> str:
+        """Why it is unfit, or which rows it lacks. Only a person may choose such a member."""
+        if self.unfit or self.facts is None:
+            return self.unfit
+        report = self.facts.report
+        refusal = refuse_promotion(self.facts.state, report, Use.FOUNDING, accepts_loss=False)
+        return lacking_rows(self.facts.state, report) if refusal and refusal.reason is Reason.WOULD_LOSE_WRITES else ""
 
     @property
     def votes(self) -> bool:

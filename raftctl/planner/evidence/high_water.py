@@ -197,4 +197,4 @@ def accepting_loss(view: ClusterView) -> ClusterView:
         return replace(report, forgot=False, lost=GTIDSet(), mysql=mysql)
 
     members = {m: replace(seen, report=trusted(seen.report), committed=GTIDSet()) for m, seen in view.members.items()}
-    return replace(view, members=members)
+    return replace(view, members=members, accepts_loss=True)

@@ -250,6 +250,8 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.has_outside_acks,
         report.note,
         report.unfit,
+        report.fitness.missing_rows,
+        report.fitness.emptied,
         report.unsynced,
         report.relaxed,
         report.forgot,

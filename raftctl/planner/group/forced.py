@@ -10,6 +10,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import needed_reporters
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.disaster.forced import choose_data, continue_without
+from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.semi_sync import forced as semi_sync
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport
@@ -36,7 +37,8 @@ def continues_by_itself(state: ClusterState, reports: Mapping[str, MemberReport]
         return True
     needed = needed_reporters(state)
     held = {name: report.transactions for name, report in reports.items() if name in needed and not report.damage}
-    return len(held) == len(needed) and bool(founders(state, held))
+    able = founders(state, held) if len(held) == len(needed) else []
+    return any(refuse_promotion(state, reports[m], Use.FOUNDING, accepts_loss=False) is None for m in able)
 
 
 def founders(state: ClusterState, held: Mapping[str, GTIDSet]) -> list[str]:

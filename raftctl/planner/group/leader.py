@@ -29,6 +29,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.high_water import would_lose
 from raftctl.planner.evidence.rehearsal import failures_in
 from raftctl.planner.evidence.reports import awaits_drain
+from raftctl.planner.evidence.trust import Use, lacking_rows, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, judge
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.local import view_of
@@ -37,6 +38,7 @@ from raftctl.planner.group.views import (
     group_views,
     has_left,
     is_ready_primary,
+    last_of_two,
     name_of,
     silent_members,
     unattended_seconds,
@@ -73,7 +75,7 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
     match state.phase:
         case Phase.FAILOVER:
             is_lost = founds_alone(state) or not elected
-            return _choose_founder(state, view) if is_lost else _follow(state, elected)
+            return _choose_founder(state, view) if is_lost else _follow(state, view, elected)
         case Phase.PROMOTING:
             return _found(state, view, groups)
         case Phase.SWITCHOVER if working:
@@ -83,7 +85,7 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
                 return Verdict()
             return _finish_switchover(state, view, elected)
         case Phase.STEADY if elected and elected != state.primary:
-            return _follow(state, elected)
+            return _follow(state, view, elected)
         case Phase.STEADY if working and elected:
             return _maintain(state, view, working)
         case Phase.STEADY if working:
@@ -118,8 +120,10 @@ def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
     return name if is_ready_primary(state, view.observation(state, name)) else ""
 
 
-def _follow(state: ClusterState, elected: str) -> Verdict:
-    return Verdict(FollowGroup(based_on=state.version, primary=elected, why=f"the group has elected {elected}"))
+def _follow(state: ClusterState, view: ClusterView, elected: str) -> Verdict:
+    lacks = lacking_rows(state, view.members[elected].report) if elected in view.members else ""
+    why = f"the group has elected {elected}" + (f"; {lacks}" if lacks else "")
+    return Verdict(FollowGroup(based_on=state.version, primary=elected, why=why, lacks_rows=bool(lacks)))
 
 
 def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -> Verdict:
@@ -130,7 +134,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
     is_unattended = unattended_seconds(state, view, primary, group) >= state.settings.silence_deadline
     cannot_write = bool(disk_stall(report)) and group.reachable > 2  # a group of two would lose its majority with it
     if (hangs or is_unattended or cannot_write) and primary in state.sync_set and primary != state.primary:
-        return _follow(state, primary)  # only `state.primary` is killed or replaced
+        return _follow(state, view, primary)  # only `state.primary` is killed or replaced
     why, pause = disk_stall(view.report(state, state.primary)), 0.0
     patience = state.settings.silence_deadline + UNATTENDED_SECONDS
     if state.primary in view.restarting:
@@ -145,7 +149,7 @@ def _replace_stalled(state: ClusterState, view: ClusterView, group: GroupView) -
 
 def _finish_switchover(state: ClusterState, view: ClusterView, elected: str) -> Verdict:
     if elected and elected != state.previous_primary:
-        return _follow(state, elected)
+        return _follow(state, view, elected)
     if view.silent(state, state.target):  # only its controller asks the group for the change
         return Verdict(AbortSwitchover(based_on=state.version, why=f"{state.target}'s controller does not report"))
     if view.waited_seconds > SWITCHOVER_SECONDS:
@@ -194,9 +198,11 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
     if refusal := not_automatic(state, "the group is lost", "`raftctl failover`"):
         return Verdict(refusals=(refusal,))
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
-    survivor = state.primary if state.primary in blocked else next(iter(blocked), "")
-    # With XCOM, locking an account does not keep the lost member out.
-    if survivor and not state.xcom_addresses and (lost := _other_of_two(state, view, groups[survivor])):
+    survivor, lost = last_of_two(state, view, groups)
+    if lost:
+        refusal = refuse_promotion(state, view.members[survivor].report, Use.FOUNDING, accepts_loss=False)
+        if refusal and refusal.reason is Reason.WOULD_LOSE_WRITES:
+            return Verdict(refusals=(refusal,))
         why = f"{lost} is lost, and the group had two members: {survivor} goes on alone"
         cause = Cause.LAST_PRIMARY if _has_all_writes(state, view, survivor) else Cause.LAST_OF_TWO
         if cause is Cause.LAST_OF_TWO and _has_just_returned(state, view):
@@ -217,21 +223,6 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
 
 def _wait(reason: Reason, text: str) -> Verdict:
     return Verdict(refusals=(Refusal(reason, text),))
-
-
-def _other_of_two(state: ClusterState, view: ClusterView, group: GroupView) -> str:
-    """Return the unreachable member of a group of two, if the group may continue without it.
-
-    Otherwise return "". Continuing is safe: the unreachable member has no majority, so it cannot commit."""
-    # A recovering member lacks writes.
-    if group.state is not GroupState.ONLINE:
-        return ""
-    others = [m for m in group.members if m.server_uuid != group.server_uuid]
-    # A third member in the sync set may have joined the unreachable member unnoticed.
-    if len(group.members) != 2 or len(state.sync_set) != 2 or others[0].state is not GroupState.UNREACHABLE:
-        return ""
-    other = name_of(state, view, others[0])
-    return other if other in state.sync_set else ""
 
 
 def _has_just_returned(state: ClusterState, view: ClusterView) -> bool:
@@ -277,10 +268,14 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     up = [m for m in complete if view.up(state, m)]
     if not up:
         return _wait(Reason.MYSQLD_DOWN, explain_missing(state, view, complete))
-    able = [m for m in up if not left[m].damage]
+    accepts = state.accepts_loss or view.accepts_loss
+    refusals = {m: refuse_promotion(state, left[m], Use.FOUNDING, accepts_loss=accepts) for m in up}
+    able = [m for m in up if refusals[m] is None]
     if not able:
-        return _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
+        lacking = tuple(one for one in refusals.values() if one and one.reason is Reason.WOULD_LOSE_WRITES)
+        return Verdict(refusals=lacking) if lacking else _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
     founder = _best_founder(state, view, left, able)
+    lacks = lacking_rows(state, left[founder])
     return Verdict(
         Promote(
             based_on=state.version,
@@ -291,7 +286,8 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
             locked=tuple(m for m in state.data_members if m != founder),
             proof=Proof.PRIMARY_FENCED,
             reporters=tuple(left),
-            why=f"has all transactions of {', '.join(left)}",
+            lacks_rows=bool(lacks),
+            why=f"has all transactions of {', '.join(left)}" + (f"; {lacks}" if lacks else ""),
         )
     )
 
@@ -305,7 +301,10 @@ def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, Mem
     able = [m for m in able if _foreign_gtids(left[m]).count() == most]
     # A group may refuse every member whose MySQL is older than its founder's.
     first = {m: (m != state.target, m == failed, len(failures_in(state, view, m)), view.mysql_version(m)) for m in able}
-    return min(able, key=lambda m: (first[m], m in state.drains, m in behind, rank(state, m), m))
+    return min(
+        able,
+        key=lambda m: (bool(lacking_rows(state, left[m])), first[m], m in state.drains, m in behind, rank(state, m), m),
+    )
 
 
 def _foreign_gtids(report: MemberReport) -> GTIDSet:

@@ -6,8 +6,9 @@ from collections.abc import Mapping
 
 from raftctl.cluster.commands import BeginFailover, BeginSwitchover, Cause
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.trust import lacking_rows, refuse_switchover
 from raftctl.planner.group.forced import explain_missing
-from raftctl.planner.group.views import group_views, name_of, silent_members, unattended_seconds
+from raftctl.planner.group.views import group_views, last_of_two, name_of, silent_members, unattended_seconds
 from raftctl.planner.members.member_changes import switchover_target
 from raftctl.planner.plans import Start
 from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_target
@@ -113,8 +114,8 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
     report = view.up(state, member)
     if report is None:
         return view.why_not_up(state, member)
-    if report.damage:
-        return Refusal(Reason.DAMAGED_DATA, f"InnoDB of {member} reports damaged data: {report.damage}", member)
+    if refusal := refuse_switchover(report):
+        return refusal
     if report.mysql is None or report.mysql.state is not MySQLState.REPLICA:
         return Refusal(Reason.NOT_REPLICATING, f"{member} is not online in the group", member)
     return None
@@ -133,7 +134,6 @@ def request_failover(
 
     This works even if automatic failover is off. It is refused while the group can commit and elect its own primary.
     Exception: with `even_if_healthy`, or if the primary works without its controller, the group elects another one."""
-    del accepts_loss  # a loss shows only when all members have left the group
     if refusal := not_now(state):
         return [refusal]
     groups = group_views(state, view)
@@ -146,6 +146,10 @@ def request_failover(
     if works:
         text = "the group works, and replaces a lost primary by itself: use `raftctl switchover`"
         return [Refusal(Reason.PRIMARY_HEALTHY, text, state.primary, OVERRULE)]
+    survivor, lost = last_of_two(state, view, groups)
+    if lost and accepts_loss and lacking_rows(state, view.members[survivor].report):
+        why = f"requested by {by}: {lost} is lost, and {survivor} goes on alone"
+        return BeginFailover(based_on=state.version, cause=Cause.LAST_OF_TWO, target=survivor, why=why, by=by)
     if missing := silent_members(state, view, groups):
         return [Refusal(Reason.NOT_REPORTING, explain_missing(state, view, missing))]
     return BeginFailover(based_on=state.version, cause=Cause.REQUESTED, why=f"requested by {by}", by=by)

@@ -42,6 +42,29 @@ def name_of(state: ClusterState, view: ClusterView, member: GroupMember) -> str:
     return next((name for name, m in state.members.items() if m.mysql == member.address), "")
 
 
+def last_of_two(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView]) -> tuple[str, str]:
+    """Return a member that is still in a group without a majority, and the lost one if it may go on alone, else ""."""
+    blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
+    survivor = state.primary if state.primary in blocked else next(iter(blocked), "")
+    # With XCOM, locking an account does not keep the lost member out.
+    return survivor, _other_of_two(state, view, groups[survivor]) if survivor and not state.xcom_addresses else ""
+
+
+def _other_of_two(state: ClusterState, view: ClusterView, group: GroupView) -> str:
+    """Return the unreachable member of a group of two, if the group may continue without it.
+
+    Otherwise return "". Continuing is safe: the unreachable member has no majority, so it cannot commit."""
+    # A recovering member lacks writes.
+    if group.state is not GroupState.ONLINE:
+        return ""
+    others = [m for m in group.members if m.server_uuid != group.server_uuid]
+    # A third member in the sync set may have joined the unreachable member unnoticed.
+    if len(group.members) != 2 or len(state.sync_set) != 2 or others[0].state is not GroupState.UNREACHABLE:
+        return ""
+    other = name_of(state, view, others[0])
+    return other if other in state.sync_set else ""
+
+
 def is_ready_primary(state: ClusterState, seen: MySQLObservation | None) -> bool:
     """Whether this is a primary that has applied all that it received.
 

@@ -17,6 +17,7 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence import rehearsal
 from raftctl.planner.evidence.high_water import Held, HighWater, needs_purged, unreplicated
+from raftctl.planner.evidence.trust import refuse_switchover
 from raftctl.planner.evidence.verdict import has_successor, is_slow
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.local import actions as do
@@ -52,6 +53,7 @@ from raftctl.planner.plans import (
     LocalPlan,
     Suitability,
 )
+from raftctl.planner.semi_sync import last_writes
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
 from raftctl.planner.view import ClusterView, receives, version_of
 from raftctl.reports.facts import (
@@ -381,6 +383,7 @@ class Memory:
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
             password_in_use=known.password_in_use,
             suitability=self._suitability(known),
+            last_writes_from=self._last_writes_from(state, seen, known, now),
             rebuildable=known.rebuildable,
             epoch_seconds=now - self._epoch_at,
             is_draining=known.is_draining,
@@ -402,6 +405,15 @@ class Memory:
             return Suitability.TWIN
         return Suitability.UNFIT if known.fitness.unfit else Suitability.FIT
 
+    def _last_writes_from(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> str:
+        if seen is None or not (seen.receiver_runs or self._since(do.PointTo, now) >= last_writes.RETRY_SECONDS):
+            return ""
+        source = last_writes.source_for(state, self.report, known.heard)
+        is_needed = source is not None and not last_writes.writes(source) <= seen.holds
+        return source.member if source and is_needed and last_writes.can_send(source) else ""
+
     def _group_context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> GroupContext:
@@ -421,6 +433,7 @@ class Memory:
             is_poor_successor=group is not None
             and (
                 self.is_slow
+                or refuse_switchover(self.report) is not None
                 or any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me))
             ),
         )

@@ -47,7 +47,7 @@ def _can_give(report: MemberReport, me: str, held: GTIDSet) -> bool:
     if seen is None or shared is None or shared.filters != () or seen.by_hand.channels:
         return False
     is_busy = seen.donates or (report.backup is not None and report.backup.base.runs)  # MySQL gives one CLONE at a time
-    is_doubtful = report.forgot or report.lost or report.needs_rebuild or report.member in report.failed_paths
+    is_doubtful = report.forgot or report.needs_rebuild or report.member in report.failed_paths
     # Without the donor's binary log, nobody could prove again that an errant transaction is harmless.
     own = report.harmless | seen.gtid_executed.restrict(seen.server_uuid)
     return not (is_busy or is_doubtful or me in report.locked) and own <= held <= seen.gtid_executed

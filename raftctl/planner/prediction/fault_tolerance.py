@@ -12,6 +12,7 @@ from raftctl.cluster.settings.zones import by_zone, is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.trust import lacking_rows
 from raftctl.planner.prediction.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
 from raftctl.planner.prediction.forecast import forecast
 from raftctl.planner.view import ClusterView, Seen, receives
@@ -210,12 +211,11 @@ def _why_writes_are_lost(state: ClusterState, view: ClusterView, lost: Sequence[
         return f"commits on {state.primary} wait for too few replicas"
     if report.unreplicated or report.fitness.unprotected:
         return f"some writes of {state.primary} reach no replica"
-    left = [
-        successor for m in state.sync_set if m not in lost and (successor := view.up(state, m))
-    ]  # each may have to take over
-    return next(
-        (f"{report.member} {report.fitness.missing_rows}" for report in left if report.fitness.missing_rows), ""
-    )
+    # Each may have to take over. With semi-sync, one that would need a person's acceptance does not.
+    successors = rules_for(state.engine).successors(state, view)
+    may_take_over = state.sync_set if state.engine.traits.elects_primary else successors
+    left = [successor for m in may_take_over if m not in lost and (successor := view.up(state, m))]
+    return next((lacks for successor in left if (lacks := lacking_rows(state, successor))), "")
 
 
 # --- transactions at risk -----------------------------------------------------------------------------

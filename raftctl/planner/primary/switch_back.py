@@ -14,6 +14,7 @@ from raftctl.cluster.commands import BeginSwitchover, PreferZone
 from raftctl.cluster.settings.zones import is_in_preferred_zone, rank
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.trust import refuse_switchover
 from raftctl.planner.members.membership import Membership
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -90,7 +91,8 @@ def _why_doubtful(state: ClusterState, view: ClusterView, name: str, wait: float
         observed.donates for m in state.members if (observed := view.observation(state, m))
     ):  # a new epoch would end it
         return "a CLONE is running"
-    return next(iter(failures_in(state, view, name).values()), "") or report.fitness.missing_rows
+    refusal = refuse_switchover(report)
+    return next(iter(failures_in(state, view, name).values()), "") or (refusal.text if refusal else "")
 
 
 def _why_restless(state: ClusterState, view: ClusterView, target: str) -> str:

@@ -12,6 +12,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.disaster.forced import continue_without
 from raftctl.planner.evidence.high_water import committed, would_lose
 from raftctl.planner.evidence.rehearsal import can_serve
+from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, channels_from_primary, judge
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.forgetting import has_forgotten
@@ -83,7 +84,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         text = f"{state.primary} accepted writes without waiting for a replica, so the replicas may lack some writes"
         return Refusal(Reason.PRIMARY_ALONE, text)
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
-    return _too_few_to_fence(state, up) or _may_lack_writes(state, view, up) or _none_can_take_over(state, up)
+    return _too_few_to_fence(state, up) or _may_lack_writes(state, view, up) or _none_can_take_over(state, view, up)
 
 
 def _too_few_to_fence(state: ClusterState, up: list[MemberReport]) -> Refusal | None:
@@ -112,13 +113,15 @@ def _may_lack_writes(state: ClusterState, view: ClusterView, up: list[MemberRepo
     return loss
 
 
-def _none_can_take_over(state: ClusterState, up: list[MemberReport]) -> Refusal | None:
-    """The new primary must have the required transactions, be fit, and apply what it has received (rule R4)."""
+def _none_can_take_over(state: ClusterState, view: ClusterView, up: list[MemberReport]) -> Refusal | None:
+    """The new primary must have the required transactions and trusted rows, and apply its backlog (R4, R25)."""
     if not any(state.required_gtids <= report.transactions and not report.incomplete for report in up):
         why = "no reachable replica has all transactions that the primary had when it was promoted"
         return Refusal(Reason.LACKS_REQUIRED, why)
-    if all(report.unfit for report in up):
-        return Refusal(Reason.NO_TARGET, "; ".join(f"{report.member} is unfit: {report.unfit}" for report in up))
+    refusals = [one for r in up if (one := refuse_promotion(state, r, Use.FAILOVER, accepts_loss=view.accepts_loss))]
+    if len(refusals) == len(up):
+        first = min(refusals, key=lambda refusal: refusal.reason is not Reason.WOULD_LOSE_WRITES)
+        return Refusal(first.reason, "; ".join(refusal.text for refusal in refusals))
     if all(map(cannot_apply, up)):
         names = ", ".join(r.member for r in up)
         why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/operate/recovery.md"

@@ -15,6 +15,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned, zones_of
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.prediction.estimates import about
 from raftctl.planner.prediction.explanation import (
     Candidate,
@@ -22,6 +23,7 @@ from raftctl.planner.prediction.explanation import (
     acknowledges,
     candidate,
     cannot_explain,
+    is_applying,
     missing_voters,
     role_of,
     votes_without,
@@ -30,6 +32,7 @@ from raftctl.planner.prediction.explanation import (
     work_seconds,
 )
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync import last_writes
 from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
@@ -177,7 +180,17 @@ def _receive(view: ClusterView, names: Iterable[str], gtids: GTIDSet) -> Cluster
 
 
 def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
-    """Return `view` as if every observed mysqld had long stopped receiving and writing."""
+    """Return `view` as if every observed mysqld had long stopped receiving and writing, and had the last writes."""
+    view = _stopped(state, view)
+    reports = {m: report for m in state.sync_set if (report := view.up(state, m))}
+    for name, own in reports.items():
+        source = last_writes.source_for(state, own, reports)
+        if source and is_applying(source) and source.member not in own.failed_paths:
+            view = _stopped(state, _receive(view, (name,), last_writes.writes(source)))
+    return view
+
+
+def _stopped(state: ClusterState, view: ClusterView) -> ClusterView:
     fenced = {
         name: replace(
             seen,
@@ -298,8 +311,9 @@ def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
 
 
 def _outside(state: ClusterState, view: ClusterView, member: str) -> Refusal:
-    if (report := view.report(state, member)) and report.unfit:
-        return Refusal(Reason.NO_TARGET, f"{member} is unfit: {report.unfit}", member)
+    report = view.report(state, member)
+    if report and (refusal := refuse_promotion(state, report, Use.FAILOVER, accepts_loss=False)):
+        return refusal
     if member not in state.sync_set:
         text = f"{member} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return Refusal(Reason.NOT_IN_SYNC_SET, text, member)
@@ -328,7 +342,8 @@ def _first_write(
 
 def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, replica: Candidate) -> str | None:
     """Return why this member would not acknowledge the new primary's writes soon, None if it would."""
-    if not replica.eligible and replica.reason != Reason.MISSING_TRANSACTIONS:  # it gets these from the new primary
+    # It gets missing transactions from the new primary, and one that lacks rows still acknowledges.
+    if not replica.eligible and replica.reason not in (Reason.MISSING_TRANSACTIONS, Reason.WOULD_LOSE_WRITES):
         return replica.text
     if replica.name not in chosen.sync_set:
         if not replica.eligible and view.members[replica.name].report.forgot:

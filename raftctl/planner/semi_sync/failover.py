@@ -16,6 +16,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.disaster.forced import choose_data
 from raftctl.planner.evidence.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.evidence.rehearsal import failures, failures_in
+from raftctl.planner.evidence.trust import Use, distrust, drawback, lacking_rows, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, hearing, is_slow
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
@@ -74,8 +75,7 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refus
     - All members were stopped on purpose, and the primary is the last to return.
     - The primary stalls, and no other member could commit in its place.
     - The primary's mysqld is dead, but a restart is probably quicker than a failover.
-    - The primary's controller is silent, but mysqld still sends heartbeats, and the controller may be restarting,
-      or no replica could be promoted.
+    - The primary's controller is silent, but mysqld still sends heartbeats, and the controller may be restarting.
     - mysqld still sends heartbeats, and a recent failover had the same cause (`failover.cooldown`)."""
     if waiting := _await_planned_restart(state, view, diagnosis):
         return waiting
@@ -88,9 +88,6 @@ def _held_back(state: ClusterState, view: ClusterView, diagnosis: Lost) -> Refus
     if diagnosis.cause is Cause.WRITES_LOST or not hearers:
         return None
     heard = _heard(diagnosis, hearers)
-    replicas = [report for m in state.sync_set if m != state.primary and (report := view.up(state, m))]
-    if diagnosis.cause is Cause.HOST_SILENT and all(report.errant or report.unfit for report in replicas):
-        return Refusal(Reason.ERRANT_TRANSACTIONS, f"{heard}, and no replica could be promoted", state.primary)
     if waiting := await_controller(state, view, diagnosis):
         return waiting
     left = state.settings.failover_cooldown - view.failover_seconds
@@ -245,15 +242,17 @@ def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:
     return seen.hung_up_seconds is not None or seen.age >= 3 * state.settings.report_interval
 
 
-def flaws(view: ClusterView, report: MemberReport) -> tuple[bool, bool, bool]:
-    return bool(report.damage), bool(report.fitness.missing_rows), view.keeps_crashing(report.member)
+def flaws(view: ClusterView, report: MemberReport) -> tuple[int, bool]:
+    return drawback(report), view.keeps_crashing(report.member)
 
 
 def _best(state: ClusterState, view: ClusterView, pool: dict[str, MemberReport]) -> tuple[str, list[Refusal]]:
     """Return the best member of `pool` to promote ("" if none), and why others are unfit."""
     refusals = eligibility(state, view, pool)
     eligible = [m for m, refusal in refusals.items() if refusal is None]
-    # Promote a damaged member only if no other one has everything: that is better than losing a write.
+    found = distrust(pool[state.target], Use.SWITCHOVER) if state.target in eligible else None
+    if view.accepts_loss and found and found.can_be_accepted:
+        eligible = [state.target]  # a person has named it, and has accepted what it lacks
     flawed = {m: flaws(view, pool[m]) for m in eligible}
     reports = {m: seen.report for m, seen in view.members.items()}
     failed = {m: 0 if m == state.target else len(failures(state, reports, m)) for m in eligible}  # rule R17
@@ -278,7 +277,8 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     holds = pool[target].holds
     sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= holds and not report.unfit)
     others = ", ".join(m for m in pool if m != target)
-    flaw = f"; it {pool[target].fitness.missing_rows}" if pool[target].fitness.missing_rows else ""
+    lacks = lacking_rows(state, pool[target])
+    flaw = f"; {lacks}" if lacks else ""
     passive = passive_under(state, target, sync_set)
     if in_one_zone := is_zoned(state) and len(zones_of(state, sync_set)) == 1:
         flaw += "; no replica in another zone is left to acknowledge"
@@ -292,6 +292,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
         sync_set=sync_set,
         passive=passive,
         in_one_zone=in_one_zone,
+        lacks_rows=bool(lacks),
         required_acks=wanted_acks(state, set(sync_set) - set(passive)),
         locked=tuple(m for m in state.data_members if m not in sync_set),
         proof=proof,
@@ -393,12 +394,8 @@ def lease_is_over(state: ClusterState, view: ClusterView) -> bool:
 def _ineligible(
     state: ClusterState, view: ClusterView, member: str, report: MemberReport, required: GTIDSet
 ) -> Refusal | None:
-    if report.unfit:
-        return Refusal(Reason.NO_TARGET, f"{member} is unfit: {report.unfit}", member)
-    if report.incomplete:
-        return Refusal(Reason.NO_TARGET, f"{member} must be rebuilt", member)
-    if report.errant:
-        return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
+    if refusal := refuse_promotion(state, report, Use.FAILOVER, accepts_loss=view.accepts_loss):
+        return refusal
     if not state.required_gtids <= report.holds:
         return Refusal(
             Reason.LACKS_REQUIRED,

@@ -11,6 +11,7 @@ from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.rehearsal import can_serve
+from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.evidence.verdict import hearing
 from raftctl.planner.members.member_changes import keep_members
 from raftctl.planner.members.membership import Membership
@@ -53,10 +54,16 @@ def decide(state: ClusterState, view: ClusterView) -> Verdict:
 
 def _choose(state: ClusterState, view: ClusterView) -> Verdict:
     chosen = choose(state, view)
-    if isinstance(chosen, list) and Reason.APPLIER_STOPPED not in {refusal.reason for refusal in chosen}:
-        deadlock = explain_deadlock(state, view)  # no deadlock if a member has everything and must only skip an error
+    # It is no deadlock if a member has everything, and a person must only skip an error or accept that it lacks rows.
+    if isinstance(chosen, list) and not any(_has_way_out(state, refusal) for refusal in chosen):
+        deadlock = explain_deadlock(state, view)
         chosen += [deadlock] if deadlock else []
     return Verdict.of(chosen)
+
+
+def _has_way_out(state: ClusterState, refusal: Refusal) -> bool:
+    lacks_rows = refusal.reason is Reason.WOULD_LOSE_WRITES and refusal.member not in ("", state.last_primary)
+    return lacks_rows or refusal.reason is Reason.APPLIER_STOPPED
 
 
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
@@ -185,14 +192,14 @@ def _is_flawless(view: ClusterView, member: str, primary: MySQLObservation) -> b
     """Whether a failover would choose this member, and then require no write that only this member has."""
     report = view.members[member].report
     has_more = not report.transactions - report.harmless <= primary.holds
-    return not (has_more or report.errant or report.forgot or any(flaws(view, report)))
+    return not (has_more or report.forgot or any(flaws(view, report)))
 
 
 def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the member has applied all that the primary was promoted with, and others could follow it."""
     report = view.up(state, member)
     seen = report.observation if report else None
-    if report is None or seen is None or report.unfit or report.incomplete:
+    if report is None or seen is None or refuse_promotion(state, report, Use.FAILOVER, accepts_loss=False):
         return False
     if report.epoch != state.epoch:
         return False  # the last report of a primary that has just died is still fresh, and shows a perfect member

@@ -43,12 +43,28 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan((do.Fence("writable without being the primary"),), note="is being fenced")
     if state.phase is Phase.SWITCHOVER:
         return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
+    if context.last_writes_from and (fetching := _fetch_last_writes(state, seen, context)):
+        return fetching
     actions: tuple[do.Action, ...] = ()
     if seen.receiver_runs or context.proofs.stopped_epoch != state.epoch:
         actions += (do.StopReceiver(),)
     if _can_apply(seen.channel, context) and not _may_stay_behind(state, me, seen.channel):
         actions += (do.StartApplier(),)
     return LocalPlan(actions + secure_for_change(state, me, seen, context), note=f"fenced for epoch {state.epoch}")
+
+
+def _fetch_last_writes(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Plan to follow the member that alone has the last writes. Return None to be fenced for now."""
+    source, channel = context.last_writes_from, seen.channel
+    note = f"gets the last writes from {source}, which lacks rows and cannot be promoted"
+    if channel is None or not context.authority.is_confirmed or context.proofs.stopped_epoch != state.epoch:
+        return None
+    if seen.receiver_runs:
+        works = channel.source == state.members[source].mysql and not channel.receiver_error_code
+        return LocalPlan(note=note) if works else None
+    if seen.backlog:  # a change of the source could discard it (rule R5)
+        return None
+    return LocalPlan((do.PointTo(source), do.StartReceiver(), do.StartApplier()), note=note)
 
 
 def _can_apply(channel: Channel | None, context: LocalContext) -> bool:

@@ -18,6 +18,7 @@ from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, passive_under
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.rehearsal import can_serve, failures_in
+from raftctl.planner.evidence.trust import Use, refuse_promotion, refuse_switchover
 from raftctl.planner.evidence.verdict import Lost
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.members.member_changes import switchover_target, too_busy
@@ -127,8 +128,9 @@ def request_failover(
         return [refusal]
     if target and (refusal := unknown_target(state, target)):
         return [refusal]
-    if target and (told := view.report(state, target)) and told.unfit:
-        return [Refusal(Reason.NO_TARGET, f"{target} is unfit: {told.unfit}", target)]
+    told = view.report(state, target) if target else None
+    if told and (refusal := refuse_promotion(state, told, Use.FAILOVER, accepts_loss=accepts_loss)):
+        return [refusal]
     if target and target not in state.sync_set:
         text = f"{target} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
@@ -158,8 +160,8 @@ def _serves(state: ClusterState, view: ClusterView) -> bool:
 
 def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
     """Return why `member` cannot take over in a switchover now, None if it can."""
-    if (told := view.report(state, member)) and (why := told.unfit or told.fitness.missing_rows):
-        return Refusal(Reason.NO_TARGET, f"{member} is unfit: {why}", member)
+    if refusal := refuse_switchover(view.report(state, member)):
+        return refusal
     if member not in state.sync_set:
         return Refusal(Reason.NOT_IN_SYNC_SET, f"{member} is not in the sync set: it acknowledges no writes", member)
     if member in state.locked:
@@ -173,10 +175,6 @@ def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None
         return Refusal(Reason.MYSQLD_DOWN, f"mysqld of {member} is about to stop", member)
     if view.keeps_crashing(member):
         return Refusal(Reason.NOT_REPORTING, f"{member}'s controller keeps crashing", member)
-    if report.errant:
-        return Refusal(Reason.ERRANT_TRANSACTIONS, f"{member} has errant transactions {report.errant}", member)
-    if said := report.damage:
-        return Refusal(Reason.DAMAGED_DATA, f"InnoDB of {member} reports damaged data: {said}", member)
     return next(iter(why_forgotten(state, (report,))), None) or _not_following(state, report)
 
 
@@ -241,8 +239,8 @@ def advance_switchover(
     if view.silent(state, target) or (view.report(state, target) and not view.up(state, target)):
         return AbortSwitchover(based_on=state.version, why=f"{target} was lost during the switchover")
     report = view.report(state, target)
-    if report and report.unfit:
-        return AbortSwitchover(based_on=state.version, why=f"{target} is unfit: {report.unfit}")
+    if refusal := refuse_switchover(report):
+        return AbortSwitchover(based_on=state.version, why=refusal.text)
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))

@@ -12,11 +12,11 @@ from typing import Final
 from raftctl.cluster import request_bodies as bodies
 from raftctl.cluster.events import Severity
 from raftctl.controller.api.role import is_healthy_replica
+from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.planner.local.stalls import Stopwatch
 from raftctl.status.advice import Problem, problems
 from raftctl.status.headline import Writes, headline
 from raftctl.status.model import ClusterStatus, Health
-from raftctl.status.replication import LAG_WARNING_SECONDS
 from tests.simulation.cluster.lasting import FAULTS, Fault, LastingWorld, Undo, lose_host
 
 OK, WAIT, ADVICE = "ok-is-true", "waiting-heals", "advice-helps"
@@ -106,7 +106,7 @@ class Incident:
             self._check_waiting(status, found)
             self._check_commands(found)
             oks = oks + 1 if status.health is Health.OK else 0
-            if self.world.now >= end or (until_ok and oks * LOOK_SECONDS > NOTICE_SECONDS + LAG_WARNING_SECONDS):
+            if self.world.now >= end or (until_ok and oks * LOOK_SECONDS > NOTICE_SECONDS + READERS_LAG_SECONDS):
                 return status
 
     def _tell(self, found: list[Problem]) -> None:
@@ -131,10 +131,10 @@ class Incident:
         has_reports = world.state.primary in world.controllers and world.controllers[world.state.primary].running
         for row in status.members:
             controller, stale = world.controllers[row.name], world.staleness(row.name)
-            is_behind = stale > LAG_WARNING_SECONDS + LAG_SLACK_SECONDS
+            is_behind = stale > READERS_LAG_SECONDS + LAG_SLACK_SECONDS
             self._holds(OK, f"all is OK, but {row.name} is behind", is_false=is_ok and is_behind)
             hears = has_reports and controller.running and world.reachable(row.name, world.state.primary)
-            serves = hears and is_healthy_replica(controller.memory.report.mysql, LAG_WARNING_SECONDS)
+            serves = hears and is_healthy_replica(controller.memory.report)
             self._holds(OK, f"{row.name} serves stale reads", is_false=serves and is_behind)
             lag = row.mysql.lag_seconds if row.mysql and hears else None
             is_wrong = lag is not None and abs(lag - stale) > LAG_SLACK_SECONDS

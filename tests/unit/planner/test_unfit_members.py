@@ -96,11 +96,6 @@ def test_a_failover_never_promotes_it_nor_drops_what_it_acknowledged() -> None:
     assert reasons(infeasible(STEADY, with_unfit(STEADY, "db2", "db3"))) == [Reason.NO_TARGET]
 
 
-def test_a_member_with_emptied_tables_is_the_last_resort() -> None:
-    emptied = Fitness(missing_rows="lacks rows")
-    assert (failover(emptied).target, failover(emptied, "A:1-99").target) == ("db3", "db2")
-
-
 def test_a_switchover_refuses_it_and_a_running_channel() -> None:
     assert reasons(ask(view=with_unfit(STEADY, "db2"))) == [Reason.NO_TARGET]
     fed = a_source(by_hand=ReplicationOptions(channels=(OtherChannel("old", "old:3306", runs=True),)))

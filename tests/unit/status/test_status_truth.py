@@ -103,7 +103,8 @@ def test_a_primary_that_only_this_machine_cannot_reach_is_not_lost():
 
 def test_a_dead_applier_gets_no_readers_although_its_lag_is_known():
     mysql = f.replace(f.replica_mysqld(name="db3", applier_error="x", lag=None), behind_seconds=1.0)
-    assert (mysql.lag_seconds, is_healthy_replica(mysql, 60)) == (1.0, False)
+    report = f.replace(f.healthy()["db3"].report, mysql=mysql)
+    assert (mysql.lag_seconds, is_healthy_replica(report, 60)) == (1.0, False)
 
 
 def half_upgraded_group():
@@ -147,7 +148,7 @@ def test_writes_that_have_not_arrived_count_as_lag(answers):
     assert [row.mysql.lag_seconds for row in status.members] == [None, 0.0, 70.0]
     assert [issue.case for issue in status.issues if issue.code == "replica-lagging"] == [Case.NOT_RECEIVED]
     assert judge(status, Topic.LAG).level is Level.CRITICAL
-    assert [is_healthy_replica(answers["db3"].report.mysql, most) for most in (60, 80)] == [False, True]
+    assert [is_healthy_replica(answers["db3"].report, most) for most in (60, 80)] == [False, True]
     assert answers["db3"].report.observation.apply_lag_seconds == 0.0  # the planners keep their figure
 
 

@@ -100,7 +100,8 @@ SOURCE = answers_in(TWO_AND_TWO)["db1"].report.observation.semi_sync
         ("db2", {"forgot": True}, "abc"),
         ("db1", {"seen": {"semi_sync": replace(SOURCE, source_status=False)}}, "bc"),
         ("db1", {"fitness": Fitness(unprotected="a filter")}, "bc"),
-        ("db4", {"fitness": Fitness(missing_rows="lacks rows")}, "bc"),
+        ("db4", {"fitness": Fitness(missing_rows="lacks rows", only_filtered=True)}, "bc"),
+        ("db4", {"fitness": Fitness(missing_rows="lacks rows")}, "abc"),  # it is not promoted
         ("db1", {"seen": {"read_only": True}}, ""),
         ("w1", {"unheard": ("db3", "db4")}, "bc"),
         ("w1", {"unheard": ("db3",)}, "abc"),

@@ -178,6 +178,8 @@ class FitnessWatch(Watcher):
         self.fitness = Fitness(
             unfit="; ".join(one.text for one in disabling),
             missing_rows=self._missing_rows() if me in state.data_members else "",
+            only_filtered=bool(self._record.applied_under_common)
+            and not (self._record.emptied or self._record.skipped),
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
             shared=self._share(),

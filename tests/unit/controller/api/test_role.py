@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api import role
 from raftctl.controller.api.role import RoleAnswer, primary_verdict, replica_verdict
-from raftctl.reports.facts import MySQLFacts, MySQLState
+from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState
 from tests.support.builders import api_server
 from tests.support.builders.apply_builders import STEADY
 from tests.support.builders.planner_builders import a_channel, a_replica, a_source
@@ -52,7 +52,10 @@ def test_primary(state, mysql, is_open, confirmed, expected) -> None:
 
 
 def test_replica() -> None:
-    following, fenced = MySQLFacts(MySQLState.REPLICA, READ_ONLY), MySQLFacts(MySQLState.FENCED, READ_ONLY)
+    following, fenced = (
+        MemberReport("db2", seq=0, version=1, epoch=1, mysql=MySQLFacts(state, READ_ONLY))
+        for state in (MySQLState.REPLICA, MySQLState.FENCED)
+    )
     assert [replica_verdict(following, lag, confirmed=True) for lag in (3, 2)] == [RoleAnswer.YES, RoleAnswer.NO]
     assert [replica_verdict(fenced, 9, confirmed=known) for known in (True, False)] == [
         RoleAnswer.NO,

@@ -139,7 +139,7 @@ def test_a_member_with_spoiled_data_counts_as_fenced_only_for_an_accepted_loss_a
     context = a_context(stopped_epoch=state.epoch, data=Data.INCOMPLETE)
     assert [promised_epoch(one, "db3", seen, context) for one in (state, accepted)] == [0, state.epoch]
     facts = replace(a_report("db3", state=STEADY).mysql, incomplete=True)
-    assert replica_verdict(facts, 60.0, confirmed=False) is RoleAnswer.NO
+    assert replica_verdict(replace(a_report("db3", state=STEADY), mysql=facts), 60.0, confirmed=False) is RoleAnswer.NO
 
 
 def test_an_answer_from_while_it_received_is_no_reason_for_a_rebuild():

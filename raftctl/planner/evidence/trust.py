@@ -1,0 +1,115 @@
+"""Whether a member's rows can be trusted (rule R25).
+
+Promotion, the readers' health checks, the choice of a donor and the choice of who makes backups all ask `distrust`.
+To add a reason, add one line to `_doubts`. The primary's own rows are the cluster's, so it serves and gives copies
+whatever this module says. Whether a member may acknowledge is another question (`semi_sync/sync_set.py`)."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final, NamedTuple
+
+from raftctl.cluster.rules.losses import FLAG
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.refusal import Reason, Refusal
+from raftctl.reports.facts import Fitness, MemberReport
+
+READERS_LAG_SECONDS: Final = 10.0  # beyond a configured delay. With more, `status` warns, and `/replica` says no
+
+
+class Use(enum.Flag):
+    """What the rows are needed for."""
+
+    READS = enum.auto()
+    COPY = enum.auto()  # as a donor, for a base backup, or for the archive
+    SWITCHOVER = enum.auto()
+    FAILOVER = enum.auto()
+    FOUNDING = enum.auto()  # to start a lost MySQL group again, or to go on as its last member
+
+
+_CHOICES: Final = Use.READS | Use.COPY | Use.SWITCHOVER  # the primary can do these instead
+_ALL: Final = _CHOICES | Use.FAILOVER | Use.FOUNDING
+
+
+class Distrust(NamedTuple):
+    """One reason against a member's rows. `bars`: the uses that it rules out.
+
+    `can_be_accepted`: a person can let a failover promote the member anyway, and so give up what it lacks."""
+
+    code: str
+    bars: Use
+    reason: Reason
+    text: str
+    can_be_accepted: bool = False
+
+
+def _doubts(report: MemberReport) -> list[Distrust]:
+    """Return all that speaks against the member's rows, the gravest first."""
+    fitness, seen, name = report.fitness, report.observation, report.member
+    filters, delay = (seen.by_hand.filters, seen.by_hand.delay_seconds) if seen else ((), 0)
+    lacks, no_target = _lacks(fitness), Reason.NO_TARGET
+    # A group's founder may have errant transactions: those of a second group can be the newest writes.
+    no_primary = _CHOICES | Use.FAILOVER
+    table = (
+        (report.unfit, "unfit", no_primary, no_target, "is unfit: {}"),
+        (report.incomplete, "incomplete", _ALL, no_target, "must be rebuilt"),
+        (report.errant, "errant", no_primary, Reason.ERRANT_TRANSACTIONS, "has errant transactions {}"),
+        # To promote damaged data is better than to lose a write that no other member has.
+        (report.damage, "damaged", _CHOICES | Use.FOUNDING, Reason.DAMAGED_DATA, "has damaged data, says InnoDB: {}"),
+        (not fitness.only_filtered and lacks, "rows-missing", _ALL, no_target, "{}"),
+        # The DBA has decided that these rows are not protected, so they hold up no failover.
+        (fitness.only_filtered and lacks, "rows-filtered", _CHOICES, no_target, "{}"),
+        # A failover compares the transactions themselves (rule R16).
+        (report.lost, "lost", _CHOICES, Reason.MISSING_TRANSACTIONS, "has lost transactions that it had: {}"),
+        # Readers may want such a replica, but a copy of it is not a copy of the primary.
+        (fitness.unfit_as_data, "unfit-as-data", Use.COPY, no_target, "would be unfit as a data member: {}"),
+        (", ".join(filters), "filtered", Use.COPY, no_target, "has {}"),
+        (delay, "delayed", Use.COPY, no_target, "has a delay of {} s"),
+    )
+    return [
+        Distrust(code, bars, reason, f"{name} {text.format(found)}", can_be_accepted=code == "rows-missing")
+        for found, code, bars, reason, text in table
+        if found
+    ]
+
+
+def _lacks(fitness: Fitness) -> str:
+    """Say which rows the member lacks although it has their GTIDs, "" if none."""
+    return fitness.missing_rows or (f"lacks the rows of {', '.join(fitness.emptied)}" if fitness.emptied else "")
+
+
+def distrust(report: MemberReport, use: Use, *, accepts_loss: bool = False) -> Distrust | None:
+    """Return the gravest reason not to rely on this member's rows for `use`, None if there is none."""
+    barring = (one for one in _doubts(report) if use in one.bars and not (accepts_loss and one.can_be_accepted))
+    return next(barring, None)
+
+
+def refuse_switchover(report: MemberReport | None) -> Refusal | None:
+    if report is None or (found := distrust(report, Use.SWITCHOVER)) is None:
+        return None
+    return Refusal(found.reason, found.text, report.member)
+
+
+def refuse_promotion(state: ClusterState, report: MemberReport, use: Use, *, accepts_loss: bool) -> Refusal | None:
+    """Refuse to promote the member after a failure. With the reason WOULD_LOSE_WRITES, a person can overrule that.
+
+    The last primary gives up nothing, whatever it lacks."""
+    name = report.member
+    if (found := distrust(report, use, accepts_loss=accepts_loss or name == state.last_primary)) is None:
+        return None
+    if not found.can_be_accepted:
+        return Refusal(found.reason, found.text, name)
+    way_out = f"Bring {state.last_primary} back to keep these rows. To promote {name} without them, run `{FLAG}`"
+    return Refusal(Reason.WOULD_LOSE_WRITES, f"{found.text}. {way_out}", name)
+
+
+def drawback(report: MemberReport) -> int:
+    """Rank the candidates of a failover: 0 if a switchover would take the member too, more for a graver doubt."""
+    found = distrust(report, Use.SWITCHOVER)
+    return 0 if found is None else 1 + found.can_be_accepted + 2 * (found.reason is Reason.DAMAGED_DATA)
+
+
+def lacking_rows(state: ClusterState, report: MemberReport) -> str:
+    """Say which rows the promotion of this member would give up, "" if none."""
+    lacks = _lacks(report.fitness)
+    return f"{report.member} {lacks}" if lacks and report.member != state.last_primary else ""
