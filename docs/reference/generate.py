@@ -38,7 +38,8 @@ DO_NOT_EDIT: Final = "<!-- Written by `make reference`. Do not edit: change the 
 
 _PATHS: Final = {
     "/primary": "200 only on the writable primary, else 503. For load balancers",
-    "/replica": "200 only on a healthy replica that is not drained, else 503. `?lag=5s`: and at most 5 s behind",
+    "/replica": "200 only on a healthy replica whose rows can be trusted, that is not drained, and that is at most "
+    "10 s behind (beyond its delay), else 503. `?lag=5s` sets another limit",
     "/health": "200 if this controller knows a leader, else 503",
     "/role": "its role, for [HAProxy](../operate/applications.md#haproxy). `?seen=TAG&wait=1s` waits for a change",
     "/metrics": "[metrics](metrics.md) for Prometheus, unless `monitoring.enabled` is false",

@@ -1,4 +1,4 @@
-"""The mutants: each rule of Raft, rules R14 to R24 and the claims of `status`, broken by one replacement."""
+"""The mutants: each rule of Raft, rules R14 to R25 and the claims of `status`, broken by one replacement."""
 
 from __future__ import annotations
 

@@ -268,6 +268,13 @@ def _choose_founder(state: ClusterState, view: ClusterView) -> Verdict:
     up = [m for m in complete if view.up(state, m)]
     if not up:
         return _wait(Reason.MYSQLD_DOWN, explain_missing(state, view, complete))
+    return _promote_founder(state, view, left, held, up)
+
+
+def _promote_founder(
+    state: ClusterState, view: ClusterView, left: Mapping[str, MemberReport], held: Mapping[str, GTIDSet], up: list[str]
+) -> Verdict:
+    """Promote the best of the members `up`, which have all transactions, if its rows can be trusted (rule R25)."""
     accepts = state.accepts_loss or view.accepts_loss
     refusals = {m: refuse_promotion(state, left[m], Use.FOUNDING, accepts_loss=accepts) for m in up}
     able = [m for m in up if refusals[m] is None]

@@ -32,9 +32,9 @@ from raftctl.planner.prediction.explanation import (
     work_seconds,
 )
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync import last_writes
 from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
+from raftctl.planner.semi_sync.last_writes import source_for, writes
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import MySQLObservation, ReceiverState
@@ -184,9 +184,9 @@ def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
     view = _stopped(state, view)
     reports = {m: report for m in state.sync_set if (report := view.up(state, m))}
     for name, own in reports.items():
-        source = last_writes.source_for(state, own, reports)
+        source = source_for(state, own, reports)
         if source and is_applying(source) and source.member not in own.failed_paths:
-            view = _stopped(state, _receive(view, (name,), last_writes.writes(source)))
+            view = _stopped(state, _receive(view, (name,), writes(source)))
     return view
 
 

@@ -15,6 +15,7 @@ from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.errors import ConnectionLost
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
+from tests.support.hand_made import sandbox_sql
 from tests.support.programs.haproxy import VERSIONS, HAProxy, start_haproxy
 from tests.support.stage import CALM, Stage, connect_soon, start_stage
 from tests.support.waiting import wait_until
@@ -135,6 +136,38 @@ def test_a_frozen_host(proxied: Proxied) -> None:
         stage.sandbox.thaw(old, Target.HOST)
         assert stage.healthy_primary() == new
         assert all(proxied.writes(client) for client in clients)
+
+
+@pytest.mark.only_engine("semi-sync")
+def test_replicas_with_wrong_rows_get_no_reads_and_the_primary_takes_the_last(proxied: Proxied) -> None:
+    stage, sql = proxied.stage, sandbox_sql(proxied.stage.sandbox)
+    primary = stage.healthy_primary()
+    errant, skipping = (name for name in stage.sandbox.layout.names if name != primary)
+    source = sql(primary, "SELECT @@server_uuid")
+
+    def served_by(proxy: HAProxy) -> set[str]:
+        with contextlib.ExitStack() as stack, contextlib.suppress(MySQLError):  # open ones, because of `leastconn`
+            return {proxied.member_of(stack.enter_context(proxied.connect(proxy.replicas_port))) for _ in range(4)}
+        return set()
+
+    def wait_for_readers_on(*members: str) -> None:
+        wait_until(lambda: all(served_by(one) == set(members) for one in proxies), what=str(members), timeout=SECONDS)
+
+    with start_haproxy(stage.sandbox.inventory, "--health-checks", version=VERSIONS[0]) as checking:
+        proxies = [*proxied.proxies, checking]
+        with proxied.clients_of(errant, reads=True) as readers:
+            write = f"INSERT INTO `{stage.database}`.proxied VALUES (-1)"
+            sql(errant, f"SET GLOBAL super_read_only = OFF; {write}; SET GLOBAL super_read_only = ON")
+            wait_for_readers_on(skipping)
+            wait_until(lambda: all(map(is_closed, readers)), what="its readers are disconnected", timeout=SECONDS)
+        sql(skipping, f"SET GLOBAL gtid_purged = '+{source}:{stage.executed(primary).restrict(source).count() + 1}'")
+        with proxied.connect(proxies[0].primary_port) as client:
+            assert proxied.writes(client)
+        wait_for_readers_on(primary)
+        for name in (errant, skipping):
+            done = stage.raftctl("member", "rebuild", name, "--yes")
+            assert done.returncode == 0, done
+        wait_for_readers_on(errant, skipping)
 
 
 @pytest.mark.only_engine("semi-sync")

@@ -30,7 +30,7 @@ from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide, membership_rules
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
-from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.facts import Fitness, MemberReport, MySQLState
 from tests.support.builders.planner_builders import (
     HEALTHY,
     UUIDS,
@@ -103,9 +103,10 @@ def _report(state: ClusterState, member: str, flags: list[str], values: dict[str
     word = next((WORDS[f] for f in flags if f in WORDS), None)
     version = int(values.get("version", state.version))
     errant = values.get("errant", "")
-    return a_report(
+    report = a_report(
         member, state=state, seen=seen, mysql=word, errant=errant, fenced="fenced" in flags, version=version
     )
+    return msgspec.structs.replace(report, fitness=Fitness(emptied=tuple(values.get("emptied", "").split())))
 
 
 def _view(state: ClusterState, lines: list[str], timing: dict[str, str], voters: str) -> ClusterView:

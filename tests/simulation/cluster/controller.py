@@ -22,7 +22,7 @@ from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.primary.failsafe import Permit, Terms
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.view import ClusterView, Seen
-from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.facts import Fitness, MemberReport, MySQLState
 from tests.simulation.cluster.mark import HeldFile, Mark
 
 if TYPE_CHECKING:
@@ -203,6 +203,7 @@ class Controller:
             password_in_use=self.knows_login,
             unsynced=self.mark.exists,
             forgot=self.mark.forgot,
+            fitness=Fitness(emptied=("shop.legacy",) if self.mysqld.uuid in self._world.emptied else ()),
         )
 
     def _mysqld_silent(self) -> None:

@@ -131,6 +131,7 @@ class World:
         self.outsiders = Outsiders(self, seed)
         self.setbacks = Setbacks(self, seed)
         self.operator = Operator(self)
+        self.emptied: set[str] = set()  # the server UUIDs of the copies that lack a table's rows. A rebuild cures that
         self.actions_seen: set[str] = set()
         self.writes = True
         self.healing = False
@@ -180,8 +181,14 @@ class World:
                 + f" passive={','.join(state.passive)} k={state.required_acks}/{state.source_acks}"
             )
         )
+        if isinstance(command, c.Promote) and state is not before:
+            self._check_whole(before, command.target)
         self.operator.note(before, state)
         self.check_acknowledged_held()
+
+    def _check_whole(self, before: ClusterState, target: str) -> None:
+        if self.mysqlds[target].uuid in self.emptied and target != before.last_primary and not before.accepts_loss:
+            raise Violation("lost-rows", f"{target} is promoted, although it lacks the rows of a table")
 
     def read_index(self, member: str) -> int | None:
         """Return the commit index that a leader with a majority tells this member."""
@@ -539,7 +546,10 @@ class World:
         if isinstance(action, do.EnableWrites) and not may_write:
             raise Violation("gate", f"{controller.name} opens without being the primary with a lease")
         if isinstance(action, do.StartReceiver) and state.phase is Phase.FAILOVER:
-            raise Violation("gate", f"{controller.name} starts receiving in a failover")
+            channel = self.observe(controller.mysqld).channel
+            source = channel.source_host if channel else ""
+            if source == state.previous_primary or self._promised.get(source, 0) < state.epoch:  # rule R25
+                raise Violation("gate", f"{controller.name} starts receiving in a failover, from no fenced replica")
 
     def _check_promise(self, mysqld: Mysqld, source: Mysqld) -> None:
         state = self.state

@@ -206,7 +206,7 @@ def test_it_is_not_fenced_while_it_fetches_and_stops_when_it_has_all() -> None:
     assert step(channel=STOPPED)[0] == (do.PointTo("db2"), do.StartReceiver(), do.StartApplier())
     assert step(channel=a_channel(source="db2")) == ((), False)
     assert step(channel=a_channel(source="db2"), received="A:1-101") == ((do.StopReceiver(),), False)
-    assert step(channel=a_channel(source="db2", receiver="OFF"), executed="A:1-101") == ((), True)
+    assert step(channel=a_channel(source="db2", receiver="OFF"), executed="A:1-101", received="A:1-101") == ((), True)
     assert chosen(AHEAD, memory.report).target == "db3"
 
 
