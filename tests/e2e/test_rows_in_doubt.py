@@ -13,13 +13,15 @@ from tests.support.stage import CALM, Stage, start_stage
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
+SPOF = "single-point-of-failure"
+
 
 @pytest.fixture
 def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
     with start_stage(settings=CALM) as made:
         made.make_primary("db1")
         sandbox_sql(made.sandbox)("db1", f"CREATE TABLE `{made.database}`.t (id INT PRIMARY KEY)")
-        made.wait_equal("db1")
+        made.wait(lambda s: all(row.mysql and row.mysql.gtid_executed for row in s.members), "all have applied it")
         yield made
 
 
@@ -51,9 +53,11 @@ def test_a_whole_replica_gets_the_last_write_from_one_that_lacks_rows(stage: Sta
 
 def test_only_a_person_promotes_a_replica_that_lacks_rows(stage: Stage) -> None:
     skip_the_first_row(stage, "db2", "db3")
-    stage.wait(lambda s: "single-point-of-failure" in {i.code for i in s.issues}, "status warns beforehand")
+    stage.wait(lambda s: SPOF in {i.code for i in s.issues}, "status warns beforehand")
     stage.sandbox.kill("db1", Target.HOST)
-    stage.wait_for_entries("held-back", "")
+    stage.wait(
+        lambda s: any("--accept-data-loss" in issue.text for issue in s.issues if issue.code != SPOF), "it waits"
+    )
     refused = stage.raftctl("failover", "--yes")
     assert refused.returncode != 0
     assert "--accept-data-loss" in refused.stderr
