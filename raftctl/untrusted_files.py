@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+_NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _KINDS: Final = {
     stat.S_IFLNK: "a symbolic link",
     stat.S_IFIFO: "a FIFO",
@@ -70,19 +71,45 @@ def put(directory: Path, name: str, data: bytes, *, owner: int) -> os.stat_resul
 
     Replaces any file of this name. Returns the new file's `stat`, which identifies it. Raises OSError."""
     draft = f".{name}.tmp"
-    place = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)  # datadir itself may be a link
-    try:
-        if os.fstat(place).st_uid != owner:
-            raise UnexpectedFile(directory, f"does not belong to mysqld's user (uid {owner})")
+    with owned_directory(directory, owner) as place:
         with contextlib.suppress(FileNotFoundError):
             os.unlink(draft, dir_fd=place)
-        descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=place)
+        descriptor = os.open(draft, _NEW_FILE, dir_fd=place)
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
             file.flush()
             os.fchmod(descriptor, 0o644)
             os.rename(draft, name, src_dir_fd=place, dst_dir_fd=place)
             return os.fstat(descriptor)
+
+
+def create(directory: Path, name: str, data: bytes, *, owner: int) -> None:
+    """Durably give the user `owner` a new, private file in a directory of that user. Raises OSError."""
+    with owned_directory(directory, owner) as place:
+        draft = f".{name}.tmp"
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(draft, dir_fd=place)
+        descriptor = os.open(draft, _NEW_FILE, 0o600, dir_fd=place)
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fchown(descriptor, owner, -1)
+            os.fsync(descriptor)
+        try:
+            os.link(draft, name, src_dir_fd=place, dst_dir_fd=place, follow_symlinks=False)  # it replaces nothing
+        finally:
+            os.unlink(draft, dir_fd=place)
+        os.fsync(place)
+
+
+@contextlib.contextmanager
+def owned_directory(directory: Path, owner: int) -> Iterator[int]:
+    """Yield the descriptor of a directory of the user `owner`. A link may lead to it. Raises OSError."""
+    place = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        if os.fstat(place).st_uid != owner:
+            raise UnexpectedFile(directory, f"does not belong to mysqld's user (uid {owner})")
+        yield place
     finally:
         os.close(place)
 

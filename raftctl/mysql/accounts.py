@@ -58,7 +58,9 @@ OPTIONAL_PRIVILEGES = (
     "SET_USER_ID",  # keep an event's definer; before 8.2
     "SET_ANY_DEFINER",  # the same, from 8.2
     "ALLOW_NONEXISTENT_DEFINER",
-    "REFERENCES",  # see a table's engine, to judge an errant transaction; it gives no access to rows
+    "REFERENCES",  # see a table's engine, to judge an errant transaction
+    "SELECT",  # both: lock the tables outside InnoDB while their files are copied
+    "LOCK TABLES",
     "XA_RECOVER_ADMIN",  # list the prepared XA transactions that block a CLONE
     "CREATE TEMPORARY TABLES",  # test whether InnoDB still takes writes
     "BINLOG_ADMIN",  # purge expired binary logs while MySQL's own expiry waits for the archive

@@ -11,6 +11,7 @@
     binary logs and GTIDs              RESET BINARY LOGS AND GTIDS             replica.py
     expired, archived binary logs      PURGE BINARY LOGS                       expiry.py
     files that a CLONE has replaced    deleting them                           data_directory.py
+    tables that a CLONE has emptied    renaming the donor's files over them    other_engines/stage.py
 
 Each needs a Clearance, which only `clear` gives.
 tests/unit/project/test_erasing.py fails for code that goes around this.
@@ -19,6 +20,7 @@ The pre-start check uses this module, so it does not import PyMySQL."""
 from __future__ import annotations
 
 import dataclasses
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -69,3 +71,8 @@ def cut(binlog: BinlogFile, _: Clearance, size: int) -> None:
 def delete(path: Path, _: Clearance) -> None:
     """Delete one of mysqld's data files. Raises OSError."""
     path.unlink()
+
+
+def replace(name: str, _: Clearance, directory: int, *, by: str, by_in: int) -> None:
+    """Rename the file `by` over one of mysqld's data files. Both directories are descriptors. Raises OSError."""
+    os.rename(by, name, src_dir_fd=by_in, dst_dir_fd=directory)

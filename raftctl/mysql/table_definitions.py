@@ -14,7 +14,7 @@ SYSTEM_SCHEMAS: Final = ("mysql", "sys", "information_schema", "performance_sche
 PRIMARY: Final = "PRIMARY"
 
 # Never open such a table: after a restart, that logs a TRUNCATE of a MEMORY table, even on a replica.
-_WITHOUT_DURABLE_ROWS: Final = frozenset({"MEMORY", "BLACKHOLE", "FEDERATED", "MRG_MYISAM"})
+WITHOUT_DURABLE_ROWS: Final = frozenset({"MEMORY", "BLACKHOLE", "FEDERATED", "MRG_MYISAM"})
 
 _TABLES: Final = """SELECT TABLE_SCHEMA AS db, TABLE_NAME AS name FROM information_schema.TABLES
 WHERE TABLE_TYPE = 'BASE TABLE'"""
@@ -80,7 +80,7 @@ class Definition:
 
     @property
     def has_durable_rows(self) -> bool:
-        return self.engine not in _WITHOUT_DURABLE_ROWS
+        return self.engine not in WITHOUT_DURABLE_ROWS
 
     @property
     def shape(self) -> str:

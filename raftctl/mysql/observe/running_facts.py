@@ -5,9 +5,6 @@ All of it is cheap, and changes nothing."""
 from __future__ import annotations
 
 import json
-import os
-import re
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -42,9 +39,6 @@ _SETTINGS: Final = """SELECT JSON_OBJECT(
                 FROM performance_schema.global_variables),
   'redo', (SELECT VARIABLE_VALUE FROM performance_schema.session_status
            WHERE VARIABLE_NAME = 'Innodb_redo_log_enabled'))"""
-_SYSTEM_DIRECTORIES: Final = frozenset({"mysql", "sys", "performance_schema"})
-_DEFINITION: Final = re.compile(r"(.+)_\d+\.sdi")
-_ROWS_SUFFIXES: Final = {".MYD": 0, ".CSV": 0, ".ARZ": 100}  # with the size of an empty table's file, at most
 
 # The table also holds messages from earlier starts, so skip those before the last "mysqld ... starting as process"
 # (MY-010116). If the table is full, that message may be gone; then all rows are from this start. LOGGED is the table's
@@ -121,40 +115,3 @@ def innodb_corruption(conn: Connection) -> str:
         return ""
     text = " ".join(str(rows[0]["text"]).split())
     return f"{rows[0]['code']}: {text[:_TEXT_MAX]}"
-
-
-class OtherEngines:
-    """Finds the tables that do not use InnoDB. raftctl's account cannot see tables, but each of these has an .sdi file.
-
-    It lists a schema's directory only when that has changed."""
-
-    def __init__(self) -> None:
-        self._listed: dict[str, tuple[int, dict[str, Path | None]]] = {}
-
-    def tables(self, datadir: str) -> dict[str, bool]:
-        """Return {table: whether it has rows on disk}, with the names of the files. Raises OSError."""
-        listed = {}
-        with os.scandir(datadir) as entries:
-            for entry in entries:
-                if entry.name not in _SYSTEM_DIRECTORIES and entry.name[0] not in "#." and entry.is_dir():
-                    stamp, known = entry.stat().st_mtime_ns, self._listed.get(entry.name)
-                    listed[entry.name] = known if known and known[0] == stamp else (stamp, _list(Path(entry.path)))
-        self._listed = listed
-        return {table: _has_rows(file) for _, files in listed.values() for table, file in sorted(files.items())}
-
-
-def _list(schema: Path) -> dict[str, Path | None]:
-    """Return each table's file of rows, None if its engine has no known one."""
-    try:
-        names = [name for name in os.listdir(schema) if not name.endswith(".ibd") and name[0] != "#"]  # noqa: PTH208
-    except PermissionError:  # lost+found
-        return {}
-    with_rows = {name[:-4]: schema / name for name in names if name[-4:] in _ROWS_SUFFIXES}
-    starts = {stem[:16] for stem in with_rows}  # the name of an .sdi file has only the first 16 characters
-    defined = {match[1] for name in names if (match := _DEFINITION.fullmatch(name))}
-    files: dict[str, Path | None] = {**dict.fromkeys(defined - starts - with_rows.keys()), **with_rows}
-    return {f"{schema.name}.{table}".encode(errors="replace").decode(): file for table, file in files.items()}
-
-
-def _has_rows(file: Path | None) -> bool:
-    return file is not None and file.exists() and file.stat().st_size > _ROWS_SUFFIXES[file.suffix]

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from raftctl.cluster.state import Engine
-from raftctl.mysql.observe.running_facts import IDEMPOTENT, OtherEngines
+from raftctl.mysql.observe.running_facts import IDEMPOTENT
+from raftctl.mysql.other_engines.tables import FileFinder
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker
 from raftctl.mysql.requirements.table import NOTICED, UNFIT, requirements
 from raftctl.reports.observation import ReplicationOptions
@@ -77,7 +78,7 @@ def test_tables_of_other_engines_are_found_by_their_files(tmp_path: Path) -> Non
     for name, size in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(bytes(size))
-    finder = OtherEngines()
-    assert finder.tables(str(tmp_path)) == {"app.cache": False, "app.old": False}
+    finder = FileFinder()
+    assert finder.sizes(str(tmp_path)) == {"app.cache": 0, "app.old": 0}
     (tmp_path / "app/old.MYD").write_bytes(b"row")
-    assert finder.tables(str(tmp_path))["app.old"]
+    assert finder.sizes(str(tmp_path))["app.old"] == 3

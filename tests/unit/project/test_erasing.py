@@ -27,6 +27,8 @@ NO_DATA = {
     ("mysql/copies.py", "CHANGE"),  # a new channel, on a restored copy
     ("mysql/sources/survey.py", "CHANGE"),  # only printed, as the way back
     ("bootstrap/server_change.py", "CHANGE"),  # only printed, for a replica that the undo has not reached
+    ("mysql/other_engines/stage.py", "os.ftruncate"),  # both: copies of the donor's files
+    ("mysql/other_engines/stage.py", "shutil.rmtree"),
     ("mysql/binlog/reader.py", "os.ftruncate"),  # for `erasing.cut`
     ("mysql/binlog/unacknowledged.py", "(datadir / 'auto.cnf').unlink"),
 }

@@ -28,6 +28,7 @@ from raftctl.mysql.observe.server_facts import (
     binlog_filters,
     filter_texts,
 )
+from raftctl.mysql.other_engines.tables import FileFinder
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
 from raftctl.mysql.requirements.row import Others, Server
@@ -49,7 +50,7 @@ class _Reading(NamedTuple):
     filters: frozenset[str]  # those that no probe reads
     is_whole: bool  # the filters of the binary log are known
     clone: str
-    other_engines: dict[str, bool]  # {table: whether it has rows}
+    other_engines: dict[str, int]  # {table: the bytes of its rows}
     read_only_schemas: int = 0
 
 
@@ -73,7 +74,7 @@ class FitnessWatch(Watcher):
         self._session = Session(self._context, on_connect=self._forget_filters)
         self._binlog_filters: tuple[tuple[str, str], ...] | None = None  # they change only at a restart
         self._ask_again_at = 0.0
-        self._other_engines = running_facts.OtherEngines()
+        self._other_engines = FileFinder()
 
     @property
     def last_clone(self) -> str:
@@ -270,9 +271,9 @@ class FitnessWatch(Watcher):
         clone = ""
         if "clone_valid_donor_list" in facts.variables:
             clone = running_facts.completed_clone(conn)
-        tables: dict[str, bool] = {}
+        tables: dict[str, int] = {}
         with contextlib.suppress(PermissionError):
-            tables = self._other_engines.tables(facts.variables["datadir"])
+            tables = self._other_engines.sizes(facts.variables["datadir"])
         closed = running_facts.read_only_schemas(conn)
         return _Reading(facts, frozenset(filters), self._binlog_filters is not None, clone, tables, closed)
 

@@ -1,0 +1,114 @@
+"""Give a replica the rows that its CLONE has left out, while it replicates.
+
+Until then its applier must skip the changes of rows that it lacks. It cannot wait with replicating instead: a writer of
+such a table keeps its lock until a replica acknowledges, and this one may be the only replica.
+
+The donor's files replace the replica's at a moment when both have applied the same writes to these tables:
+
+    1  The donor locks them. Its files then belong to the GTIDs that it has executed.
+    2  The replica applies these GTIDs, and locks the tables too.
+    3  The donor unlocks, and confirms that it has executed all that the replica has. So that has no later write."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from raftctl.errors import MySQLError
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.erasing import NOTHING, clear
+from raftctl.mysql.other_engines import tables
+from raftctl.mysql.other_engines.stage import Ask, Stage
+from raftctl.mysql.replication.clone import last_clone
+from raftctl.reports.table_files import Answer, ListFiles, Lock, Table, Unlock
+
+IDEMPOTENT: Final = "IDEMPOTENT"
+_CLOSE_SECONDS: Final = 1.0  # a replica that lags more does not ask for the lock
+_APPLY_SECONDS: Final = 2.0
+_INSTALL_SECONDS: Final = 600
+
+
+class Behind(MySQLError):
+    """The replica lags too much for a brief lock."""
+
+
+class Emptied(msgspec.Struct, frozen=True):
+    """What the CLONE that began at `clone` has left without rows.
+
+    `tables`: those that still lack them. `why_for_good`: why only another CLONE can change that, else "".
+    `newest_in_innodb`: see `tables.newest_in_innodb`.
+    `exec_mode`: the DBA's `replica_exec_mode`, while raftctl has replaced it; else "".
+    `is_short`: the server goes on without some of these rows, as the primary or as a copy of such a primary."""
+
+    clone: str = ""
+    tables: tuple[Table, ...] = ()
+    why_for_good: str = ""
+    newest_in_innodb: int = 0
+    exec_mode: str = ""
+    is_short: bool = False
+
+
+def survey(conn: Connection, found: tuple[Table, ...]) -> Emptied:
+    """Describe a fresh copy with the tables `found`, before it applies anything. Raises MySQLError."""
+    if not found:
+        return Emptied(last_clone(conn))
+    mode = variables.read(conn, "replica_exec_mode")
+    return Emptied(last_clone(conn), found, newest_in_innodb=tables.newest_in_innodb(conn), exec_mode=mode)
+
+
+def set_exec_mode(conn: Connection, mode: str) -> None:
+    conn.execute("SET GLOBAL replica_exec_mode = %s", (mode,))
+
+
+def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, ask: Ask, ask_slowly: Ask) -> Emptied:
+    """Make one attempt, and return what is still empty. `ask_slowly` is for the copy before the lock.
+
+    Raises MySQLError and OSError. The next attempt sends only what `stage` lacks."""
+    with connect() as conn:
+        stage.create_missing(tables.durable(conn), ask)
+    stage.update(ask(ListFiles()), ask_slowly)
+    stage.sync()
+    with connect() as conn, connect() as other:
+        _await(conn, ask(ListFiles()), _CLOSE_SECONDS)
+        locked = ask(Lock())
+        carried = tables.with_files(locked.tables)
+        try:
+            stage.update(locked, ask)
+            _await(conn, locked, _APPLY_SECONDS)
+            tables.lock(conn, carried, idle_seconds=_INSTALL_SECONDS)
+            executed = variables.gtid_executed(conn)
+            applied = executed - executed.restrict(variables.read(conn, "server_uuid"))
+        except BaseException:
+            with contextlib.suppress(MySQLError, OSError):
+                ask(Unlock(locked.session))
+            raise
+        ask(Unlock(locked.session, after=applied))
+        if carried:
+            tables.reopen_after_lock(other, carried)
+            stage.install(locked, clear(NOTHING))  # the CLONE's clearance covers them: they have only replicated rows
+            conn.execute("UNLOCK TABLES")  # this fails if the lock has not lasted
+        return what_is_left(emptied, locked.tables, tables.newest_in_innodb(conn))
+
+
+def _await(conn: Connection, donor: Answer, seconds: float) -> None:
+    if conn.scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(donor.gtids), seconds)):
+        raise Behind("this replica must first catch up")
+
+
+def what_is_left(emptied: Emptied, carried: tuple[Table, ...], newest_in_innodb: int) -> Emptied:
+    """`carried`: the tables outside InnoDB under the lock. No I/O.
+
+    One that has gone before was dropped, or renamed, or became an InnoDB table that lacks the same rows."""
+    present = set(carried)
+    gone = tuple(table for table in emptied.tables if table not in present and table.engine != tables.MERGE)
+    if gone and newest_in_innodb > emptied.newest_in_innodb:
+        left, why = gone, "it may have been converted to InnoDB before its rows arrived"
+    else:
+        engines = {table.engine for table in emptied.tables} - tables.WITH_FILES - {tables.MERGE}
+        left = tuple(table for table in carried if table.engine in engines)
+        why = f"raftctl cannot copy the files of {left[0].engine}. Convert it to InnoDB on the primary" if left else ""
+    return msgspec.structs.replace(emptied, tables=left, why_for_good=why)
