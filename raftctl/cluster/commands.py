@@ -25,6 +25,7 @@ from raftctl.cluster.state import (
     OutsideSource,
     ServerCertificate,
     Settings,
+    SourceTLS,
 )
 
 
@@ -458,6 +459,19 @@ class RemoveSource(Command, frozen=True, kw_only=True, tag="remove-source"):
         )
 
 
+class PinSource(Command, frozen=True, kw_only=True, tag="pin-source"):
+    """Give the source that has this `channel`, and no authorities, the one that `member` has seen there."""
+
+    member: str
+    channel: str
+    tls: SourceTLS
+    authorities: str
+
+    @property
+    def why(self) -> str:
+        return "from now on, a source gets its password only if its certificate is from the same authority"
+
+
 class LearnFindings(Command, frozen=True, kw_only=True, tag="learn-findings"):
     """Add what `member` has found out about the source that has this `channel`."""
 
@@ -536,6 +550,7 @@ AnyCommand = (
     | RevokeAccess
     | SetSource
     | RemoveSource
+    | PinSource
     | LearnFindings
     | NoteDeliveries
     | Record

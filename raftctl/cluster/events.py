@@ -70,6 +70,7 @@ class Event(enum.StrEnum):
     REVOKE_ACCESS = "revoke-access", Severity.INFO
     SET_SOURCE = "set-source", Severity.INFO
     REMOVE_SOURCE = "remove-source", Severity.INFO
+    PIN_SOURCE = "pin-source", Severity.INFO
     LEARN_FINDINGS = "learn-findings", Severity.INFO
     NOTIFIED = "notified", Severity.INFO
     ZONE_PREFERRED = "zone-preferred", Severity.INFO

@@ -12,7 +12,7 @@ from raftctl.client.mysql_login import admin_secret
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.request_bodies import ComparedRequest, SourceRecordRequest
 from raftctl.cluster.source_findings import Compared, SourceFindings
-from raftctl.cluster.state import Member, OutsideSource
+from raftctl.cluster.state import Member, OutsideSource, SourceLogin
 from raftctl.errors import RaftctlError
 from raftctl.hosts.reach import reach
 from raftctl.mysql.connection.client import Connection
@@ -42,6 +42,13 @@ class SourceAccess:
             raise RaftctlError(text, causes=self._errors, hint="see `raftctl status`")
         found = (SourceFindings(one.changed, compared=one.compared) for one in self._records)
         return functools.reduce(SourceFindings.merged, found)
+
+    @property
+    def login(self) -> SourceLogin:
+        """With the authorities, which a member's status leaves out."""
+        if not self._records:
+            raise RaftctlError("no member tells the source's login", causes=self._errors, hint="see `raftctl status`")
+        return max((one.login for one in self._records), key=lambda login: bool(login.authorities))
 
     def keep(self, source: OutsideSource, compared: Compared) -> None:
         answers, errors = self._ask_all("compared", ComparedRequest(channel=source.channel, compared=compared))

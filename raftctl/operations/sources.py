@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -219,6 +219,8 @@ class Addition(SourceChange):
         primary, old = self._require_primary(), self._state.sources.get(self._name)
         new = self._wanted(login, copy, only)
         self._replaces = old.uid if old else ""
+        if not login.authorities:
+            new = replace(new, login=(login := self._pinned(new, old, password, primary)))
         facts = self._check(new, password, primary)
         new = replace(new, server_id=int(facts.variables["server_id"]), server_uuid=facts.variables["server_uuid"])
         what = ", ".join(new.databases) or "all databases"
@@ -241,6 +243,23 @@ class Addition(SourceChange):
             return [*steps, Step(lambda: self._copy(copier, new), plan=lines), follow, compare]
         self._weigh([], judge.surroundings(new), accepts=accept_differences)
         return [*steps, follow]
+
+    def _pinned(self, new: OutsideSource, old: OutsideSource | None, password: Secret, primary: str) -> SourceLogin:
+        """Return the login with the authorities that its address has had, or else with the one that it shows now."""
+        if old is not None and old.login.host.lower() == new.login.host.lower() and old.login.port == new.login.port:
+            known = SourceAccess(self._cluster, self._now, old).login
+            if known.authorities:
+                return replace(new.login, tls=known.tls, authorities=known.authorities)
+        return self._of_primary(self._try(new, [primary], password.reveal()), new, primary).pinned or new.login
+
+    def _of_primary(self, answers: Mapping[str, SourceFacts | str], new: OutsideSource, primary: str) -> SourceFacts:
+        if isinstance(facts := answers[primary], str) or not facts.own_variables:
+            cause = facts if isinstance(facts, str) else "its mysqld does not answer"
+            raise RaftctlError(f"{primary} cannot try the source", causes=[cause], hint=SEE_STATUS)
+        if facts.error:
+            hint = f"{primary} must reach it over TLS, with an account that has REPLICATION SLAVE"
+            raise RefusedError(f"cannot read from {new.address}", reason="source", causes=[facts.error], hint=hint)
+        return facts
 
     def _weigh(self, problems: list[str], judged: Findings, *, accepts: bool) -> None:
         """Refuse with all findings at once. No flag lifts `problems`."""
@@ -280,14 +299,9 @@ class Addition(SourceChange):
         """Each member that answers tries the source, and so gets the password."""
         names = [row.name for row in self._now.members if row.mysql and row.raft.state]
         answers = self._try(new, {*names, primary}, password.reveal())
-        if isinstance(facts := answers[primary], str) or not facts.own_variables:
-            cause = facts if isinstance(facts, str) else "its mysqld does not answer"
-            raise RaftctlError(f"{primary} cannot try the source", causes=[cause], hint=SEE_STATUS)
+        facts = self._of_primary(answers, new, primary)
         found = {name: one for name, one in answers.items() if isinstance(one, SourceFacts)}
         ids = {name: int(one.own_variables["server_id"]) for name, one in found.items() if one.own_variables}
-        if facts.error:
-            hint = f"{primary} must reach it over TLS, with an account that has REPLICATION SLAVE"
-            raise RefusedError(f"cannot read from {new.address}", reason="source", causes=[facts.error], hint=hint)
         self._refuse(why_unusable(facts, ids))
         self._refuse(why_not_to_add(self._state, new, facts, executed(self._now)))
         self._refuse(why_rows_stay_away(new, facts))

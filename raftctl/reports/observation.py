@@ -138,7 +138,8 @@ class Channel(msgspec.Struct, frozen=True):
 class SourceChannel(msgspec.Struct, frozen=True):
     """The channel from an outside source. `lag_seconds` is None unless both threads run.
 
-    `received`: what its relay log has, or has had. Without the executed ones, that is its backlog."""
+    `received`: what its relay log has, or has had. Without the executed ones, that is its backlog.
+    `verifies`: it checks the source's certificate."""
 
     name: str
     receiver: ReceiverState
@@ -148,6 +149,7 @@ class SourceChannel(msgspec.Struct, frozen=True):
     lag_seconds: float | None = None
     receiver_error_code: int = 0
     received: GTIDSet = GTIDSet()
+    verifies: bool = True
 
     @property
     def runs(self) -> bool:

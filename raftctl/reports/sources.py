@@ -16,7 +16,8 @@ class SourceFacts(msgspec.Struct, frozen=True):
     `own_events`: the scheduled events that replication has disabled on the member, as (schema, name, definer).
     `upstreams`: the servers that the source replicates from, with their server ids, if its account may see that.
     `databases`, `own_databases`: whether each followed one exists; None if the account may not know.
-    `logs_only`, `logs_not`: the source's binlog_do_db and binlog_ignore_db."""
+    `logs_only`, `logs_not`: the source's binlog_do_db and binlog_ignore_db.
+    `pinned`: for a new login without authorities, the one that the member has used instead."""
 
     error: str = ""
     variables: dict[str, str] = {}
@@ -29,6 +30,7 @@ class SourceFacts(msgspec.Struct, frozen=True):
     own_databases: dict[str, bool | None] = {}
     logs_only: tuple[str, ...] = ()
     logs_not: tuple[str, ...] = ()
+    pinned: SourceLogin | None = None
 
 
 class SourceRecord(msgspec.Struct, frozen=True):

@@ -558,6 +558,10 @@ MUTANTS += [
     Mutant(
         "R15: drop a former primary's backlog", FOLLOWING, " and channel.received <= seen.gtid_executed", "", SOURCES
     ),
+    Mutant("R22: connect without the pin", FOLLOWING, "answers = may_connect and ", "answers = ", SOURCES),
+    Mutant(
+        "R22: pin a second authority", "cluster/rules/sources.py", "if source.login.authorities:", "if False:", SOURCES
+    ),
     Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
     Mutant("R22: follow without a lease", STEP, "FollowSource) and not ", "FollowSource) and 0 and not ", SOURCES),
     Mutant("R22: acknowledge to the source", FOLLOWING, "seen.semi_sync.replica_enabled or ", "", SOURCES),

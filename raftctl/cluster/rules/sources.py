@@ -12,7 +12,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.codec import pack
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.source_findings import SourceFindings
-from raftctl.cluster.state import ClusterState, OutsideSource, Phase, Settings
+from raftctl.cluster.state import ClusterState, OutsideSource, Phase, Settings, SourceTLS
 
 SOURCES_MAX: Final = 8
 SOURCES_BYTES_MAX: Final = 1 << 20  # a cloud's bundle of authorities for all regions has about 200 kB
@@ -93,6 +93,19 @@ def _remove(state: ClusterState, command: c.RemoveSource) -> ClusterState | Reje
     return replace(state, sources=sources, findings={n: found for n, found in state.findings.items() if n in sources})
 
 
+def _pin(state: ClusterState, command: c.PinSource) -> ClusterState | Rejection:
+    if (source := source_with(state, command.channel)) is None:
+        return Rejection.STALE
+    if source.login.authorities:  # only an administrator replaces them
+        return Rejection.NOTHING_TO_DO
+    if command.tls is SourceTLS.REQUIRED or not command.authorities:
+        return Rejection.INVALID_SOURCE
+    new = replace(source, login=replace(source.login, tls=command.tls, authorities=command.authorities))
+    if _is_too_large(state, new):
+        return Rejection.SOURCES_TOO_LARGE
+    return replace(state, sources=state.sources | {new.name: new})
+
+
 def _learn(state: ClusterState, command: c.LearnFindings) -> ClusterState | Rejection:
     if (source := source_with(state, command.channel)) is None:  # it is gone, or has another login by now
         return Rejection.STALE
@@ -107,4 +120,9 @@ def assert_invariants(state: ClusterState) -> None:
     assert all(found == found.bounded() for found in state.findings.values()), "findings fit into a snapshot"
 
 
-HANDLERS: dict[type, c.Handler] = {c.SetSource: _set, c.RemoveSource: _remove, c.LearnFindings: _learn}
+HANDLERS: dict[type, c.Handler] = {
+    c.SetSource: _set,
+    c.RemoveSource: _remove,
+    c.PinSource: _pin,
+    c.LearnFindings: _learn,
+}

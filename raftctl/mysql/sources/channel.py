@@ -39,6 +39,7 @@ SELECT JSON_OBJECT(
                    ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1),
   'coordinator_error', (SELECT {_FAILURE} FROM {_APPLIER}_by_coordinator {_OWN} AND LAST_ERROR_NUMBER),
   'received', RECEIVED_TRANSACTION_SET,
+  'verifies', (SELECT SSL_CA_FILE <> '' FROM performance_schema.replication_connection_configuration {_OWN}),
   'all_applied', GTID_SUBSET(RECEIVED_TRANSACTION_SET, @@GLOBAL.gtid_executed),
   'applying_s', (SELECT MIN(UNIX_TIMESTAMP(APPLYING_TRANSACTION_IMMEDIATE_COMMIT_TIMESTAMP))
                  FROM {_APPLIER}_by_worker {_OWN} AND APPLYING_TRANSACTION <> ''),
@@ -63,6 +64,7 @@ def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[So
             lag_seconds=_lag(row),
             receiver_error_code=row["receiver_error_code"],
             received=GTIDSet.parse(row["received"] or ""),
+            verifies=bool(row["verifies"]),
         )
         for row in (json.loads(one["found"]) for one in conn.query(_CHANNELS, timeout=timeout))
     )

@@ -13,6 +13,7 @@ from raftctl.mysql.connection import session_settings
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.sources.copy_snapshot import catalogue
+from raftctl.mysql.sources.login import authorities_file
 from raftctl.mysql.table_definitions import TableName, quoted
 from raftctl.secret import Secret
 
@@ -85,7 +86,7 @@ def _at_source(
 ) -> dict[str, object]:
     files = [
         _login_file(login.user, password, options),
-        *([("ssl-ca", login.authorities)] if login.authorities else []),
+        *([("ssl-ca", authorities_file(login))] if login.authorities else []),
     ]
     server = ("--protocol=TCP", f"--host={login.host}", f"--port={login.port}", f"--ssl-mode={login.tls}")
     return {"name": name, "files": files, "arguments": [*server, *_BOTH, *arguments]}

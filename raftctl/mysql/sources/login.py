@@ -1,8 +1,12 @@
-"""Read the login of an outside MySQL from an option file, and connect with it."""
+"""Read the login of an outside MySQL from an option file, and connect with it.
+
+Without `ssl-ca`, raftctl trusts the source's first certificate authority from then on, as ssh does with a host key."""
 
 from __future__ import annotations
 
+import base64
 import codecs
+import contextlib
 import os
 import re
 import socket
@@ -10,9 +14,13 @@ import ssl
 from pathlib import Path
 from typing import Final, Protocol
 
-from raftctl.cluster.state import SourceLogin, SourceTLS
+from msgspec.structs import replace
+
+from raftctl.cluster.state import ServerCertificate, SourceLogin, SourceTLS
 from raftctl.errors import UsageError
+from raftctl.mysql.connection.certificates import authority_file, trusting
 from raftctl.mysql.connection.client import Connection, Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import UnknownServer
 from raftctl.mysql.option_files import read_options
 from raftctl.secret import Secret
 
@@ -21,6 +29,9 @@ _FILE_BYTES_MAX: Final = 1 << 19
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
 _FORM: Final = "write a [client] section with host, user and password, and if needed port, ssl-mode and ssl-ca"
 _NO_CLIENT_CERTIFICATE: Final = "remove it, and use an account that needs only a password and TLS (REQUIRE SSL)"
+_NEW_AUTHORITY: Final = (
+    "If the source has a new certificate, name its authority in ssl-ca, and add the source again under the same name"
+)
 # Without these, the login would fail, or the server would be checked less strictly than the file asks.
 _UNSUPPORTED: Final = {
     "ssl_cert": _NO_CLIENT_CERTIFICATE,
@@ -75,20 +86,54 @@ def connect_to_source(
     if login.tls is not SourceTLS.REQUIRED:
         tls.verify_mode = ssl.CERT_REQUIRED
         tls.check_hostname = login.tls is SourceTLS.VERIFY_IDENTITY
+        tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as with `authorities_file`
         tls.load_verify_locations(cadata=login.authorities)
+    try:
+        return _connect(login, password, tls, timeout, host)
+    except UnknownServer as error:
+        raise UnknownServer(f"{error}. {_NEW_AUTHORITY}", code=error.code) from None
+
+
+def _connect(
+    login: SourceLogin, password: Secret, tls: ssl.SSLContext, timeout: float, host: Dialer | None = None
+) -> Connection:
     dial = None if host is None else lambda seconds: host.dial_tcp(login.host, login.port, timeout=seconds)
     endpoint = Endpoint(user=login.user, password=password, host=login.host, port=login.port, tls=tls, dial=dial)
     return connect(endpoint, connect_timeout=timeout, timeout=timeout)
 
 
+def pinned(login: SourceLogin, password: Secret, *, timeout: float) -> SourceLogin:
+    """Return the strictest login that the server at this address passes now. Raises MySQLError.
+
+    MySQL's programs can trust an issuer, but no single certificate unless it is self-signed. A cloud's authority also
+    signs other people's servers, so the host name counts too, if the certificate has it."""
+    with connect_to_source(login, password, timeout=timeout) as conn:
+        shown = conn.server_certificates()
+    try:
+        _connect(login, password, trusting(ServerCertificate(shown[0], shown[-1])), timeout).close()
+    except UnknownServer as error:
+        way_on = "A replica could not tell it from an impostor: name its authority in ssl-ca, or renew its certificate"
+        raise UnknownServer(f"{str(error).removesuffix(', so no password was sent')}. {way_on}") from None
+    named = replace(login, tls=SourceTLS.VERIFY_IDENTITY, authorities=ssl.DER_cert_to_PEM_cert(shown[-1]))
+    with contextlib.suppress(UnknownServer), connect_to_source(named, password, timeout=timeout):
+        return named
+    return replace(named, tls=SourceTLS.VERIFY_CA)
+
+
+def authorities_file(login: SourceLogin) -> str:
+    """Return the file for MySQL's programs. Unless it is marked as trusted, they end a chain only at a root."""
+    found = (base64.b64decode(body) for body in _CERTIFICATE.findall(login.authorities))
+    return "".join(authority_file(ServerCertificate(b"", authority)).decode() for authority in found)
+
+
 def _tls_mode(path: Path, given: dict[str, str]) -> SourceTLS:
     mode = given.get("ssl_mode", "PREFERRED").upper().replace("-", "_")
-    if mode == "PREFERRED":
+    if mode in ("PREFERRED", SourceTLS.REQUIRED):
         return SourceTLS.VERIFY_CA if given.get("ssl_ca") else SourceTLS.REQUIRED
     if mode not in SourceTLS.__members__:
         why = "raftctl follows a source only over TLS" if mode == "DISABLED" else "ssl-mode has an unknown value"
         raise UsageError(f"{path}: {why}", hint=f"set ssl-mode to one of {', '.join(SourceTLS)}")
-    if mode != SourceTLS.REQUIRED and not given.get("ssl_ca"):
+    if not given.get("ssl_ca"):
         hint = "set ssl-ca to the certificate of the authority that signed the source's"
         raise UsageError(f"{path}: ssl-mode {mode} needs ssl-ca", hint=hint)
     return SourceTLS(mode)

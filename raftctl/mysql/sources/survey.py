@@ -22,6 +22,7 @@ from raftctl.reports.sources import SourceFacts
 from raftctl.secret import Secret
 
 CALL_SECONDS: Final = 5.0
+UNUSABLE: Final = (MySQLError, OSError, ValueError, LookupError, TypeError)  # anything may listen at that address
 _NO_SUCH_DATABASE: Final = (1049, 1102, 1059)  # unknown; a name that none can have; too long
 _VARIABLES: Final = """SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', 'gtid_mode',
   'log_bin', 'binlog_format', 'log_slave_updates', 'log_replica_updates', 'lower_case_table_names', 'read_only',
@@ -45,7 +46,7 @@ def survey(login: SourceLogin, password: Secret, databases: Sequence[str], *, in
                 facts = replace(facts, databases=find_databases(conn, databases))
                 ask_for_binary_log(conn, facts.executed)
             return facts
-    except (MySQLError, OSError, ValueError, LookupError, TypeError) as error:  # anything may listen at that address
+    except UNUSABLE as error:
         return SourceFacts(error=str(error)[:500] or type(error).__name__)
 
 

@@ -89,7 +89,9 @@ class Following:
             is_due = name not in self._starts or self._starts[name].is_due(now)
             if is_due and name not in context.unchecked_sources and not (found and found.is_started):
                 is_spent = found is not None and _is_spent(found, seen, context)
-                yield from _start(name, found, answers=name in context.answering_sources, is_spent=is_spent)
+                may_connect = found is None or not _lacks_pin(state, found) or (is_spent and not found.runs)
+                answers = may_connect and name in context.answering_sources
+                yield from _start(name, found, answers=answers, is_spent=is_spent)
 
     def _is_over(
         self, channel: SourceChannel, state: ClusterState, seen: MySQLObservation, context: LocalContext
@@ -98,6 +100,12 @@ class Following:
         if source_with(state, channel.name) is None:
             return _is_spent(channel, seen, context)
         return state.primary != self._me and channel.received <= seen.gtid_executed
+
+
+def _lacks_pin(state: ClusterState, channel: SourceChannel) -> bool:
+    """Whether the channel is older than its source's authorities. It is made again when its backlog is applied."""
+    source = source_with(state, channel.name)
+    return not channel.verifies and source is not None and bool(source.login.authorities)
 
 
 def _is_spent(channel: SourceChannel, seen: MySQLObservation, context: LocalContext) -> bool:
@@ -128,7 +136,8 @@ def allowed_channels(state: ClusterState, me: str, seen: MySQLObservation, conte
     if not context.authority.is_confirmed:
         return tuple(channel.name for channel in seen.sources)
     sources = state.sources.values() if state.primary == me else ()
-    return tuple(source.channel for source in sources if source.is_loaded_in(seen.gtid_executed))
+    ending = [one.name for one in seen.sources if one.runs and _lacks_pin(state, one) and _is_spent(one, seen, context)]
+    return tuple(one.channel for one in sources if one.is_loaded_in(seen.gtid_executed) and one.channel not in ending)
 
 
 def _lacks_copy(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:

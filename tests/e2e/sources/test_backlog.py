@@ -10,11 +10,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.request_bodies import SetSourceRequest, TrySourceRequest
+from raftctl.cluster.state import SourceTLS
+from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
-from tests.support.outside_source import OutsideSource, outside_source
+from tests.support.outside_source import PASSWORD, OutsideSource, outside_source
 from tests.support.sources import root_session, sql, wait_followed
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
@@ -48,6 +52,7 @@ class Move:
             sql(self.stage, self.primary, f"INSERT INTO {self.table} VALUES (0, 'in the way')")
         self.source.sql(*(f"INSERT INTO {self.table} VALUES ({n}, 'backlog-{n}.')" for n in range(ROWS)))
         last, received = self.source.executed(), f"SELECT RECEIVED_TRANSACTION_SET {CHANNELS}"
+        last -= self.stage.executed(self.primary)
         wait_until(lambda: last <= GTIDSet.parse(sql(self.stage, self.primary, received)), what="all is received")
 
     def remove(self) -> subprocess.CompletedProcess[str]:
@@ -123,6 +128,23 @@ def test_a_former_primary_keeps_the_backlog_and_applies_it_when_it_returns(stage
     wait_until(lambda: stage.raftctl(*back).returncode == 0, what="it is the primary again", timeout=120)
     wait_until(move.is_applied, what="the backlog is applied", timeout=90)
     wait_until(lambda: not Path(kept.path).exists(), what="its copy is gone")
+
+
+def test_a_source_without_authorities_is_pinned_and_goes_on(stage: Stage, move: Move) -> None:
+    """The log has such a source if it was added before raftctl pinned them."""
+    cluster, now = stage.cluster, stage.status()
+    known = cluster.api.fetch(cluster.in_order(now), "/v1/member", 30.0, MemberFacts).state.sources[NAME]
+    assert known.login.tls is SourceTLS.VERIFY_CA
+    bare = replace(known, uid="0123abcd", login=replace(known.login, tls=SourceTLS.REQUIRED))
+    cluster.api.post(cluster.in_order(now), "/v1/sources/try", TrySourceRequest(source=bare, password=PASSWORD), 30.0)
+    cluster.post(now, "/v1/sources/set", SetSourceRequest(by="a test", source=bare, replaces=known.uid), 30.0)
+    stage.wait_for_entries("pin-source", move.primary)
+    move.source.sql(f"INSERT INTO {move.table} VALUES (1, 'later')")
+    wait_followed(stage, move.source)
+    authority = "SELECT SSL_CA_FILE <> '' FROM performance_schema.replication_connection_configuration"
+    wait_until(
+        lambda: sql(stage, move.primary, f"{authority} WHERE CHANNEL_NAME = '{bare.channel}'") == "1", what="pin"
+    )
 
 
 def test_a_rebuild_keeps_the_backlog_although_the_source_answers(stage: Stage, move: Move) -> None:

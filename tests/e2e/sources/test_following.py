@@ -13,6 +13,7 @@ from raftctl.cluster.events import Event
 from raftctl.controller.fencing import FencingEscalation
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import IssueCode
+from tests.support.builders.server_certificates import install, new_pair
 from tests.support.outside_source import PASSWORD, SERVER_ID, USER, OutsideSource, outside_source
 from tests.support.sandboxes import mysqld_pid
 from tests.support.sources import (
@@ -235,6 +236,22 @@ def test_a_rebuilt_member_that_missed_a_new_password_takes_over(stage: Stage, so
         stage.make_primary(absent)
         assert wait_followed(stage, source) == absent
     assert_same_rows(stage, source, "shop.t")
+
+
+def test_a_new_authority_gets_the_password_only_when_it_is_named(stage: Stage, source: OutsideSource, tmp_path) -> None:
+    lines = source.defaults_file.read_text().splitlines(keepends=True)
+    (plain := tmp_path / "plain.cnf").write_text("".join(line for line in lines if not line.startswith("ssl-ca")))
+    with source.root() as conn:
+        install(conn, source.server.datadir, new_pair("another"))
+    source.server.datadir.joinpath("ca.pem").write_bytes(source.server.datadir.joinpath("ssl_ca").read_bytes())
+    for row in source.sql("SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'"):
+        source.sql(f"KILL {row['ID']}")
+    stage.wait(lambda now: "ssl-ca" in (now.sources[0].error or ""), "status names the way on")
+    assert add(stage, plain).returncode == 1
+    source.defaults_file.write_text(f"{plain.read_text()}ssl-ca={source.authority}\n")
+    done = add(stage, source.defaults_file)
+    assert done.returncode == 0, done.stderr
+    wait_followed(stage, source)
 
 
 def test_a_wrong_source_is_refused_and_changes_nothing(stage: Stage, source: OutsideSource, tmp_path) -> None:

@@ -20,6 +20,7 @@ from raftctl.cluster.state import (
     OutsideSource,
     ServerCertificate,
     SourceLogin,
+    SourceTLS,
 )
 from tests.support.builders.apply_builders import a_forced_membership
 from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
@@ -59,6 +60,9 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
             return c.EndStop(member=name, announcement=draw(st.integers(0, 5)))
         case c.PreferZone:
             return c.PreferZone()
+        case c.PinSource:
+            pinned = OutsideSource(draw(NAMES), "0123abcd", SourceLogin(name, 3306, "move")).channel
+            return c.PinSource(member=name, channel=pinned, tls=SourceTLS.VERIFY_CA, authorities="an authority")
         case c.LearnFindings:
             channel = OutsideSource(draw(NAMES), "0123abcd", SourceLogin(name, 3306, "move")).channel
             return c.LearnFindings(member=name, channel=channel, found=SourceFindings(changed="it was reset"))

@@ -28,6 +28,7 @@ from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.certificates import authority_file, expect, read_certificate, read_expiry
 from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.mysql.observe.files import ServerFiles, server_files
+from raftctl.mysql.sources.login import authorities_file
 from raftctl.planner.group.settings import AUTHORITIES
 from raftctl.reports.clocks import FAR_OFF_SECONDS
 
@@ -75,7 +76,7 @@ class AuthorityFiles:
 
     def file_for_source(self, source: OutsideSource) -> str:
         """Like `file_for`. No member's file begins like this one."""
-        pem = source.login.authorities
+        pem = authorities_file(source.login)
         return self._provide(f"raftctl_source_{source.name}.pem", pem.encode()) if pem else ""
 
     def _provide(self, name: str, data: bytes) -> str:

@@ -11,14 +11,18 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from raftctl.cluster.commands import PinSource
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import ClusterState, OutsideSource
+from raftctl.cluster.state import ClusterState, OutsideSource, SourceLogin
+from raftctl.controller.coordination.messages import Propose
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
+from raftctl.migrations.log import edge
 from raftctl.mysql.scheduled_events import read_events
-from raftctl.mysql.sources.survey import find_databases, read_variables, survey
+from raftctl.mysql.sources.login import pinned
+from raftctl.mysql.sources.survey import CALL_SECONDS, UNUSABLE, find_databases, read_variables, survey
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.source_checks import why_purged, why_unusable
 from raftctl.reports.scheduled_events import EventStatus
@@ -95,14 +99,37 @@ class SourceWatch(Watcher):
             return SourceFacts(error=f"{self._context.me} does not know this source")
         else:
             source = known  # a stored password goes only to the stored address
-        facts = await self._survey(source, password or self.password(source.channel), in_full=True)
+        strict = await self._pinned(source, password) if password and not source.login.authorities else None
+        if isinstance(strict, str):
+            facts = SourceFacts(error=strict)
+        else:
+            source = replace(source, login=strict or source.login)
+            facts = await self._survey(source, password or self.password(source.channel), in_full=True)
+            facts = replace(facts, pinned=strict)
         return await in_own_thread(partial(with_own, facts))
+
+    async def _pinned(self, source: OutsideSource, password: Secret) -> SourceLogin | str:
+        """A text says why there is none."""
+        try:
+            return await in_own_thread(partial(pinned, source.login, password, timeout=CALL_SECONDS))
+        except UNUSABLE as error:
+            return str(error)[:500] or type(error).__name__
+
+    async def _pin(self, source: OutsideSource) -> None:
+        """The primary gives authorities to a source that has none in the log. Until then, it is followed as it is."""
+        state, password = self._context.log.state, self.password(source.channel)
+        command = PinSource(member=self._context.me, channel=source.channel, tls=source.login.tls, authorities="")
+        if source.login.authorities or state.primary != command.member or edge.needs_upgrade(state, command):
+            return
+        if password and not isinstance(strict := await self._pinned(source, password), str):
+            await self._context.ask_leader(Propose(replace(command, tls=strict.tls, authorities=strict.authorities)))
 
     async def check(self) -> None:
         if not self._mysqld.confirmed:  # an old state may lack a source, whose password would then be deleted
             return
         state = self._context.log.state
         is_saved = await self._keep_passwords(state)
+        await asyncio.gather(*map(self._pin, state.sources.values()))
         sources = state.sources.values()
         found = await asyncio.gather(*(self._survey(one, self.password(one.channel)) for one in sources))
         reports = self._context.reports().items()

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin
+from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin, SourceTLS
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.proofs import Proofs
@@ -142,6 +142,32 @@ def test_the_channel_of_a_removed_source_goes_when_its_backlog_is_kept(kept, exp
 def test_a_former_primary_has_its_backlog_until_the_cluster_has_applied_it(applied_too, forgets) -> None:
     seen = a_replica(executed=f"A:1-100,{applied_too}", sources=(BEHIND,))
     assert (FORGET in actions(STEADY, seen, "db2", kept_backlog=gtids("C:1-9"))) == forgets
+
+
+PIN = c.PinSource(member="db1", channel=OLD.channel, tls=SourceTLS.VERIFY_CA, authorities="first")
+
+
+def test_only_the_first_authority_of_a_source_is_pinned() -> None:
+    state = applied(STEADY, PIN)
+    assert state.sources["old"] == replace(OLD, login=replace(OLD.login, tls=PIN.tls, authorities="first"))
+    assert apply(state, replace(PIN, authorities="second"), 1)[0] == state
+
+
+@pytest.mark.parametrize(
+    ("channel", "expected"),
+    [
+        (RUNNING, (do.EndChannels(),)),
+        (ENDED, (FORGET, FOLLOW)),
+        (replace(RUNNING, received=BEHIND.received), ()),
+        (BEHIND, (replace(FOLLOW, receives=False),)),
+    ],
+)
+def test_a_channel_from_before_the_pin_applies_its_backlog_and_never_connects_again(channel, expected) -> None:
+    assert actions(applied(STEADY, PIN), a_source(sources=(replace(channel, verifies=False),))) == expected
+
+
+def test_a_source_that_is_not_pinned_yet_is_followed() -> None:
+    assert actions(STEADY, a_source(sources=(replace(RUNNING, verifies=False),))) == ()
 
 
 def test_a_restarted_controller_leaves_the_channel_alone() -> None:
