@@ -76,6 +76,12 @@
     passed_on:
       [basedir, plugin_dir, lc_messages_dir, character_sets_dir, innodb_use_native_aio, mecab_rc_file, keyring_vault_config, keyring_okv_conf_dir]
   tasks:
+    - name: Check how many archives to keep
+      ansible.builtin.assert:
+        that: backup_keep | string is match('[1-9][0-9]*$')
+        fail_msg: "backup_keep is the number of archives to keep, at least 1"
+        quiet: true
+
     - name: Find MySQL
       ansible.builtin.import_tasks: tasks/find_mysql.yml
 
@@ -270,7 +276,7 @@
     - name: Find the archives
       ansible.builtin.find:
         paths: "{{ backup_archives }}"
-        patterns: "*-????????T??????Z.tar.gz"
+        patterns: "{{ inventory_hostname[:200] }}-????????T??????Z.tar.gz"  # other hosts may share the directory
       register: archives
 
     - name: Delete old archives

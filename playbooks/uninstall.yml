@@ -207,12 +207,14 @@
         - "/usr/local/lib/systemd/system/{{ controller_unit }}"  # last: it tells the next run where the rest is
       when: controller_unit != ''
 
-    # Saved transactions and kept directories may be the only copy of some rows.
+    # Saved transactions and kept directories may be the only copy of some rows. So may a directory of the DBA's.
     - name: Delete raftctl's state and secrets, but not the data that it has kept
       ansible.builtin.command:
-        argv: "{{ ['find', raftctl_directory, '-depth'] + spared + ['(', '!', '-type', 'd', '-o', '-empty', ')', '-print', '-delete'] }}"
+        argv: "{{ ['find', root, '-depth'] + own + spared + ['(', '!', '-type', 'd', '-o', '-empty', ')', '-print', '-delete'] }}"
         removes: "{{ raftctl_directory }}"
       vars:
+        root: "{{ raftctl_directory.rstrip('/') }}"
+        own: ["(", "!", -path, "{{ root }}/*/*", -o, -path, "{{ root }}/state/*", -o, -path, "{{ root }}/tls/*", -o, -path, "{{ root }}/format-1/*", ")"]
         spared: ["!", -path, "*/state/saved-transactions/*", "!", -path, "*/state/kept/*"]
       register: deleted
       changed_when: deleted.stdout is match('/')

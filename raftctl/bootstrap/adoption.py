@@ -15,7 +15,15 @@ from typing import Final
 
 from raftctl.bootstrap import formation, undo, vip_on_host
 from raftctl.bootstrap.primary import ExistingGroup, FirstPrimary
-from raftctl.bootstrap.seed import announce_empty_errant, attach, catch_up, prove_login, seed, trusted_source
+from raftctl.bootstrap.seed import (
+    announce_empty_errant,
+    attach,
+    catch_up,
+    clear_for_seed,
+    prove_login,
+    seed,
+    trusted_source,
+)
 from raftctl.bootstrap.server_change import SAFE, ServerChange, connected, switch_plugins_and_logins
 from raftctl.bootstrap.set_up import HostPlan, install, remove_old_controller, start, start_units
 from raftctl.client import waiting
@@ -255,7 +263,7 @@ class Adoption:
     def _copy_and_catch_up(self) -> Iterator[Step]:
         primary, secrets = self._primary.host, self.secrets
         for name in self.first.resets:
-            formation.forget_installation(own_endpoint(self.cluster.host(name), secrets))
+            formation.forget_installation(own_endpoint(self.cluster.host(name), secrets), self.first.given_up[name])
         if not self.in_use:
             return
         self.progress(f"checking that the other members can log in to {primary.name}")
@@ -272,9 +280,10 @@ class Adoption:
                 yield Step(partial(self._attach, server))
 
     def _copy(self, server: ServerChange) -> None:
+        host, donor, limit = server.host, self._primary.host, self.cluster.settings.rebuild_max_bandwidth
+        clearance = clear_for_seed(host, donor=donor, secrets=self.secrets, planned=self.first.given_up[host.name])
         server.is_copy = True
-        limit = self.cluster.settings.rebuild_max_bandwidth
-        seed(server.host, donor=self._primary.host, secrets=self.secrets, bandwidth=limit, progress=self.progress)
+        seed(host, clearance, donor=donor, secrets=self.secrets, bandwidth=limit, progress=self.progress)
 
     def _attach(self, server: ServerChange) -> None:
         if server in self._acknowledging:

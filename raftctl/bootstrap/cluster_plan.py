@@ -178,7 +178,8 @@ def find_primary(cluster: ClusterInventory, facts: Mapping[str, HostFacts], secr
     working = {name for name, found in facts.items() if found.state is not None and found.state.replicates}
     seeds = tuple(name for name in first.seeds if name not in working)
     kept = {name: gtids for name, gtids in empty_errant.items() if name not in (first.name, *seeds, *first.resets)}
-    return msgspec.structs.replace(first, seeds=seeds, empty_errant=kept)
+    given_up = {name: fresh[name].gtid_executed | empty_errant.get(name, GTIDSet()) for name in (*seeds, *first.resets)}
+    return msgspec.structs.replace(first, seeds=seeds, empty_errant=kept, given_up=given_up)
 
 
 def is_in_use(facts: Mapping[str, HostFacts], first: FirstPrimary) -> bool:

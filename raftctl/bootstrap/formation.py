@@ -32,6 +32,7 @@ from raftctl.mysql.accounts import keep_accounts, remote_users, replication_user
 from raftctl.mysql.binlog.row_changes import commit_empty
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection, Endpoint
+from raftctl.mysql.erasing import clear
 from raftctl.mysql.fencing import allow_writes, set_super_read_only
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication.replica import has_channels, reset_binary_logs
@@ -72,10 +73,10 @@ def wait_for_leader(api: ApiClient, members: Mapping[str, Member], *, timeout: f
     raise NoQuorumError(f"no leader is ready after {timeout:g} s", causes=[str(found), *silent], hint=hint)
 
 
-def forget_installation(endpoint: Endpoint) -> None:
-    """Delete the binary logs and GTIDs left by MySQL's installation. Raises MySQLError."""
+def forget_installation(endpoint: Endpoint, planned: GTIDSet) -> None:
+    """Delete the binary logs and GTIDs left by MySQL's installation. Raises MySQLError, also if there are more now."""
     with log_in(endpoint) as conn:
-        reset_binary_logs(conn, timeout=_READ_ONLY_SECONDS)
+        reset_binary_logs(conn, clear(variables.gtid_executed(conn), elsewhere=planned), timeout=_READ_ONLY_SECONDS)
 
 
 def share_first_transaction(primary: Connection, others: Collection[Connection]) -> None:

@@ -59,7 +59,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
 
     `seeds`: the members that copy its data with CLONE before they replicate. `resets`: servers without data; bootstrap
     deletes the GTIDs that MySQL's installation left on them. `empty_errant`: the replicas' errant transactions that
-    changed no data."""
+    changed no data. `given_up`: the GTIDs of the seeds and resets, as the plan has seen and judged them."""
 
     name: str
     why: str
@@ -68,6 +68,7 @@ class FirstPrimary(msgspec.Struct, frozen=True):
     has_data: bool = True
     group: ExistingGroup | None = None  # the running MySQL group, if this server is already its primary
     empty_errant: dict[str, GTIDSet] = {}
+    given_up: dict[str, GTIDSet] = {}
 
 
 def read_sources_last(servers: Mapping[str, ServerFacts], read: Callable[[str], GTIDSet]) -> dict[str, ServerFacts]:

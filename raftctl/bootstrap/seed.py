@@ -31,7 +31,7 @@ from raftctl.mysql.connection.certificates import read_certificate
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.watching import watched, work_done
-from raftctl.mysql.erasing import clear
+from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.replication import existing_setup
@@ -136,8 +136,26 @@ def trusted_source(host: InventoryHost, source: InventoryHost, secrets: Secrets)
     )
 
 
+def clear_for_seed(host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, planned: GTIDSet) -> Clearance:
+    """Refuse a host that has got more than the `planned` transactions, unless `donor` has them. Raises RaftctlError."""
+    with log_in(own_endpoint(host, secrets)) as conn, log_in(own_endpoint(donor, secrets)) as other:
+        held = replication.unapplied(conn) | gtid_executed(conn)
+        try:
+            return clear(held, elsewhere=planned | gtid_executed(other))
+        except OnlyCopy as error:
+            text = f"a copy of {donor.name} would erase data on {host.name}"
+            hint = "stop what writes there, let it apply its relay log, and run the same command again"
+            raise RefusedError(text, reason="foreign-data", causes=[error], hint=hint) from None
+
+
 def seed(
-    host: InventoryHost, *, donor: InventoryHost, secrets: Secrets, bandwidth: int, progress: Callable[[str], None]
+    host: InventoryHost,
+    clearance: Clearance,
+    *,
+    donor: InventoryHost,
+    secrets: Secrets,
+    bandwidth: int,
+    progress: Callable[[str], None],
 ) -> None:
     """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
     endpoint, source = own_endpoint(host, secrets), trusted_source(host, donor, secrets)
@@ -145,7 +163,6 @@ def seed(
         stop_replica(conn, timeout=ANSWER_SECONDS)
         if bandwidth:
             limit_bandwidth(conn, min(bandwidth, BANDWIDTH_MAX))
-        clearance = clear(gtid_executed(conn), accepted=True)  # bootstrap's plan has named the copy
         with watched(conn, f"the CLONE to {host.name}", CLONE_SECONDS, partial(_report, host.name, endpoint, progress)):
             after = clone_from(conn, source, clearance, timeout=WATCHED_SECONDS)
     if after is AfterClone.MUST_BE_STARTED:

@@ -19,7 +19,7 @@ from raftctl.bootstrap.server_plan import FileChange, ServerPlan
 from raftctl.client.mysql_login import despite_brief_locks, log_in
 from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -31,6 +31,7 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication import existing_setup, replica
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.server_config import When
+from raftctl.mysql.sources.history import logged
 from raftctl.mysql.write_gate import WriteGate, write_gate
 from raftctl.waiting import COMMAND_SECONDS, UNDO_SECONDS, WATCHED_SECONDS, Deadline, Patience, in_background
 
@@ -343,17 +344,23 @@ class ServerChange:
             with self.connect() as conn:
                 existing_setup.set_variables(conn, was | rest)
 
-    def put_replication_back(self) -> None:
+    def holdings(self) -> GTIDSet:
+        """Return its transactions, also those that wait for an acknowledgement. None if it does not answer."""
+        with contextlib.suppress(RaftctlError), self.connect() as conn:
+            return logged(conn)
+        return GTIDSet()
+
+    def put_replication_back(self, primary: ServerChange) -> None:
         """Restore source, semi-sync and threads. On a primary, this can release commits without acknowledgement."""
         if not (self._is_configured or self.is_switched or self.is_redirected or self.is_paused):
             return
         with self.connect() as conn:
             if self.is_copy:
-                existing_setup.set_source(conn, None)
+                existing_setup.set_source(conn, None, primary.holdings)
                 return
             # Without `_source`, an existing source is recorded in a file.
             if self.is_redirected and (self._source is not None or not self.before.has_source):
-                existing_setup.set_source(conn, self._source)
+                existing_setup.set_source(conn, self._source, primary.holdings)
             off = {existing_setup.SOURCE_SWITCH: "OFF", "rpl_semi_sync_replica_enabled": "OFF"}
             if self.is_redirected and self._fell_back():  # commits that wait under raftctl's timeout would never end
                 existing_setup.set_variables(conn, {existing_setup.SOURCE_SWITCH: "OFF"})

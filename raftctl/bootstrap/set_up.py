@@ -318,7 +318,7 @@ def _remove_controller(host: InventoryHost, timeout: float) -> None:
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
     # What raftctl has kept may be the only copy of some rows (rule R15). The marks are about mysqld's data.
-    names = (*kept_files.WITH_ROWS, clone_mark.FILE, relaxed_mark.FILE.name)
+    names = (*kept_files.WITH_ROWS, kept_files.WRITTEN, clone_mark.FILE, relaxed_mark.FILE.name)
     kept = [word for name in names for word in ("!", "-name", name)]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
     machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=timeout)

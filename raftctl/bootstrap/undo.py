@@ -119,7 +119,7 @@ class _Undo:
             returned = [server for server in returned if server not in diverged]
             for server in returned:
                 server.is_switched = True  # its start has changed read_only, and left replication stopped
-            self._each(ServerChange.put_replication_back, returned)
+            self._each(lambda server: server.put_replication_back(primary), returned)
             present += returned
         if self._each(lambda _: _plugins_back(primary, present), [primary]):
             self._restore_replication(present)  # the failed step may have left semi-sync off, and the receivers stopped
@@ -138,8 +138,8 @@ class _Undo:
         return returned
 
     def _restore_replication(self, replicas: Sequence[ServerChange]) -> None:
-        self._each(ServerChange.put_replication_back, replicas)  # first: the primary's commits may wait for them
-        self._each(ServerChange.put_replication_back, [self._primary])
+        for servers in (replicas, [self._primary]):  # in this order: the primary's commits may wait for the replicas
+            self._each(lambda server: server.put_replication_back(self._primary), servers)
 
     def _finish(self, late: Sequence[HostPlan]) -> list[str]:
         self._each(ServerChange.tidy_up, self._servers)

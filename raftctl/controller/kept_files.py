@@ -21,6 +21,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.durable_file import sync_directory
 from raftctl.member_files.state_file import StateFile
+from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.waiting import Deadline, Patience
 
@@ -164,13 +165,13 @@ def carry_out(directory: Path, files: ServerFiles, request: Request, *, is_cance
     Return whether the copy is complete. A failure is noted in the request."""
     target = Path(request.copy.path)
     try:
-        remove(target)  # what an interrupted attempt has left
+        _remove_draft(target)  # what an interrupted attempt has left
         _copy_data(directory, files, request, is_cancelled)
         record(directory, request.copy)
         COVERED.save(directory, Covered(request.gtids, request.executed))
     except OSError as error:
         with contextlib.suppress(OSError):
-            remove(target)
+            _remove_draft(target)
         REQUEST.save(directory, msgspec.structs.replace(request, error=str(error)))
         return False
     (directory / REQUEST.name).unlink()
@@ -240,15 +241,10 @@ def copy_logs(logs: Sequence[Path], target: Path, *, owner: int | None) -> None:
         sync_directory(target)
         sync_directory(target.parent)
     except OSError:
-        remove(target)
+        _remove_draft(target)
         raise
 
 
-def remove(copy: Path) -> None:
-    """Delete a copy, if it exists. Follows no link that mysqld's user could have made. Raises OSError."""
-    with contextlib.suppress(FileNotFoundError):
-        parent = os.open(copy.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        try:
-            shutil.rmtree(copy.name, dir_fd=parent)
-        finally:
-            os.close(parent)
+def _remove_draft(copy: Path) -> None:
+    """Delete a copy that has no record yet, and whose originals are still there. Raises OSError."""
+    erasing.delete_copy(copy, erasing.clear(erasing.NOTHING))

@@ -12,6 +12,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import clear, erase
 from raftctl.mysql.observe.server_facts import Plugin, ServerFacts, bare_facts
+from raftctl.mysql.replication.replica import reset_binary_logs
 
 # CLONE compares the first three. With another value of the last, mysqld does not start on the data.
 _AS_THE_RECIPIENT: Final = (
@@ -44,10 +45,11 @@ def donor_options(conn: Connection) -> list[str]:
     return [f"--{name}={variables.read(conn, name)}" for name in _AS_THE_RECIPIENT]
 
 
-def forget_channels(conn: Connection, *, timeout: float) -> None:
-    """Delete all replication channels, a group's too. None may run. The plan of the restore has named that.
+def forget_transactions(conn: Connection, *, timeout: float) -> None:
+    """Delete the binary logs and all channels, a group's too. None may run. The plan of the restore has named that.
 
     CLONE leaves their relay logs on disk, and a channel of the same name could apply them to the restored data."""
     clearance = clear(variables.gtid_executed(conn), accepted=True)
     for name in variables.column(conn, "SELECT CHANNEL_NAME FROM performance_schema.replication_connection_status"):
         erase(conn, clearance, "RESET REPLICA ALL FOR CHANNEL %s", (name,), timeout=timeout)
+    reset_binary_logs(conn, clearance, timeout=timeout)

@@ -32,7 +32,6 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import ConnectFailed, ConnectionLost
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile
-from raftctl.mysql.replication.replica import reset_binary_logs
 from raftctl.reports.observation import MySQLObservation
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, retry
 
@@ -160,8 +159,7 @@ class RestoredHost:
         def forget() -> None:
             self.keep_clients_out()
             with self._log_in() as conn:
-                restoring.forget_channels(conn, timeout=_DELETE_SECONDS)
-                reset_binary_logs(conn, timeout=_DELETE_SECONDS)
+                restoring.forget_transactions(conn, timeout=_DELETE_SECONDS)
 
         # The cluster is closed, so a lost session must not end the restore. The watchdog may kill a slow mysqld.
         retry(forget, (ConnectionLost, ConnectFailed), timeout=RESTART_SECONDS)

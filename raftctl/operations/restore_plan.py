@@ -185,6 +185,9 @@ def losses(
         "that do not use InnoDB, and replication channels or delays that were set by hand"
     )
     if state.sources:
-        yield f"the cluster stops following {', '.join(state.sources)}, which would bring the later writes back"
+        yield (
+            f"the cluster stops following {', '.join(state.sources)}, which would bring the later writes back. What it "
+            "has received from there and not applied is lost for good"
+        )
     if wanted_acks(state, state.data_members):
         yield "until the replicas are rebuilt, new writes are only on the primary: let applications wait for the end"

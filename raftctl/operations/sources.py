@@ -50,6 +50,7 @@ START_SECONDS: Final = 60.0
 APPLY_SECONDS: Final = Patience(600.0)
 STALL_SECONDS: Final = Patience(30.0)  # a removal waits so long for an applier that commits nothing
 KEEP_SECONDS: Final = 20.0  # and so long for the copies of the rest
+_PROBE_SECONDS: Final = 1.5  # after this, a member's report is from after the command's start
 # A read aims at 20 ms. Only a table without a key takes longer, and the copy has held that one for longer still.
 # Like the copy, the comparison keeps one session of the source busy.
 AFTER_COPY: Final = Limits(statement_seconds=60.0, lag_seconds=60.0, rests=False)
@@ -103,19 +104,27 @@ class SourceChange:
 
     def apply_backlog(self, progress: Checking) -> None:
         """Wait while the primary applies what it has received by now. What it cannot apply will be kept."""
-        primary, wanted, most, stall = self._state.primary, None, 0, Deadline(STALL_SECONDS)
-        deadline = Deadline(self._timeout or math.inf)
+        primary, wanted, most = self._state.primary, GTIDSet(), 0
+        deadline, stall, fresh = (
+            Deadline(_PROBE_SECONDS + (self._timeout or math.inf)),
+            Deadline(STALL_SECONDS),
+            Deadline(_PROBE_SECONDS),
+        )
         for _ in deadline.tries(POLL_SECONDS):
+            is_fresh = fresh.has_passed
             if (seen := self._observations().get(primary)) is not None:
                 channel = self._channel_in(seen)
-                wanted = channel.received if wanted is None else wanted
-                if not (left := (wanted - seen.gtid_executed).count()) or channel.applier_error:
+                if not is_fresh or channel.receiver is not ReceiverState.ON:  # a living source would never end the wait
+                    wanted = channel.received
+                left = (wanted - seen.gtid_executed).count()
+                if is_fresh and (not left or channel.applier_error):
                     return
-                stall.note_backlog(left)
-                progress("applying the backlog", 1 - left / (most := max(most, left)))
+                stall.note(left)
+                if left:
+                    progress("applying the backlog", 1 - left / (most := max(most, left)))
             if stall.has_passed:
                 return
-        text = f"{primary} has not applied the backlog of {self._name} after {deadline}, so the source stays"
+        text = f"{primary} has not applied the backlog of {self._name} in time, so the source stays"
         raise RefusedError(text, reason="source", hint="run the command again, without --timeout")
 
     def kept_backlogs(self) -> list[str]:

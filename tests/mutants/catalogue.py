@@ -565,7 +565,7 @@ MUTANTS += [
     Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
     Mutant("R22: follow without a lease", STEP, "FollowSource) and not ", "FollowSource) and 0 and not ", SOURCES),
     Mutant("R22: acknowledge to the source", FOLLOWING, "seen.semi_sync.replica_enabled or ", "", SOURCES),
-    Mutant("R22: follow without the whole copy", FOLLOWING, " if source.is_loaded_in(seen.gtid_executed)", "", SOURCES),
+    Mutant("R22: follow without the whole copy", FOLLOWING, " if one.is_loaded_in(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: follow an unchecked history", FOLLOWING, " and name not in context.unchecked_sources", "", SOURCES),
     Mutant("R22: claim a copy without data", FOLLOWING, " and bool(seen.gtid_executed)", "", SOURCES),
     Mutant("R22: count as fenced beside an applier", "reports/observation.py", "any(one.applies ", "any(0 ", SOURCES),
@@ -1482,9 +1482,16 @@ MUTANTS += [
     Mutant(
         "R15: let a needed copy give way to a full disk",
         "controller/watchers/data/kept_data.py",
-        "and not copy.is_needed and ",
-        "and ",
+        "is_spare = not copy.is_needed and ",
+        "is_spare = ",
         "tests/unit/controller/test_kept_files.py",
+    ),
+    Mutant(
+        "R15: expire what is young and nowhere else",
+        "backup/storage/expiry.py",
+        "not in staying and date_of(item) >= cutoff)",
+        "not in staying and False)",
+        "tests/unit/backup/test_expiry.py",
     ),
     Mutant(
         "R15: erase a member that was written to, for lack of room",
@@ -1496,8 +1503,8 @@ MUTANTS += [
     Mutant(
         "R15: delete the kept copies of a former member",
         "bootstrap/set_up.py",
-        "(*kept_files.WITH_ROWS, clone_mark.FILE,",
-        "(kept_files.SAVED, clone_mark.FILE,",
+        "(*kept_files.WITH_ROWS, ",
+        "(kept_files.SAVED, ",
         "tests/unit/operations/test_newcomer.py",
     ),
     Mutant(

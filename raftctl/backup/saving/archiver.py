@@ -23,7 +23,7 @@ from raftctl.backup.saving import server_settings
 from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import Catalog, ForeignRepository
 from raftctl.backup.storage.commit_times import NOTICE_SECONDS
-from raftctl.backup.storage.expiry import is_overdue
+from raftctl.backup.storage.expiry import clearance, is_overdue
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.backup.storage.stored import BackupHistory, Segment
 from raftctl.cluster.gtid import GTIDSet
@@ -32,6 +32,7 @@ from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.binlog.search import Position
 from raftctl.mysql.binlog.segments import Copied, copy_from_server
 from raftctl.mysql.connection import variables
+from raftctl.mysql.erasing import OnlyCopy
 from raftctl.reports.backups import Duty, Order
 from raftctl.waiting import Deadline
 
@@ -80,7 +81,9 @@ class Archiver:
         superseded = self.catalog.superseded(self.history.history) if self.history else []
         if len(superseded) >= SUPERSEDED_MAX and self._may_forget.has_passed:
             try:
-                self._repository.forget(superseded, patience_seconds=0.0)
+                self._repository.forget(superseded, clearance(self.catalog, superseded), patience_seconds=0.0)
+            except OnlyCopy:  # a later snapshot lacks what they have, and the archive must go on
+                self._may_forget.restart(APPEND_ONLY_SECONDS)
             except RepositoryError as error:  # if it lasts, expiry becomes overdue
                 self._may_forget.restart(APPEND_ONLY_SECONDS if error.reason == "append-only" else 0.0)
 

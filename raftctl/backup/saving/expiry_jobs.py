@@ -14,7 +14,7 @@ from raftctl.backup.jobs import Job
 from raftctl.backup.programs import require_room
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
-from raftctl.backup.storage.expiry import contains, date_of, removable_of_all
+from raftctl.backup.storage.expiry import clearance, contains, date_of, removable_of_all
 from raftctl.backup.storage.repository import LOCK_SECONDS
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.backup.storage.stored import AnyStored, Segment
@@ -67,11 +67,13 @@ class Expire(Job[None], frozen=True, kw_only=True):
     repairs: bool = False
 
     def run(self, site: Site, progress: Progress) -> None:
+        # The plan may have waited long for its confirmation.
+        allowed = clearance(site.repository.catalog(), self.unwanted, time.time() - site.settings.keep_seconds)
         if self.repairs:
             progress("reading and repairing the repository", None)
             site.repository.repair()
         progress("removing snapshots, as soon as the repository is not locked", None)
-        site.repository.forget(self.unwanted, patience_seconds=LOCK_SECONDS)
+        site.repository.forget(self.unwanted, allowed, patience_seconds=LOCK_SECONDS)
         if not self.repairs:  # restic prunes nothing until a new base backup has followed the repair
             progress("pruning and checking the repository", None)
             site.repository.prune(patience_seconds=LOCK_SECONDS)

@@ -9,6 +9,7 @@ from raftctl.backup.link import Link
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import Catalog
+from raftctl.backup.storage.expiry import clearance
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.backup.storage.stored import Base
 from raftctl.errors import RefusedError
@@ -37,12 +38,13 @@ def maintain(site: Site, link: Link, progress: Progress, *, only_for_a_base: boo
     `only_for_a_base`: do nothing unless a base backup has expired."""
     progress("maintaining the repository", None)
     catalog, history = own_history(site, link)
-    expired = catalog.expired(history, now=link.now(), keep_seconds=site.settings.keep_seconds)
+    now, keep = link.now(), site.settings.keep_seconds
+    expired = catalog.expired(history, now=now, keep_seconds=keep)
     if only_for_a_base and not any(isinstance(item, Base) for item in expired):
         return
     link.tell(is_maintaining=True)
     try:
-        site.repository.forget(expired, patience_seconds=LOCK_SECONDS)
+        site.repository.forget(expired, clearance(catalog, expired, now - keep), patience_seconds=LOCK_SECONDS)
         _prune(site, link)
     except RepositoryError as error:
         if error.reason == "locked":  # `is_maintaining` stays, so the controller starts the job again after a pause

@@ -6,14 +6,16 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import IO, Final
 
 from msgspec.structs import replace
 
 from raftctl.backup.storage.catalog import Catalog
 from raftctl.backup.storage.stored import AnyStored, Base, Segment
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.member_files.backup import BackupSettings
+from raftctl.mysql import erasing
 
 OVERDUE_SECONDS: Final = 3 * 86400.0
 _PILE: Final = 500  # snapshots. Fewer may be left from before an outage, and cost little
@@ -50,6 +52,18 @@ def removable_of_all(catalog: Catalog, settings: BackupSettings, now: float) -> 
         old |= {item.snapshot: item for item in its_old}
         replaced |= {item.snapshot: item for item in its_replaced}
     return list(old.values()), [item for item in replaced.values() if item.snapshot not in old]
+
+
+def clearance(catalog: Catalog, unwanted: Sequence[AnyStored], cutoff: float = -math.inf) -> erasing.Clearance:
+    """Allow removing `unwanted`, or raise OnlyCopy (rule R15).
+
+    `backup.keep` gives up what is older than `cutoff`. The transactions of the rest must be in snapshots that stay."""
+    gone = {item.snapshot for item in unwanted}
+    with_data = [item for item in catalog.stored if isinstance(item, Base | Segment)]
+    stay = [item for item in with_data if item.snapshot not in gone and getattr(item, "copy", None) not in gone]
+    staying = {item.snapshot for item in stay}
+    young = (item.gtids for item in with_data if item.snapshot not in staying and date_of(item) >= cutoff)
+    return erasing.clear(GTIDSet.union_of(young), elsewhere=GTIDSet.union_of(item.gtids for item in stay))
 
 
 def contains(newest: Segment, content: IO[bytes], earlier: Iterable[Segment]) -> Iterator[Segment]:

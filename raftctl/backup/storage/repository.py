@@ -25,6 +25,7 @@ from raftctl.backup.storage.stored import AnyStored, BackupHistory, Base, Copy, 
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.member_files.backup import BackupSettings
+from raftctl.mysql import erasing
 from raftctl.waiting import Deadline, Patience
 
 logger = logging.getLogger(__name__)
@@ -98,7 +99,7 @@ class Repository:
             snapshot = next(item.snapshot for item in self.catalog().stored if item.snapshot.startswith(snapshot))
         return msgspec.structs.replace(stored, snapshot=snapshot)
 
-    def forget(self, unwanted: Sequence[AnyStored], *, patience_seconds: float) -> None:
+    def forget(self, unwanted: Sequence[AnyStored], _: erasing.Clearance, *, patience_seconds: float) -> None:
         for at in range(0, len(unwanted), _AT_ONCE):
             self._maintain(
                 "clean", patience_seconds, "forget", *(item.snapshot for item in unwanted[at : at + _AT_ONCE])
@@ -209,7 +210,7 @@ class Repository:
                 continue
             logger.warning("the snapshot %s has lost data, and is removed", item.snapshot[:8])
             lost.append(item)
-        self.forget(lost, patience_seconds=patience_seconds)
+        self.forget(lost, erasing.clear(erasing.NOTHING), patience_seconds=patience_seconds)  # none can be read
 
     # --- reading ---------------------------------------------------------------------------------------
 

@@ -46,6 +46,8 @@ def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path, *, se
     Raises BinlogError if a log is unreadable or nothing can be saved. May raise OSError. A failure leaves no file."""
     first = next(iter(gtids.intervals()))
     name = f"{_prefix(second_group)}{_ERRANT}{first.uuid}-{first.first}-{gtids.count()}"
+    while (directory / name).exists():  # a file with other transactions, from a set that began alike
+        name += "-more"
     found = GTIDSet()
     with new_copy(directory, name) as out:
         for file in _files_with(files, gtids):

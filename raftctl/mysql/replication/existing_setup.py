@@ -8,11 +8,12 @@ from __future__ import annotations
 import contextlib
 import re
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import changing_accounts, changing_plugins, is_own, unlogged_and_writable
 from raftctl.mysql.connection.client import Connection
@@ -30,6 +31,8 @@ from raftctl.mysql.replication.replica import (
     start_applier,
     start_receiver,
     stop_replica,
+    unapplied,
+    wait_applied,
 )
 from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.write_gate import WriteGate
@@ -269,14 +272,20 @@ def read_source(conn: Connection) -> SourceOptions | None:
     return options | {"SOURCE_PASSWORD": Secret(options.get("SOURCE_PASSWORD", ""))}
 
 
-def set_source(conn: Connection, options: SourceOptions | None) -> None:
+def set_source(conn: Connection, options: SourceOptions | None, of_primary: Callable[[], GTIDSet]) -> None:
     """Give the replica the source that `read_source` returned. Replication stops if that changes anything.
 
-    The source must still have every transaction: this deletes the relay log."""
+    This deletes the relay log. So it first applies what is not among the transactions `of_primary`, which may have
+    died with acknowledged writes. Raises OnlyCopy if that takes too long."""
     now = read_source(conn)
     if _login(now) == _login(options):
         return
-    clearance = clear(NOTHING)  # the source sends them again
+    pause_receiver(conn)
+    held = of_primary() if unapplied(conn) else NOTHING
+    if alone := unapplied(conn) - held:
+        start_applier(conn, timeout=STOP_SECONDS)
+        wait_applied(conn, alone, timeout=STOP_SECONDS)
+    clearance = clear(unapplied(conn), elsewhere=held)
     if now is not None:
         stop_replica(conn, timeout=STOP_SECONDS)
         erase(

@@ -277,9 +277,8 @@ def has_channels(conn: Connection) -> bool:
     return bool(conn.scalar("SELECT COUNT(*) FROM performance_schema.replication_connection_configuration"))
 
 
-def reset_binary_logs(conn: Connection, *, timeout: float) -> None:
-    """Delete all binary logs and GTIDs of a server without data. Bootstrap's plan has named that."""
-    clearance = clear(gtid_executed(conn), accepted=True)
+def reset_binary_logs(conn: Connection, clearance: Clearance, *, timeout: float) -> None:
+    """Delete all binary logs and GTIDs."""
     erase(conn, clearance, ServerVersion.parse(conn.scalar("SELECT VERSION()")).reset_binary_logs, timeout=timeout)
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftctl.backup.saving import archiver, maintenance
 from raftctl.backup.storage.stored import Segment
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.secret import Secret
 from tests.support.backups import PASSWORD, BackedUp, silent
 from tests.support.mysql_members import start_members
@@ -64,7 +65,7 @@ def test_backups_go_on_and_only_the_administrator_removes_them(one, tmp_path, mo
     forged = put(one.repository, replace(real, snapshot="", serial=99), bytes(real.bytes))
     assert expire(one, "14d", own, "--yes")["suspect_snapshots"] == [forged.snapshot]
     assert sum(isinstance(it, Segment) and it.bytes > 0 for it in one.repository.catalog().stored) == 4
-    repository_in(tmp_path).forget([forged], patience_seconds=60.0)
+    repository_in(tmp_path).forget([forged], clear(NOTHING), patience_seconds=60.0)
     done = expire(one, "14d", own, "--yes", "--repair")
     assert (done["removed_snapshots"], done["removed_backups"], done["suspect_snapshots"]) == (1, [], [])
 

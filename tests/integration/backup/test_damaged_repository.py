@@ -11,6 +11,7 @@ import pytest
 
 from raftctl.backup.storage.restic import RESTIC_ADVISED, RepositoryError
 from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment
+from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.secret import Secret
 from tests.support.backups import silent
 from tests.support.programs.rclone import append_only
@@ -97,7 +98,7 @@ def test_a_base_is_read_although_somebody_prunes(tmp_path, can_lock):
     parts = [dice.randbytes(6 << 20) for _ in range(12)]
     unwanted = put(repository, Copy(at=0.0), b"".join(parts))
     base = base_of(repository, data := b"".join(parts[::2]))
-    repository.forget([unwanted], patience_seconds=0.0)
+    repository.forget([unwanted], clear(NOTHING), patience_seconds=0.0)
     locks, attempts = tmp_path / "repository/locks", []
     if not can_lock:  # no mode would keep root out
         locks.rmdir()

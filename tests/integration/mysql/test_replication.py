@@ -8,10 +8,11 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
-from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import NotApplied, StatementTimeout
 from raftctl.mysql.connection.sessions import WATCHER, end_own_sessions
 from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.replication.existing_setup import set_source
 from raftctl.mysql.replication.replica import (
     HEARTBEAT_SECONDS,
     applier_state,
@@ -25,6 +26,7 @@ from raftctl.mysql.replication.replica import (
     unapplied,
     wait_applied,
 )
+from raftctl.secret import Secret
 from tests.support.mysql_members import (
     DEADLINE_S,
     MySQLMember,
@@ -141,6 +143,22 @@ def test_received_transactions_are_applied_before_the_source_changes(
         assert channel is not None
         assert channel.source_port == db2.server.port
     assert values(db3) == [1]
+
+
+@pytest.mark.parametrize("primary_lives", [True, False])
+def test_an_undo_applies_what_its_dead_primary_cannot_send_again(
+    mysqld_factory: MySQLFactory, writers: Writers, primary_lives: bool
+) -> None:
+    db1, db2 = start_members(mysqld_factory, "db1", "db2")
+    with db2.admin() as conn:
+        catch_up(conn, db1)
+        conn.execute("STOP REPLICA SQL_THREAD")
+        writers.write(db1, 1).result()
+        wait_until(lambda: unapplied(conn).count() == 1, what="db2 to receive the row")
+    with connect(Endpoint(user="root", password=Secret(""), unix_socket=str(db2.server.socket))) as conn:
+        set_source(conn, None, lambda: executed(db1) if primary_lives else GTIDSet())
+        assert observe(conn).channel is None
+    assert values(db2) == ([] if primary_lives else [1])
 
 
 def test_other_replication_options_are_replaced(mysqld_factory: MySQLFactory, writers: Writers) -> None:

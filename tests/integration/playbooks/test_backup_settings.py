@@ -111,10 +111,16 @@ def test_an_unusual_server_is_backed_up_and_restored(distribution: MySQLDistribu
         conn.execute("ALTER USER root@localhost IDENTIFIED BY %s", [PASSWORD])
         conn.execute("COMMIT")
         keys = (home / "keys").stat().st_mtime_ns
+        (home / "archives").mkdir()
+        others = [home / "archives" / f"another-2026010{day}T000000Z.tar.gz" for day in range(1, 10)]
+        for path in others:
+            path.touch()
         done = back_up(home, installed)
         assert done.returncode == 0, done.stdout[-4000:] + done.stderr
         assert (home / "keys").stat().st_mtime_ns == keys, "the copy has written to the member's keyring"
         assert list((home / "copies").iterdir()) == []
+        for path in others:  # another host's archives are all still there
+            path.unlink()
 
         conn.execute("UNINSTALL PLUGIN clone")
         failed = back_up(home, installed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -139,18 +140,23 @@ def test_a_lost_host_is_left_out(tmp_path: Path) -> None:
     assert removed_options(done.stdout, "semi-sync") == {"super_read_only", "read_only", "skip_replica_start"}
 
 
-def test_saved_transactions_are_kept(tmp_path: Path) -> None:
+def test_kept_data_and_the_dbas_directories_stay(tmp_path: Path) -> None:
     """They may be the only copy of acknowledged writes."""
-    layout = HostLayout(str(tmp_path / "raftctl"))
-    kept = Path(layout.state) / SAVED / "db1.binlog"
-    for path in (kept, Path(layout.secrets), Path(layout.key), Path(layout.state) / "raft" / "log"):
+    layout = HostLayout(str(tmp_path / "host" / "raftctl"))
+    state = Path(layout.state)
+    kept = {state / SAVED / "db1.binlog", state / "kept" / "1-data" / "t.ibd", Path(layout.directory, "repo", "config")}
+    for path in (*kept, Path(layout.secrets), Path(layout.key), state / "raft" / "log"):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch()
     (tasks,) = [play["tasks"] for play in yaml.safe_load(PLAYBOOK.read_text())]
-    (command,) = [task["ansible.builtin.command"] for task in tasks if "saved transactions" in task["name"]]
-    argv = [word.replace("{{ raftctl_directory }}", layout.directory) for word in command["argv"]]
-    subprocess.run(argv, check=True, timeout=30)
-    assert [path for path in tmp_path.rglob("*") if path.is_file()] == [kept]
-    kept.unlink()
-    subprocess.run(argv, check=True, timeout=30)
-    assert list(tmp_path.iterdir()) == []
+    (task,) = [task for task in tasks if "state and secrets" in task["name"]]
+    variables = {"raftctl_directory": f"{layout.directory}/", **LOCAL}
+    alone = [{"hosts": "localhost", "gather_facts": False, "vars": variables, "tasks": [task]}]
+    (tmp_path / "alone.yml").write_text(json.dumps(alone))
+    argv = [str(Path(sys.executable).with_name("ansible-playbook")), str(tmp_path / "alone.yml")]
+    subprocess.run(argv, check=True, timeout=120, capture_output=True)
+    assert {path for path in (tmp_path / "host").rglob("*") if path.is_file()} == kept
+    for path in kept:
+        shutil.rmtree(path.parent)
+    subprocess.run(argv, check=True, timeout=120, capture_output=True)
+    assert list((tmp_path / "host").iterdir()) == []

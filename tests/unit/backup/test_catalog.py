@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.backup.storage.catalog import Catalog, ForeignRepository
+from raftctl.backup.storage.expiry import clearance
 from raftctl.backup.storage.stored import BackupHistory, Copy, Segment
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.errors import LaterFormatError
@@ -42,7 +43,9 @@ def test_every_promised_state_is_restored_exactly_through_restores_and_retention
             case "restore":
                 life.restore(*draw.choice(promised)[1:])
             case "expire":
-                life.forget(*life.catalog.expired(life.name, now=life.now, keep_seconds=keep))
+                expired = life.catalog.expired(life.name, now=life.now, keep_seconds=keep)
+                clearance(life.catalog, expired, life.now - keep)
+                life.forget(*expired)
                 for at, history, rows in promised:
                     assert life.replayed(history, len(rows)) == rows
                     assert any(one.first <= at <= one.last for one in life.catalog.windows(history))

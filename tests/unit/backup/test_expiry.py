@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftctl.backup.storage.expiry import is_overdue, removable, removable_of_all
+from raftctl.backup.storage.expiry import clearance, is_overdue, removable, removable_of_all
 from raftctl.backup.storage.stored import BackupHistory, Base, Copy
 from raftctl.bootstrap.backups import with_own_access
 from raftctl.bootstrap.checks.backup_checks import check_programs
@@ -13,6 +13,7 @@ from raftctl.bootstrap.checks.backup_facts import BackupFacts
 from raftctl.bootstrap.checks.finding import Severity
 from raftctl.errors import UsageError
 from raftctl.member_files.backup import BackupSettings
+from raftctl.mysql.erasing import OnlyCopy
 from raftctl.secret import Secret
 from tests.unit.backup.test_catalog import DAY, Life
 
@@ -41,6 +42,15 @@ def test_no_forged_snapshot_displaces_what_a_restore_needs(days_ago):
     old = [one for one in removable(life.catalog, life.name, SETTINGS, life.now)[0] if one in real]
     assert old
     assert all(one in expired for one in old)
+
+
+def test_the_gate_lets_go_only_what_is_old_or_in_another_snapshot():
+    life = life_of(3)
+    catalog, last = life.catalog, life.catalog.segments(life.name)[-1]
+    assert clearance(catalog, catalog.segments(life.name)[:1]).gtids
+    assert not clearance(catalog, [last], cutoff=life.now + DAY).gtids
+    with pytest.raises(OnlyCopy):
+        clearance(catalog, [last], cutoff=life.now - DAY)
 
 
 def test_the_inventory_of_a_drill_does_not_shorten_what_production_keeps():

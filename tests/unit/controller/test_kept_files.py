@@ -14,6 +14,7 @@ from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.kept_files import COVERED, REQUEST, KeptCopy, Request
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
+from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
 from tests.support.builders.planner_builders import gtids
 
@@ -54,7 +55,7 @@ def test_removing_a_copy_follows_no_link(tmp_path):
     (tmp_path / "precious" / "1-data").mkdir(parents=True)
     (tmp_path / kept_files.IN_DATADIR).symlink_to(tmp_path / "precious")
     with pytest.raises(NotADirectoryError):
-        kept_files.remove(tmp_path / kept_files.IN_DATADIR / "1-data")
+        erasing.delete_copy(tmp_path / kept_files.IN_DATADIR / "1-data", erasing.clear(erasing.NOTHING))
     assert (tmp_path / "precious" / "1-data").exists()
 
 

@@ -55,6 +55,14 @@ def test_purged_transactions_are_left_out_of_the_copy(tmp_path: Path) -> None:
     assert saved.gtids == GTIDSet.parse(f"{B}:2")
 
 
+def test_a_later_copy_replaces_no_earlier_one(tmp_path: Path) -> None:
+    files = server(tmp_path / "data")
+    save_transactions(files, GTIDSet.parse(f"{B}:1-2"), tmp_path / "saved")
+    Path(files.binlog_index).write_text("./binlog.000002\n")
+    save_transactions(files, GTIDSet.parse(f"{B}:1-2"), tmp_path / "saved")
+    assert saved_in(tmp_path / "saved") == GTIDSet.parse(f"{B}:1-2")
+
+
 def test_no_copy_is_made_if_all_transactions_are_purged(tmp_path: Path) -> None:
     """`status` continues to name the latest copy."""
     files = server(tmp_path / "data")

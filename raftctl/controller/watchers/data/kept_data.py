@@ -22,6 +22,7 @@ from raftctl.controller.kept_files import COVERED, REQUEST, KeptCopy, Request
 from raftctl.controller.mysqld_unit import pre_start_protocol
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.data.errant import ErrantWatch
+from raftctl.mysql import erasing
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.files import ServerFiles, innodb_paths
@@ -156,9 +157,10 @@ class KeptDataWatch(Watcher):
         """Delete the copies that are only a precaution. Return how a person removes the others, "" if none is left."""
         left = []
         for copy in kept_files.recorded(self._directory):
-            if copy.until and (writes_wait or not copy.is_needed):
-                self._remove(copy, "the rebuild needs the room")
-            else:
+            try:
+                clearance = erasing.clear_copy(until=copy.until, now=0, is_spare=writes_wait or not copy.is_needed)
+                self._remove(copy, clearance, "the rebuild needs the room")
+            except erasing.OnlyCopy:
                 left.append(_removal(Path(copy.path)))
         return "; ".join(left)
 
@@ -213,19 +215,28 @@ class KeptDataWatch(Watcher):
             path = Path(copy.path)
             if not path.exists():
                 kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
-            elif copy.until and self._knows_time and self._now() >= copy.until:
-                self._remove(copy, "its time is over")
-            elif copy.until and not copy.is_needed and kept_files.is_crowded(path, copy.bytes):
-                self._remove(copy, "the disk is getting full")
-            elif copy.backlog and GTIDSet.parse(copy.backlog) <= self._applied():
-                self._remove(copy, "its transactions are applied")
-            else:
+            elif not self._is_removed(copy):
                 until = utc(1000 * copy.until) if copy.until else None
                 kept.append(Kept(copy.path, copy.bytes, copy.why, _removal(path), until, copy.is_missed))
         saved = self._directory / pre_start_protocol.SAVED
         if size := kept_files.size_of([saved]):
             kept.append(Kept(str(saved), size, "transactions that raftctl has removed", _removal(saved)))
         return tuple(kept)
+
+    def _is_removed(self, copy: KeptCopy) -> bool:
+        """Delete the copy if the gate allows that."""
+        with contextlib.suppress(erasing.OnlyCopy):
+            if copy.backlog:
+                clearance = erasing.clear(GTIDSet.parse(copy.backlog), elsewhere=self._applied())
+                self._remove(copy, clearance, "its transactions are applied")
+                return True
+        now = self._now() if self._knows_time else 0
+        is_spare = not copy.is_needed and kept_files.is_crowded(Path(copy.path), copy.bytes)
+        with contextlib.suppress(erasing.OnlyCopy):
+            clearance = erasing.clear_copy(until=copy.until, now=now, is_spare=is_spare)
+            self._remove(copy, clearance, "its time is over" if now >= copy.until else "the disk is getting full")
+            return True
+        return False
 
     def _applied(self) -> GTIDSet:
         """A copy of a source records its GTIDs, but brings only some databases."""
@@ -234,8 +245,8 @@ class KeptDataWatch(Watcher):
             return GTIDSet()
         return seen.gtid_executed - self._context.log.state.copied_gtids
 
-    def _remove(self, copy: KeptCopy, why: str) -> None:
-        kept_files.remove(Path(copy.path))
+    def _remove(self, copy: KeptCopy, clearance: erasing.Clearance, why: str) -> None:
+        erasing.delete_copy(Path(copy.path), clearance)
         kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
         self._loop.call_soon_threadsafe(self._context.history.add, Event.KEPT_DATA_REMOVED, f"{copy.path}: {why}")
 
