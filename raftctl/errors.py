@@ -85,11 +85,13 @@ class HostError(RaftctlError):
 class MySQLError(RaftctlError):
     """A MySQL call failed.
 
-    `code` is the error number of server or client, 0 if there is none."""
+    `code` is the error number of server or client, 0 if there is none. The message quotes no data, and may go anywhere.
+    `full_text` is the server's own. Use it only for a statement that the reader has written."""
 
-    def __init__(self, message: str, *, code: int = 0, hint: str = "") -> None:
+    def __init__(self, message: str, *, code: int = 0, hint: str = "", full_text: str = "") -> None:
         super().__init__(message, hint=hint)
         self.code = code
+        self.full_text = full_text or message
 
 
 class CorruptLogError(RaftctlError):

@@ -26,9 +26,11 @@ from raftctl.backup.site import Site
 from raftctl.backup.storage.stored import Verification
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.hosts.logs import JOBS_LOG
 from raftctl.member_files.backup import load_settings, parse_settings
 from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
+from raftctl.mysql import full_texts
 from raftctl.reports.backups import Duty, Outcome
 
 logger = logging.getLogger(__name__)
@@ -60,13 +62,14 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     exit_code: int = 1
 
 
-def _prepare() -> None:
+def _prepare(config_file: Path) -> None:
     """Clean up after SIGTERM. If memory runs out, the kernel is to kill this job, and not the member's mysqld."""
 
     def end(*_: object) -> None:
         signal.signal(signal.SIGTERM, lambda *_: None)
         raise SystemExit(1)
 
+    full_texts.keep_in(config_file.parent / JOBS_LOG)
     signal.signal(signal.SIGTERM, end)
     signal.signal(signal.SIGINT, end)  # if it were ignored, restic would inherit that
     with contextlib.suppress(OSError):
@@ -75,7 +78,7 @@ def _prepare() -> None:
 
 def do_duty(config_file: Path, duty: Duty) -> None:
     """Run a job that the controller has started."""
-    _prepare()
+    _prepare(config_file)
     logging.basicConfig(level=logging.INFO, format=f"{duty}: %(message)s")
     config, path = load(config_file), HostLayout(str(config_file.parent)).backup
     if (settings := load_settings(path)) is None:
@@ -114,7 +117,7 @@ def tidy(config_file: Path) -> None:
 
 def serve(config_file: Path) -> None:
     """Run a job for an operator's command."""
-    _prepare()
+    _prepare(config_file)
     request: Request = from_json(sys.stdin.buffer.readline(), Request)
     turn, current = threading.Lock(), Reply()
 

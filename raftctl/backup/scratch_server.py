@@ -23,14 +23,14 @@ from typing import IO, Final
 from raftctl import untrusted_files
 from raftctl.backup.programs import Child, as_user, require_room
 from raftctl.errors import HostError, MySQLError
-from raftctl.mysql import copies
+from raftctl.mysql import copies, full_texts
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import ConnectFailed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.connection.watching import watched
 from raftctl.mysql.own_options import portable
-from raftctl.mysql.replication.applier_errors import without_data
+from raftctl.reports.error_texts import without_data
 from raftctl.secret import Secret
 from raftctl.waiting import Patience
 
@@ -287,11 +287,11 @@ class ScratchServer:
 
     def _failure(self, what: str, otherwise: str) -> ServerFailed:
         errors = re.findall(r"\[ERROR\] (.*)", self.read(self.log).decode(errors="replace"))
+        lines = list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]
+        full_texts.keep("; ".join(lines))  # the copy goes, with its error log
         return ServerFailed(
             f"the mysqld on the copy in {self.directory} {what}",
-            causes=[
-                without_data(line)[:300] for line in list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]
-            ],
+            causes=[without_data(line)[:300] for line in lines],
             hint="AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-keyring",
         )
 

@@ -24,6 +24,10 @@ def run_and_exit(command: Callable[[], object]) -> None:
 
     Errors are lines on stderr. The traceback is shown only with -v."""
     verbose = not {"-v", "--verbose"}.isdisjoint(sys.argv[1:])
+    if verbose:
+        from raftctl.mysql import full_texts
+
+        full_texts.keep_in(None)
     try:
         command()
     except BrokenPipeError:  # the reader, such as `head`, has closed the pipe

@@ -154,7 +154,7 @@ _COMMON: dict[str, Any] = {
         float | None, "--timeout", metavar="DURATION", parser=seconds, help="Time limit, for example 500ms, 5s or 2m."
     ),
     "via": _common(Via | None, "--via", help=_VIA_HELP),
-    "verbose": _common(bool, "-v", "--verbose", help="Show the traceback of an error."),
+    "verbose": _common(bool, "-v", "--verbose", help="Show an error's traceback, and MySQL's full text."),
 }
 
 

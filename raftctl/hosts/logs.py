@@ -1,8 +1,9 @@
 """Read the logs of raftctl and MySQL on a host.
 
-The logs come from systemd's journal. A sandbox host (a simulated host on this machine) has log files instead. If mysqld
-has its own error log file, the journal shows only when mysqld started and stopped. Each host uses its own clock. If the
-clocks differ, lines from several hosts appear in the wrong order. `raftctl doctor` reports such clocks."""
+The logs come from systemd's journal, and from the file that mysqld's `log_error` names. A sandbox host (a simulated
+host on this machine) has only files. The logs can quote rows, so reading them takes a login on the host: the API has
+no route to them. Each host uses its own clock. If the clocks differ, lines from several hosts appear in the wrong
+order. `raftctl doctor` reports such clocks."""
 
 from __future__ import annotations
 
@@ -15,12 +16,16 @@ from typing import Final
 import msgspec
 
 from raftctl.errors import HostError
+from raftctl.hosts.base import Host, python_command
+from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import installed, located, reach
 from raftctl.hosts.services import WATCHDOG_UNIT
 from raftctl.inventory.model import InventoryHost
 from raftctl.waiting import ANSWER_SECONDS
 
 SHOWN_LENGTH_MAX: Final = 500  # of a line that a person reads: mysqld dumps whole pages into single lines
+JOBS_LOG: Final = "jobs.log"  # in `raftctl_dir`: the full texts of the errors that backup jobs have met
+SERVER_FILES: Final = "state/mysqld.json"  # likewise: the controller's record of where mysqld's files are
 SANDBOX_FILES: Final = {
     "controller.log": "controller",
     "watchdog.log": "watchdog",
@@ -31,7 +36,7 @@ SANDBOX_FILES: Final = {
 
 
 class LogLine(msgspec.Struct, frozen=True):
-    """One line of a log. `unit` is controller, watchdog, mysqld or supervisor."""
+    """One line of a log. `unit` is controller, watchdog, mysqld, backup or supervisor."""
 
     at: dt.datetime
     host: str
@@ -49,7 +54,11 @@ def read_logs(host: InventoryHost, *, since: float | None, last: int) -> list[Lo
     """Return the host's newest log lines, oldest first. Raises HostError.
 
     `last`: the maximum number of lines, 0 for all. `since`: their maximum age in seconds."""
-    lines = _from_files(host, last) if host.services else _from_journal(host, since, last)
+    if host.services:
+        lines = _from_files(host, last)
+    else:
+        lines = _from_journal(host, since, last) + from_error_log(reach(host), host.directory, last)
+    lines += _parsed(reach(host).read_file(f"{host.directory}/{JOBS_LOG}"), host.name, "backup", last)
     if since is not None:
         earliest = dt.datetime.now(dt.UTC) - dt.timedelta(seconds=since)
         lines = [line for line in lines if line.at >= earliest]
@@ -90,6 +99,15 @@ def _from_journal(host: InventoryHost, since: float | None, last: int) -> list[L
     return list(parse_journal(output, host=host.name, units=units))
 
 
+def from_error_log(machine: Host, directory: str, last: int) -> list[LogLine]:
+    """Return the end of mysqld's own file, if it has one. If that is unreadable, return a line that says so."""
+    command = python_command(machine.python, program_source("read_error_log"), f"{directory}/{SERVER_FILES}", str(last))
+    done = machine.run(command, timeout=ANSWER_SECONDS, check=False)
+    if done.status:
+        return [LogLine(dt.datetime.now(dt.UTC), machine.name, "mysqld", f"cannot read its log: {done.last_error}")]
+    return _parsed(done.stdout, machine.name, "mysqld", last)
+
+
 class _Entry(msgspec.Struct, frozen=True):
     """One entry of the journal, see systemd.journal-fields(7)."""
 
@@ -118,12 +136,14 @@ def parse_journal(output: bytes, *, host: str, units: dict[str, str]) -> Iterato
 def _from_files(host: InventoryHost, last: int) -> list[LogLine]:
     found: list[LogLine] = []
     machine = reach(host)
-    zone = dt.datetime.now().astimezone().tzinfo
     for name, unit in SANDBOX_FILES.items():
-        data = machine.read_file(f"{host.directory}/log/{name}")
-        texts = (data or b"").decode(errors="replace").splitlines()[-last:]
-        found += parse_file(texts, host=host.name, unit=unit, zone=zone)
+        found += _parsed(machine.read_file(f"{host.directory}/log/{name}"), host.name, unit, last)
     return found
+
+
+def _parsed(data: bytes | None, host: str, unit: str, last: int) -> list[LogLine]:
+    texts = (data or b"").decode(errors="replace").splitlines()[-last:]
+    return list(parse_file(texts, host=host, unit=unit, zone=dt.datetime.now().astimezone().tzinfo))
 
 
 _STAMP: Final = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,6})?(?:Z|[+-]\d\d:\d\d)?)\s+(.*)", re.DOTALL)

@@ -11,14 +11,15 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
+from raftctl.mysql import full_texts
 from raftctl.mysql.accounts import NO_EXPIRY_OR_HISTORY, stored_form
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
-from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.replication.clone import xid_of
 from raftctl.mysql.table_definitions import quoted
+from raftctl.reports.error_texts import FULL_TEXT, applier_failure, without_data
 from raftctl.secret import Secret
 from raftctl.waiting import WATCHED_SECONDS
 
@@ -189,7 +190,8 @@ def check_table(conn: Connection, table: Table) -> None:
     rows = conn.query(f"CHECK TABLE {name} QUICK", timeout=WATCHED_SECONDS)
     texts = [row["Msg_text"] for row in rows]
     if texts[-1] != "OK" and not any("discarded" in text for text in texts):
-        raise MySQLError(f"the table {table} is damaged: {'; '.join(texts)}")
+        full_texts.keep("; ".join(texts))
+        raise MySQLError(f"the table {table} is damaged: {'; '.join(map(without_data, texts))}")
 
 
 def obstacles(conn: Connection) -> Iterator[str]:
@@ -232,8 +234,10 @@ def left_to_replay(conn: Connection, gtids: GTIDSet, *, wait_seconds: float) -> 
     """Raises MySQLError if the applier has stopped."""
     conn.execute("DO WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(gtids), wait_seconds))
     if conn.scalar("SELECT SERVICE_STATE FROM performance_schema.replication_applier_status") != "ON":
-        failures = (applier_failure(row["code"], row["text"]) for row in conn.query(_APPLIER_ERRORS))
-        raise MySQLError(f"the replay has stopped: {next(failures, 'MySQL gives no reason')}")
+        for row in conn.query(_APPLIER_ERRORS):
+            full_texts.keep(row["text"])  # the copy goes, with its error log
+            raise MySQLError(f"the replay has stopped: {applier_failure(row['code'], row['text'])}; {FULL_TEXT}")
+        raise MySQLError("the replay has stopped: MySQL gives no reason")
     return gtids - variables.gtid_executed(conn)
 
 

@@ -167,7 +167,7 @@ def _check_statements(conn: Connection, text: str) -> None:
             conn.execute("PREPARE raftctl_check FROM %s", (part,))
         except MySQLError as error:
             if error.code in _NEVER_RUNS or not conn.is_open:
-                raise Refused(f"init_connect would fail for each new connection: {error}") from None
+                raise Refused(f"init_connect would fail for each new connection: {error.full_text}") from None
 
 
 def _objection(conn: Connection, scope: str, name: str, value: Value) -> Refused | None:
@@ -213,7 +213,7 @@ def assign(conn: Connection, scope: str, name: str, value: Value, *, then: str =
     except MySQLError as error:
         if not conn.is_open:
             raise
-        raise Refused(f"{name}: {str(error).removeprefix(f'{conn.endpoint}: ')}", code=error.code) from None
+        raise Refused(f"{name}: {error.full_text}", code=error.code) from None
 
 
 def _quoted(name: str) -> str:

@@ -8,9 +8,6 @@ Each restart goes through the service manager, so the unit's pre-stop command an
 
 from __future__ import annotations
 
-import contextlib
-import datetime as dt
-import posixpath
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,7 +25,7 @@ from raftctl.client.variables import SET_SECONDS, wait_for_reports
 from raftctl.client.waiting import on_all
 from raftctl.cluster.request_bodies import RestartRequest, SwitchoverRequest
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
-from raftctl.hosts.logs import LogLine, parse_file, read_logs, shortened
+from raftctl.hosts.logs import LogLine, read_logs, shortened
 from raftctl.hosts.reach import located, reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import InventoryHost
@@ -40,6 +37,7 @@ from raftctl.operations.requests import PrimaryChange
 from raftctl.operations.restart_plan import CATCHING_UP
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ANNOUNCED_SECONDS
+from raftctl.reports.error_texts import without_data
 from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Progress, Step
 from raftctl.status.model import ClusterStatus, Issue
@@ -375,7 +373,6 @@ class Mysqld:
     def __init__(self, host: InventoryHost) -> None:
         self._host = located(host)
         self._services = services_of(self._host)
-        self._error_log: str | None = None
         self._old_errors: list[LogLine] = []
         self._checked: tuple[Secrets, Mapping[str, str]] | None = None  # the login, and the variables at that time
 
@@ -433,12 +430,8 @@ class Mysqld:
         except HostError as cause:
             name = self._host.name
             hint = f"see `raftctl logs {name}`, and remove the cause"
-            error = RaftctlError(
-                f"the mysqld of {name} has not come back", causes=[cause, *self.new_errors()], hint=hint
-            )
-            if self._error_log and not self._host.services:
-                error.add_note(f"its error log is {self._error_log}")
-            raise error from None
+            causes: list[str | Exception] = [cause, *self.new_errors()]
+            raise RaftctlError(f"the mysqld of {name} has not come back", causes=causes, hint=hint) from None
 
     def changes(self) -> list[str]:
         """Return the options that differ from those at the time of `check`, as far as both can be read."""
@@ -454,7 +447,7 @@ class Mysqld:
 
     def new_errors(self) -> list[str]:
         """Return the first errors that mysqld has logged since `restart` began."""
-        new = dict.fromkeys(line.text for line in self._logged_errors() if line not in self._old_errors)
+        new = dict.fromkeys(without_data(line.text) for line in self._logged_errors() if line not in self._old_errors)
         return [f"its log: {shortened(text)}" for text in list(new)[:_ERRORS_SHOWN]]
 
     def _restart(self, facts: Callable[[], MemberFacts | None], timeout: float, progress: Progress) -> None:
@@ -476,17 +469,12 @@ class Mysqld:
         with log_in(own_endpoint(self._host, secrets)) as conn:
             variables = existing_setup.read_state(conn).variables
         self._checked = secrets, variables
-        if variables["log_error"] != "stderr":
-            self._error_log = posixpath.normpath(posixpath.join(variables["datadir"], variables["log_error"]))
         return variables
 
     def _logged_errors(self) -> list[LogLine]:
-        """Return mysqld's latest errors, from the journal and from its error log, as far as they can be read."""
-        host, lines = self._host, []
-        with contextlib.suppress(HostError):
-            lines += read_logs(host, since=None, last=_LOG_LINES)
-            if self._error_log:
-                tail = reach(host).run(["tail", "-n", str(_LOG_LINES), "--", self._error_log], timeout=COMMAND_SECONDS)
-                texts = tail.stdout.decode(errors="replace").splitlines()
-                lines += parse_file(texts, host=host.name, unit="mysqld", zone=dt.UTC)
+        """Return mysqld's latest errors, as far as they can be read."""
+        try:
+            lines = read_logs(self._host, since=None, last=_LOG_LINES)
+        except HostError:
+            return []
         return [line for line in lines if line.unit == "mysqld" and "[ERROR]" in line.text]

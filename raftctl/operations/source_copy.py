@@ -25,6 +25,7 @@ from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, InventoryHost
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.variables import gtid_executed, read
+from raftctl.mysql.full_texts import of_client
 from raftctl.mysql.sources import copy_load, copy_tables, large_values
 from raftctl.mysql.sources.copy_checks import SYSTEM_DATABASES, CopyCheck, existing, measured
 from raftctl.mysql.sources.copy_checks import CopyPlan as CopyPlan  # noqa: PLC0414 (offered here, too)
@@ -230,7 +231,7 @@ class SourceCopy:
             raise HostError(f"{self._host.name}: the copy has ended or does not answer", hint=_AGAIN) from None
         if report["error"]:
             hint = f"remove the cause, and {_AGAIN}"
-            raise RaftctlError(f"the copy to {self._host.name} failed", causes=[report["error"]], hint=hint)
+            raise RaftctlError(f"the copy to {self._host.name} failed", causes=[of_client(report["error"])], hint=hint)
         return report
 
     def _source(self) -> Connection:

@@ -1,7 +1,7 @@
 """What other hosts and people may learn of an error that has stopped an applier.
 
 MySQL's own text quotes rows, statements and password hashes, so it stays in the error log on its host.
-`mysql/replication/applier_errors.py` takes these parts from it."""
+`error_texts.py` takes these parts from it."""
 
 from __future__ import annotations
 
@@ -25,4 +25,4 @@ class ApplierFailure(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         places = {"in": self.statement, "on the table": self.table, "at the GTID": self.gtid}
         words = [self.meaning or "an error", *(f"{label} {place}" for label, place in places.items() if place)]
-        return f"{' '.join(words)} (MySQL error {self.code})"
+        return " ".join([*words, *([f"(MySQL error {self.code})"] if self.code else [])])

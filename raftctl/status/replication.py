@@ -10,6 +10,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.planner.view import version_of
 from raftctl.reports.applier_failure import ApplierFailure
+from raftctl.reports.error_texts import FULL_TEXT
 from raftctl.reports.facts import STALLED_SECONDS, MySQLFacts, MySQLState
 from raftctl.reports.group_view import GroupState, shows_invalid_certificate
 from raftctl.reports.observation import DIVERGED, MySQLObservation, ReceiverState
@@ -81,7 +82,7 @@ def not_replicating(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Issu
 
 def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error: str) -> Issue:
     """A rebuild ends any such error, but it needs a primary that runs the same series of MySQL."""
-    error += ". MySQL's error log there has the full text"
+    error += f". {FULL_TEXT}"
     code, text = IssueCode.REPLICA_NOT_REPLICATING, f"replication does not work: {error}"
     donor = evidence.observation(evidence.state.primary) if evidence.state else None
     if donor is None:

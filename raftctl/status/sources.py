@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
+from raftctl.reports.error_texts import FULL_TEXT
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence
@@ -52,7 +53,9 @@ def _error_on(evidence: Evidence, member: str, source: OutsideSource) -> str:
 def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator[Issue]:
     which = f"the source {row.name} ({row.address})"
     if row.error:
-        yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_quoted(row.error)}")
+        seen = evidence.observation(state.primary)
+        more = f". {FULL_TEXT}" if seen and any(one.applier_error == row.error for one in seen.sources) else ""
+        yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_quoted(row.error)}{more}")
     if row.state is not SourceState.FOLLOWING:
         return
     if (row.lag_seconds or 0.0) > READERS_LAG_SECONDS:

@@ -1354,6 +1354,46 @@ MUTANTS += [
     ),
 ]
 
+ERROR_TEXTS = "tests/unit/mysql/test_error_texts.py"
+QUOTES = "tests/unit/migrations/test_quotes.py"
+MUTANTS += [
+    Mutant(
+        "texts: pass on the value that a statement's error quotes",
+        "mysql/full_texts.py",
+        "if not may_quote_data(code):",
+        "if True:",
+        ERROR_TEXTS,
+    ),
+    Mutant(
+        "texts: pass on a record that InnoDB prints",
+        "reports/error_texts.py",
+        "if (record := RECORD.search(line)) else line",
+        "if (record := None) else line",
+        ERROR_TEXTS,
+    ),
+    Mutant(
+        "texts: pass on the row that an old peer quotes",
+        "controller/coordination/messages.py",
+        "without_quotes(unpack(body, MemberMessage), body)",
+        "unpack(body, MemberMessage)",
+        QUOTES,
+    ),
+    Mutant(
+        "texts: keep the row that an old snapshot quotes",
+        "migrations/log/edge.py",
+        "without_quotes(unpack(content, OldState), bytes(content))",
+        "unpack(content, OldState)",
+        QUOTES,
+    ),
+    Mutant(
+        "logs: follow a link in mysqld's directory as root",
+        "hosts/programs/read_error_log.py",
+        'become(files["owner"])',
+        "pass",
+        "tests/unit/hosts/test_error_log_file.py",
+    ),
+]
+
 FINDINGS = "tests/unit/cluster/test_source_findings.py"
 FINDER = "tests/unit/controller/test_source_findings_watch.py"
 OLD_FILES = "tests/unit/migrations/test_source_files.py"

@@ -12,6 +12,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, ServerCertificate
 from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
 from raftctl.migrations.log import edge, previous_release
+from raftctl.migrations.log.quotes import without_quotes
 from raftctl.planner.refusal import Refusal
 from raftctl.reports.clients import ClientSession
 from raftctl.reports.facts import MemberFacts, MemberReport
@@ -227,4 +228,4 @@ def encode(message: MemberMessage) -> bytes:
 
 def decode(body: bytes) -> MemberMessage:
     """Decode a message. Raises msgspec.DecodeError if this version cannot read it."""
-    return unpack(body, MemberMessage)
+    return without_quotes(unpack(body, MemberMessage), body)

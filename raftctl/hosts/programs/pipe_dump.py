@@ -126,8 +126,11 @@ class Client:
     def _listen(self, news: threading.Event) -> None:
         said: List[str] = []
         for line in self.process.stderr or ():
+            if said and said[0].startswith("ERROR "):
+                continue  # these are further lines of a value that the error quotes
             if not line.lstrip().startswith(b"--") and b"[Warning]" not in line:
-                said = [*said[-3:], line[:500].decode(errors="replace").strip()]
+                before = [] if line.startswith(b"ERROR ") else said[-3:]
+                said = [*before, line[:500].decode(errors="replace").strip()]
         if self.process.wait():
             why = " ".join(said).strip() or "status %d" % self.process.returncode
             self.error = "%s: %s" % (self._activity(said), why)

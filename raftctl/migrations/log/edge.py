@@ -26,6 +26,7 @@ from raftctl.cluster.state import (
 from raftctl.cluster.versions import unwrap, wrap
 from raftctl.migrations.log import previous_release, seeding
 from raftctl.migrations.log.phrases import marked
+from raftctl.migrations.log.quotes import without_quotes
 from raftctl.migrations.log.version5 import apply as old_rules
 from raftctl.migrations.log.version5 import commands as old
 from raftctl.migrations.log.version5.state import FIRST_CLUSTER_VERSION
@@ -55,7 +56,8 @@ def apply_entry(state: ClusterState, data: bytes, index: int) -> tuple[ClusterSt
     """Decode and apply a log entry. Raises LaterFormatError, msgspec.DecodeError."""
     envelope = unwrap(data)
     if envelope.cluster_version < CLUSTER_VERSION:
-        return _apply_old(state, unpack(envelope.content or data, old.AnyCommand), index)  # version 2 has no envelope
+        content = envelope.content or data  # version 2 has no envelope
+        return _apply_old(state, without_quotes(unpack(content, old.AnyCommand), bytes(content)), index)
     command: c.AnyCommand = unpack(envelope.content, c.AnyCommand)
     if has_risen(state) or state.phase is Phase.UNINITIALIZED:
         return apply(state, command, index)
@@ -79,7 +81,8 @@ def read_snapshot(data: bytes) -> ClusterState:
     content = envelope.content or data
     if envelope.cluster_version == CLUSTER_VERSION:
         return unpack(content, ClusterState)
-    return seeding.with_seeds(seeding.as_today(unpack(content, OldState)), unpack(content, seeding.Seeded))
+    stored = without_quotes(unpack(content, OldState), bytes(content))
+    return seeding.with_seeds(seeding.as_today(stored), unpack(content, seeding.Seeded))
 
 
 def write_snapshot(state: ClusterState) -> bytes:

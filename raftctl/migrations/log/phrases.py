@@ -19,6 +19,7 @@ BY_CANCELLATION: Final = "cancellation"  # the author of a CompleteRebuild after
 FROM_PRIMARY: Final = ", as a copy of the primary"  # ends the reason of a BeginRebuild
 _STOPS_ACKNOWLEDGING: Final = "stops acknowledging"  # follows the member's name in the reason of a Lockout
 _ONE_ZONE: Final = ("only in one zone", "no replica in another zone is left to acknowledge")  # end a reason
+ENDINGS: Final = (FROM_PRIMARY, *_ONE_ZONE)
 
 
 def marked(entry: HistoryEntry) -> HistoryEntry:

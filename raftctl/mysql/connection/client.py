@@ -34,6 +34,7 @@ from raftctl.mysql.connection.errors import (
     TooManyConnections,
     UnknownServer,
 )
+from raftctl.mysql.full_texts import described
 from raftctl.secret import Secret
 from raftctl.socket_owner import ForeignSocket, peer_credentials, require_mysqld
 from raftctl.waiting import Deadline, wait_until
@@ -445,7 +446,8 @@ def _translate(error: pymysql.MySQLError, where: str, args: Sequence[Argument]) 
     if isinstance(error.__cause__ or error.__context__, TimeoutError):
         return StatementTimeout(f"{where}: no answer before the deadline", code=code)
     text = masked(text, [arg for arg in args if isinstance(arg, Secret)])
-    return KIND_BY_CODE.get(code, MySQLError)(f"{where}: {text} (MySQL error {code})", code=code)
+    kind = KIND_BY_CODE.get(code, MySQLError)
+    return kind(f"{where}: {described(code, text)}", code=code, full_text=f"{text} (MySQL error {code})")
 
 
 def _translate_connect(error: pymysql.MySQLError, where: str) -> MySQLError:
@@ -463,7 +465,7 @@ def _translate_connect(error: pymysql.MySQLError, where: str) -> MySQLError:
     kind = KIND_BY_CODE.get(code, ConnectFailed)
     if not issubclass(kind, ConnectFailed | AccessDenied):
         kind = ConnectFailed  # for example an EOF in the handshake
-    return kind(f"{where}: {text} (MySQL error {code})", code=code)
+    return kind(f"{where}: {described(code, text)}", code=code)
 
 
 def _code_and_text(error: pymysql.MySQLError) -> tuple[int, str]:

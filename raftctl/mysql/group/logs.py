@@ -14,7 +14,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import MAGIC, binlog_files, open_binlog
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.mysql.replication.applier_errors import applier_failure, without_data
+from raftctl.reports.error_texts import applier_failure, told, without_data
 from raftctl.reports.group_view import GroupView
 
 ORIGINS_PER_SECOND: Final = 10_000_000  # a group's origin is the Unix time of its bootstrap, in units of 100 ns
@@ -23,7 +23,7 @@ _APPLIER_FAILED: Final = 3094  # ER_GROUP_REPLICATION_APPLIER_INIT_ERROR
 _COMMUNICATION_FAILED: Final = (3096, 3097)  # ER_GROUP_REPLICATION_COMMUNICATION_LAYER_SESSION_ERROR, _JOIN_ERROR
 _TEXT_MAX: Final = 400
 _ERRORS: Final = """
-SELECT DATA AS text FROM performance_schema.error_log
+SELECT ERROR_CODE AS code, DATA AS text FROM performance_schema.error_log
 WHERE LOGGED >= %s AND PRIO = 'Error' AND SUBSYSTEM = 'Repl' ORDER BY LOGGED LIMIT 2
 """
 # Error 3030 only says that another worker has failed.
@@ -43,9 +43,10 @@ SELECT DATA AS text FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-011
 _FIRST_VIEW: Final = re.compile(r" on view (\d+):1\.")
 
 
-def shown(message: str) -> str:
-    """Return a replication error as one short line."""
-    return " ".join(without_data(message).removeprefix("Plugin group_replication reported: ").split())[:_TEXT_MAX]
+def shown(message: str, code: str = "") -> str:
+    """Return a replication error as one short line. `code`: that of a line of the error log."""
+    text = without_data(f"[{code}] {message}").removeprefix(f"[{code}] ")
+    return " ".join(text.removeprefix("Plugin group_replication reported: ").split())[:_TEXT_MAX]
 
 
 def read_errors(conn: Connection, view: GroupView, *, timeout: float | None) -> GroupView:
@@ -60,7 +61,7 @@ def with_errors(view: GroupView, row: Row) -> GroupView:
         return view
     at, code, message = found.split("|", 2)
     if not applier:
-        return msgspec.structs.replace(view, error=f"recovery: {shown(message)} (MySQL error {code})")
+        return msgspec.structs.replace(view, error=f"recovery: {shown(told(int(code), message))} (MySQL error {code})")
     failure = applier_failure(int(code), message)
     return msgspec.structs.replace(view, error=f"applier: {failure}", failure=failure, failed_at=at)
 
@@ -75,7 +76,7 @@ def explained(conn: Connection) -> Iterator[None]:
         causes: dict[str, None] = {}
         if error.code in (_SEE_THE_LOG, _APPLIER_FAILED, *_COMMUNICATION_FAILED):
             with contextlib.suppress(MySQLError):
-                causes = dict.fromkeys(shown(row["text"]) for row in conn.query(_ERRORS, (began,)))
+                causes = dict.fromkeys(shown(row["text"], row["code"]) for row in conn.query(_ERRORS, (began,)))
         if not causes:
             raise
         raise MySQLError(f"{conn.endpoint}: {' '.join(causes)} (MySQL error {error.code})", code=error.code) from None

@@ -23,9 +23,9 @@ from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
-from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.sources.channel import read_channels
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.error_texts import applier_failure, told
 from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 
 PURGED_SECONDS: Final = 0.4  # less than the pause between two probes while nothing changes
@@ -290,7 +290,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
         receiver=ReceiverState(first["receiver_state"]),
         applier_running=running,
         receiver_error_code=first["receiver_error_code"],
-        receiver_error=first["receiver_error"],
+        receiver_error=told(first["receiver_error_code"], first["receiver_error"]),
         applier_error_code=code,
         applier_error=str(failure or ""),
         failure=failure,

@@ -14,6 +14,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.server_facts import ServerFacts, bare_facts, filter_texts, split_rules
 from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.error_texts import damage
 from raftctl.reports.observation import MySQLObservation, OtherChannel, ReplicationOptions
 
 IDEMPOTENT: Final = "replica_exec_mode = IDEMPOTENT"
@@ -53,7 +54,6 @@ WHERE SUBSYSTEM = 'InnoDB' AND PRIO = 'Error'
   AND LOGGED >= COALESCE((SELECT MAX(LOGGED) FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-010116'), 0)
 ORDER BY LOGGED LIMIT 1
 """
-_TEXT_MAX = 300
 
 
 def with_replication_options(conn: Connection, seen: MySQLObservation) -> MySQLObservation:
@@ -111,7 +111,4 @@ def innodb_corruption(conn: Connection) -> str:
 
     This reads only the error log, so it finds only damage that some query has already hit. Raises MySQLError."""
     rows = conn.query(_CORRUPTION)
-    if not rows:
-        return ""
-    text = " ".join(str(rows[0]["text"]).split())
-    return f"{rows[0]['code']}: {text[:_TEXT_MAX]}"
+    return damage(rows[0]["code"], str(rows[0]["text"])) if rows else ""

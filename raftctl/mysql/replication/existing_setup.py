@@ -22,7 +22,6 @@ from raftctl.mysql.connection.variables import column, pairs
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.observe.server_facts import global_variables
 from raftctl.mysql.option_files import current_name
-from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.replication.replica import (
     STOP_RECEIVER,
     applier_state,
@@ -36,6 +35,7 @@ from raftctl.mysql.replication.replica import (
 )
 from raftctl.mysql.server_config import PLUGINS
 from raftctl.mysql.write_gate import WriteGate
+from raftctl.reports.error_texts import applier_failure
 from raftctl.secret import Secret
 from raftctl.waiting import Deadline
 

@@ -16,8 +16,8 @@ from raftctl.mysql.connection.sessions import end_own_sessions, end_sessions
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
-from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.replication.relay_log import sync_relay_logs
+from raftctl.reports.error_texts import applier_failure
 from raftctl.secret import Secret
 from raftctl.waiting import Deadline
 

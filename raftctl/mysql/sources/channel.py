@@ -15,8 +15,8 @@ from raftctl.mysql.connection.errors import NotVerified
 from raftctl.mysql.connection.sessions import end_sessions, sessions_of
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.erasing import NOTHING, clear, erase
-from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.mysql.sources.threads import IS_SOURCE
+from raftctl.reports.error_texts import applier_failure, told
 from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.secret import Secret
 
@@ -25,7 +25,6 @@ SYSTEM_TABLES: Final = ("mysql.%", "sys.%")
 
 _SET_WORKERS: Final = "SET GLOBAL replica_parallel_workers = %s"
 _OWN: Final = "WHERE CHANNEL_NAME = receiver.CHANNEL_NAME"
-_ERROR: Final = "CONCAT(LAST_ERROR_MESSAGE, ' (MySQL error ', LAST_ERROR_NUMBER, ')')"
 _FAILURE: Final = "JSON_ARRAY(LAST_ERROR_NUMBER, LAST_ERROR_MESSAGE)"
 _APPLIER: Final = "performance_schema.replication_applier_status"
 _CHANNELS: Final = f"""
@@ -33,7 +32,7 @@ SELECT JSON_OBJECT(
   'name', CHANNEL_NAME,
   'receiver', SERVICE_STATE,
   'applier', (SELECT SERVICE_STATE FROM {_APPLIER} {_OWN}),
-  'receiver_error', IF(LAST_ERROR_NUMBER, {_ERROR}, NULL),
+  'receiver_error', LAST_ERROR_MESSAGE,
   'receiver_error_code', LAST_ERROR_NUMBER,
   'worker_error', (SELECT {_FAILURE} FROM {_APPLIER}_by_worker {_OWN} AND LAST_ERROR_NUMBER
                    ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1),
@@ -59,7 +58,7 @@ def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[So
             name=row["name"],
             receiver=ReceiverState(row["receiver"]),
             applies=row["applier"] == "ON",
-            receiver_error=row["receiver_error"] or "",
+            receiver_error=_receiver_error(row["receiver_error_code"], row["receiver_error"]),
             applier_error=_applier_error(row["worker_error"] or row["coordinator_error"]),
             lag_seconds=_lag(row),
             receiver_error_code=row["receiver_error_code"],
@@ -68,6 +67,10 @@ def read_channels(conn: Connection, *, timeout: float | None = None) -> tuple[So
         )
         for row in (json.loads(one["found"]) for one in conn.query(_CHANNELS, timeout=timeout))
     )
+
+
+def _receiver_error(code: int, message: str) -> str:
+    return f"{told(code, message)} (MySQL error {code})" if code else ""
 
 
 def _applier_error(found: tuple[int, str] | None) -> str:

@@ -208,5 +208,6 @@ class Rehearsal:
 
 
 def _said(error: MySQLError, server: Connection) -> str:
-    text = " ".join(str(error).removeprefix(f"{server.endpoint}: ").split())
+    """The server has no rows, so it quotes at most a definition, to the administrator who has to correct it."""
+    text = " ".join(error.full_text.removeprefix(f"{server.endpoint}: ").split())
     return re.sub(r"; check the manual .* to use near ", " near ", text)

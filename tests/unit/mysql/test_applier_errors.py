@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 import raftctl
 from raftctl.mysql.group.logs import shown
-from raftctl.mysql.replication.applier_errors import applier_failure
+from raftctl.reports.error_texts import applier_failure
 from tests.support.builders.planner_builders import a_channel
 
 GTID = "3e11fa47-71ca-11e1-9e33-c80aa9429562:23"
@@ -28,6 +28,7 @@ OF_QUERY = "Error 'Duplicate entry '{0}' for key 'k'' on query. Default database
         (OF_ROWS.format(MARK), "shop.users", ""),
         (OF_QUERY.format(MARK, "ALTER TABLE `shop`.`a b` ADD UNIQUE k (email)"), "shop.a b", "ALTER TABLE"),
         (OF_QUERY.format(MARK, f"create table if not exists t as select '{MARK}'"), "t", "CREATE TABLE"),
+        (OF_QUERY.format(MARK, "CREATE UNIQUE INDEX k ON shop.users (email)"), "shop.users", "CREATE UNIQUE"),
         (OF_QUERY.format(MARK, f"SET PASSWORD FOR a = '{MARK}'"), "", "SET PASSWORD"),
         (OF_QUERY.format(MARK, f"/* {MARK} */ DROP USER a"), "", ""),
         ("Column 1 of table 'shop.users' cannot be converted from type 'int' to type 'text'", "shop.users", ""),
@@ -44,9 +45,9 @@ def test_only_names_and_keywords_are_taken(prefix, cause, table, statement):
 PIECES = st.sampled_from(["'", "`", "; ", "\n", " on table ", "Table '", " TABLE ", "`raftctl failover`", WORKER, MARK])
 
 
-@given(st.lists(PIECES).map("".join))
-def test_no_value_of_a_row_changes_what_is_told(value):
-    assert applier_failure(1062, WORKER + OF_ROWS.format(value)) == applier_failure(1062, WORKER + OF_ROWS.format(""))
+@given(st.sampled_from([WORKER, ""]), st.lists(PIECES).map("".join))
+def test_no_value_of_a_row_changes_what_is_told(prefix, value):
+    assert applier_failure(1062, prefix + OF_ROWS.format(value)) == applier_failure(1062, prefix + OF_ROWS.format(""))
 
 
 @pytest.mark.parametrize(("end", "code"), [(", Error_code: MY-001062", 1062), ("", 0)])

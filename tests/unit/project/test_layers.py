@@ -53,7 +53,7 @@ EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting"}
 # Each has the rooms that it imports, and those that import it.
 EDGES = {
     "migrations.files": (set(), {"backup", "bootstrap", "controller", "member_files"}),
-    "migrations.log": ({"cluster"}, {"bootstrap", "client", "controller", "member_files"}),
+    "migrations.log": ({"cluster", "reports"}, {"bootstrap", "client", "controller", "member_files"}),
     "migrations.source_files": ({"cluster", "member_files", "migrations.log"}, {"controller"}),
 }
 for edge, (imported, importers) in EDGES.items():

@@ -13,10 +13,10 @@ from raftctl.cluster.events import Severity
 from raftctl.cluster.state import Engine, Phase
 from raftctl.controller.api.role import is_healthy_replica
 from raftctl.monitoring.prometheus import alert_of
-from raftctl.mysql.replication.applier_errors import applier_failure
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.evidence.member_facts import RECENT_SECONDS, recent_failover
 from raftctl.planner.view import ClusterView
+from raftctl.reports.error_texts import applier_failure
 from raftctl.reports.facts import Blocker, MySQLState, RecentFailover, Wait
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.advice import problems

@@ -14,6 +14,7 @@ from raftctl.cluster.events import Event
 from raftctl.controller.mysqld_unit.pre_start_protocol import DAMAGE, Damage
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
+from raftctl.migrations.log.quotes import without_quotes
 from raftctl.mysql.connection import variables
 from raftctl.mysql.observe.running_facts import innodb_corruption
 from raftctl.planner.local.memory import Circumstances, ProbeResult
@@ -31,7 +32,8 @@ class CorruptionWatch(Watcher):
 
     def set_up(self) -> None:
         self._session = Session(self._context)
-        self._damage = DAMAGE.load(self._context.directory)
+        stored = DAMAGE.load(self._context.directory)
+        self._damage = stored and without_quotes(stored, stored.text.encode())
         self._clean_session = 0
 
     def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
