@@ -13,10 +13,10 @@ READY := $(VENV)/.ready
 CHECKED := raftctl tests docs packages
 
 .PHONY: help demo test shards shard test-all machines coverage lint types unit search quick journeys core integration durations server older long simulate mutants \
-  bench bench-raft bench-hogs chaos chaos-admin docs reference pictures lock packages release add-release clean
+  bench bench-raft bench-hogs chaos chaos-admin chaos-planted docs reference pictures lock packages release add-release clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
 INSTALL_LOCKED := $(INSTALL) --require-hashes --requirement
@@ -171,6 +171,9 @@ chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. PO
 
 chaos-admin: $(READY) ## for MINUTES, from SEED: an administrator's action, then a failure of the primary; as root. ARGS=--no-failures: ordinary tasks only; ARGS=--observe: is `status` true under faults; ARGS=--overlap: commands that overlap; ARGS=--help
 	$(BIN)/python -m tests.chaos.administrator --minutes $(MINUTES) --engine $(ENGINE) $(if $(SEED),--seed $(SEED)) $(ARGS)
+
+chaos-planted: $(READY) ## for MINUTES, from SEED: plant rows and marks, draw commands and faults, and find every row and no mark; as root. ENGINE=group; ARGS=--help
+	$(BIN)/python -m tests.chaos.planted --minutes $(MINUTES) --engine $(ENGINE) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 pictures: $(READY) ## record the pictures of the documentation again; needs Chromium
 	$(BIN)/python docs/pictures/draw.py
