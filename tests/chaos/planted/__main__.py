@@ -30,6 +30,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--seed", type=int, help="of the first cluster; the next ones count on from it [random]")
     parser.add_argument("--engine", choices=("semi-sync", "group"), default=Plan.engine)
     parser.add_argument("--lives", type=int, help="at most so many clusters")
+    parser.add_argument("--steps", type=int, help="at most so many steps for each cluster")
     parser.add_argument("--only", default="", metavar="STEP,...", help="one cluster, with these steps")
     parser.add_argument("--checkout", type=Path, default=CHECKOUT, help="run the raftctl of this source tree")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a cluster setting")
@@ -65,7 +66,7 @@ def main() -> int:
     if not (options.checkout / "raftctl" / "__main__.py").exists():
         parser.error(f"{options.checkout} is no source tree of raftctl")
     first = random.randrange(10**6) if options.seed is None else options.seed
-    plan = Plan(first, options.engine, options.checkout.resolve(), only, tuple(options.set))
+    plan = Plan(first, options.engine, options.checkout.resolve(), only, tuple(options.set), options.steps)
     if options.list:
         print(
             *(f"{name:18} {STEPS[name].__doc__}" for name in (STEPS if options.seed is None else plan.steps)), sep="\n"

@@ -121,6 +121,8 @@ class Life:
             if obstacle not in seen:
                 seen.add(obstacle)
                 changed = now
+                if now - began > ADVICE_SECONDS:
+                    self.say(f"waiting: {obstacle}")
             if now - changed > PATIENCE_SECONDS or now - began > 3 * PATIENCE_SECONDS:
                 raise Stuck(obstacle)
             if now - max(changed, advised) > ADVICE_SECONDS:

@@ -32,10 +32,11 @@ class Plan:
     checkout: Path = CHECKOUT
     only: tuple[str, ...] = ()
     settings: tuple[str, ...] = ()
+    steps_max: int | None = None
 
     @property
     def steps(self) -> list[str]:
-        return list(self.only) or steps.drawn(self.seed)
+        return (list(self.only) or steps.drawn(self.seed))[: self.steps_max]
 
     @property
     def has_witness(self) -> bool:

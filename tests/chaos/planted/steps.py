@@ -340,6 +340,7 @@ def _collide(life: Life, *, own: str, replicated: str, cure: str) -> None:
     finally:
         with contextlib.suppress(MySQLError), life.site.root(member) as conn:  # a group rebuilds the member
             _force(conn, _UNLOGGED, cure)
+            conn.execute("DO 0" if life.is_group else "START REPLICA SQL_THREAD FOR CHANNEL ''")
 
 
 def duplicate_key(life: Life) -> None:
