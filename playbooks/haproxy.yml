@@ -12,7 +12,8 @@
     haproxy_service: haproxy.service         # "" if something else starts it
     haproxy_directory: /etc/haproxy
     haproxy_selinux: true                    # false: leave SELinux's boolean haproxy_connect_any alone
-    haproxy_bind: "*"
+    # haproxy_bind: the address on which it listens, or "*" for all. Without it, a new proxy serves only its own host,
+    # because MySQL's grants see the proxy's address and not the client's. An existing one keeps its address.
     haproxy_primary_port: 6446
     haproxy_replicas_port: 6447
     haproxy_replica_lag_max: 10s             # replicas with more lag get no reads
@@ -20,6 +21,8 @@
     # "" takes the defaults of `generate haproxy`. Health checks need 2 s for their TLS handshake on a busy host.
     haproxy_interval: "{{ '' if least_ms | int <= 500 else [least_ms | int, 0 if runs_script | bool else 2000] | max }}"
     haproxy_authority: "{{ generated.authority.source }}"
+    bind_address: "{{ haproxy_bind | default(bound.stdout | default('') or '127.0.0.1') }}"
+    main_file: "{{ haproxy_directory }}/haproxy.cfg"
     least_ms: "{{ 20 * (query('inventory_hostnames', haproxy_hosts | default('haproxy')) | length) }}"
     runs_script: "{{ about.stdout | default('') is search('(?s)^HAProxy version (2[.][6-9]|[3-9]).*[+]LUA') }}"
   tasks:
@@ -41,36 +44,32 @@
       check_mode: false
 
     - name: Generate the configuration
-      ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['-i', item, 'generate', 'haproxy', '-o', 'json'] + flags + timing + fallback }}"
+      ansible.builtin.import_tasks: tasks/haproxy_generate.yml
+
+    - name: Ask where the cluster's proxy listens now
+      ansible.builtin.shell:
+        cmd: >-
+          awk -v name={{ (generated.cluster ~ '-primary') | quote }}
+          '/^[[:space:]]*(listen|frontend|backend)[[:space:]]/ { inside = $2 == name }
+          inside && $1 == "bind" { sub(/:[0-9]+$/, "", $2); print ($2 == "" ? "*" : $2); exit }'
+          $(ls haproxy.cfg {{ ('conf.d/' ~ own_file) | quote }} {{ ('raftctl.d/' ~ own_file) | quote }} 2>/dev/null) /dev/null
+        chdir: "{{ haproxy_directory }}"
       vars:
-        fallback: "{{ [] if runs_script | bool else ['--health-checks'] }}"
-        unit: "{{ 'ms' if (haproxy_interval | string).isdigit() else '' }}"
-        timing: "{{ ['--interval=' ~ haproxy_interval ~ unit] if haproxy_interval else [] }}"
-        flags:
-          - "--bind={{ haproxy_bind }}"
-          - "--primary-port={{ haproxy_primary_port }}"
-          - "--replicas-port={{ haproxy_replicas_port }}"
-          - "--max-lag={{ haproxy_replica_lag_max }}"
-          - "--zone={{ haproxy_zone | default('') }}"  # a variable of each host: the zone whose replicas get its reads
-          - "--directory={{ haproxy_directory }}"
-      loop: "{{ ansible_inventory_sources }}"  # one of them has the cluster
-      register: generating
-      delegate_to: localhost
-      become: false
+        own_file: "zz-raftctl-{{ generated.cluster }}.cfg"
+      register: bound
       changed_when: false
-      failed_when: false
+      failed_when: bound.rc | default(0) != 0 and not ansible_check_mode  # with --check, the directory may be missing
       check_mode: false
 
-    - name: Stop if that has failed
-      ansible.builtin.fail:
-        msg: "{{ generating.results | map(attribute='stderr', default='') | select | join('\n') or generating.results[0].msg }}"
-      when: generating.results | selectattr('rc', 'eq', 0) | list | length == 0
+    - name: Keep that address, where its clients find it
+      ansible.builtin.include_tasks: tasks/haproxy_generate.yml
+      when: haproxy_bind is not defined and bind_address != '127.0.0.1'
 
-    - name: Take the result
-      ansible.builtin.set_fact:
-        generated: "{{ (generating.results | selectattr('rc', 'eq', 0) | first).stdout | from_json }}"
-        main_file: "{{ haproxy_directory }}/haproxy.cfg"
+    - name: Say who can connect
+      ansible.builtin.debug:
+        msg: >-
+          HAProxy listens on {{ bind_address }}; -e haproxy_bind=ADDRESS changes that.
+          MySQL takes all its clients for this host, so an account's host part does not tell them apart
 
     # SELinux lets HAProxy use only the ports of web servers: it could neither listen on its ports nor reach MySQL.
     - name: Ask SELinux whether HAProxy may use any port

@@ -31,8 +31,8 @@
         argv: [grep, -rlE, --include=*.cfg, "--exclude={{ added_file | basename }}", "{{ binds_port }}", "{{ haproxy_directory }}"]
       vars:
         # the port may be in use at another single address
-        this_or_any: "(.*[[:space:],@])?([*]|0[.]0[.]0[.]0|[[]?::[]]?|{{ haproxy_bind }})?"
-        same_address: "{{ '.*' if haproxy_bind in ('*', '0.0.0.0') or ':' in haproxy_bind else this_or_any }}"
+        this_or_any: "(.*[[:space:],@])?([*]|0[.]0[.]0[.]0|[[]?::[]]?|{{ bind_address }})?"
+        same_address: "{{ '.*' if bind_address in ('*', '0.0.0.0') or ':' in bind_address else this_or_any }}"
         binds_port: "^[[:space:]]*bind[[:space:]]{{ same_address }}:({{ haproxy_primary_port }}|{{ haproxy_replicas_port }})([^0-9]|$)"
       register: taken
       changed_when: false

@@ -78,3 +78,21 @@ def test_many_proxies_ask_less_often_also_if_only_one_is_set_up(tmp_path, versio
     done = play(tmp_path, {}, proxies=proxies, version=version)
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
     assert timing in (tmp_path / "haproxy.cfg").read_text()
+
+
+@pytest.mark.parametrize(
+    ("own", "named", "written"),
+    [("", "*", "haproxy.cfg"), ("global\n", "::1", "raftctl.d/zz-raftctl-orders.cfg")],
+)
+def test_a_new_proxy_binds_loopback_and_an_existing_one_keeps_its_address(tmp_path, own, named, written) -> None:
+    def binds(**values: object) -> list[str]:
+        done = play(tmp_path, values)
+        assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
+        return re.findall(r"(?m)^ +bind (\S+)$", (tmp_path / written).read_text())
+
+    if own:
+        (tmp_path / "haproxy.cfg").write_text(f"{own}listen billing-primary\n  bind *:7446\n")
+    assert binds() == ["127.0.0.1:6446", "127.0.0.1:6447"]
+    address = binds(bind=named)[0].removesuffix(":6446")
+    assert address.strip("[]") == named
+    assert binds(primary_port=7000) == [f"{address}:7000", f"{address}:6447"]
