@@ -176,6 +176,7 @@ def _requirement(by_engine: dict[Engine, Requirement]) -> str:
     (engine, row), *others = by_engine.items()
     follows = row.consequence + (f": {row.when}" if row.when else "")
     follows += "".join(f" (`engine: {name}`: {other.when})" for name, other in others if other.when is not row.when)
+    follows += "; refuse a server that is no member yet" if row.refuses_new else ""
     only = "" if others else f" (`engine: {engine}`)"
     return f"| `{row.name}`{only} | {row.violated_if} | {row.why} | {follows} | {row.fix} |\n"
 

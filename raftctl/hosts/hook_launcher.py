@@ -34,14 +34,23 @@ _UNIT_PROPERTIES: Final = (
     "User=root",  # sets HOME, USER and LOGNAME
     "TimeoutStopSec=2s",
 )
+_SEE_LOGS: Final = "'raftctl logs' has its output"
 
 
 class Outcome(NamedTuple):
-    """How a hook ended, as an exit status and as one line. `began` is False if this host could not even try it."""
+    """How a hook ended, as an exit status and as one line. `began` is False if this host could not even try it.
+
+    `output`: the last words of a hook that has failed. They may quote a token or a row, so they are for the host's log,
+    and never for the history, a report or a notification."""
 
     status: int
     text: str
     began: bool = True
+    output: str = ""
+
+    @property
+    def full_text(self) -> str:
+        return f"{self.text.removesuffix(f'; {_SEE_LOGS}')}: {self.output}" if self.output else self.text
 
 
 @dataclasses.dataclass(frozen=True)
@@ -92,7 +101,9 @@ class HookLauncher:
             with path.open("rb") as request, contextlib.suppress(BlockingIOError):  # it is locked while the hook runs
                 lock = functools.partial(fcntl.flock, request, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 retry(lock, BlockingIOError, timeout=seconds, every=_POLL_SECONDS)
-            return Outcome(**json.loads(result.read_bytes()))
+            found = json.loads(result.read_bytes())
+            text, _, output = found["text"].partition("\n")
+            return Outcome(found["status"], f"{text}; {_SEE_LOGS}" if output else text, output=output)
         except (OSError, ValueError):
             return None
         finally:

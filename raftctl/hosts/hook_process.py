@@ -51,7 +51,7 @@ def main(path: str) -> int:
             _write(path, NO_STATUS, f"cannot run it: {getattr(error, 'strerror', None) or error}")
             return 0
         words = "".join(c if c.isprintable() else " " for c in output.decode(errors="replace")).split()
-        last = f": {' '.join(words)}" if words and status != 0 else ""
+        last = f"\n{' '.join(words)}" if words and status != 0 else ""
         if status is None:
             _write(path, NO_STATUS, f"killed after {request['seconds']:g} s{last}")
             return 1
@@ -146,6 +146,7 @@ def memory_file(content: bytes) -> int:
 
 
 def _write(path: str, status: int, text: str) -> None:
+    """`text`: a line on how the hook ended, and perhaps a second one with the end of its output."""
     draft = Path(f"{path}.new")
     draft.write_text(json.dumps({"status": status, "text": text}))
     draft.replace(path + RESULT_SUFFIX)

@@ -26,13 +26,25 @@ def load_publishing(path: str) -> Publishing:
     try:
         if not (data := Path(path).read_bytes()):
             return Publishing()
-        return msgspec.convert(from_stored(data, _Stored, name=path).publish, Publishing, dec_hook=_secret)
+        return _parse(data, path)
     except FileNotFoundError:
         return Publishing()
     except OSError as error:
         raise UsageError(f"cannot read {path}: {error.strerror}", hint="check its owner and its disk") from None
     except msgspec.DecodeError:
         raise UsageError(f"{path} is damaged", hint="run `raftctl bootstrap`") from None
+
+
+def program_in(data: bytes) -> str:
+    """Return the `publish.program` of the file's content, "" if it has none or is unreadable."""
+    try:
+        return _parse(data, "publish.json").program or ""
+    except (msgspec.DecodeError, UsageError):
+        return ""
+
+
+def _parse(data: bytes, path: str) -> Publishing:
+    return msgspec.convert(from_stored(data, _Stored, name=path).publish, Publishing, dec_hook=_secret)
 
 
 def _secret(_: type, value: object) -> Secret:

@@ -49,6 +49,7 @@ from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
 from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
 from raftctl.mysql.replication.replica import stop_replica
+from raftctl.mysql.requirements.equal import SESSION_DEFAULTS
 from raftctl.mysql.requirements.row import Others
 from raftctl.operations.certificate_rotation import refuse_during_recovery
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest
@@ -134,7 +135,7 @@ class Newcomer:
         ]
         members = Others(servers, are_all=len(servers) == len(hosts))
         findings = check_cluster(
-            alone, {name: self._with_character_sets(shared)}, secrets, repairs=True, members=members
+            alone, {name: self._with_shared_values(shared)}, secrets, repairs=True, members=members
         )
         findings += check_family_of_newcomer(cluster, self.found)
         findings += check_receivers(cluster)
@@ -148,12 +149,16 @@ class Newcomer:
             raise PreflightError(self.findings)
         self._server: ServerPlan | None = None
 
-    def _with_character_sets(self, shared: Collection[str]) -> HostFacts:
-        """CLONE needs equal ones. If they are shared, the server has them by then."""
+    def _with_shared_values(self, shared: Collection[str]) -> HostFacts:
+        """CLONE and the applications need some to be equal. If they are shared, the server has them by then."""
         own, other = self.found.mysql, next(iter(self.others.values()), None)
         if own is None or other is None:
             return self.found
-        groups = ({"character_set_server", "collation_server"}, {"character_set_filesystem"})
+        groups = (
+            {"character_set_server", "collation_server"},
+            {"character_set_filesystem"},
+            *({name} for name in SESSION_DEFAULTS),
+        )
         coming = {name: other.variables[name] for names in groups if not names.isdisjoint(shared) for name in names}
         own = msgspec.structs.replace(own, variables=own.variables | coming)
         return msgspec.structs.replace(self.found, mysql=own)

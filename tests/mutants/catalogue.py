@@ -1386,6 +1386,27 @@ MUTANTS += [
         QUOTES,
     ),
     Mutant(
+        "texts: write the output of a hook into the history",
+        "controller/coordination/hooks.py",
+        "self._record(host, lines[0], planned)",
+        "self._record(host, text, planned)",
+        "tests/unit/controller/coordination/test_switchover_hook.py",
+    ),
+    Mutant(
+        "hooks: run a new program as root that others can change",
+        "bootstrap/checks/hook_programs.py",
+        "warning if in_use.get(program.hook) == program.path else failure",
+        "warning",
+        "tests/unit/bootstrap/checks/test_hook_programs.py",
+    ),
+    Mutant(
+        "requirements: admit a server that gives applications other results",
+        "bootstrap/checks/preflight.py",
+        "if row.refuses_new and not server.is_set_up:",
+        "if False:",
+        "tests/unit/bootstrap/checks/test_preflight.py",
+    ),
+    Mutant(
         "logs: follow a link in mysqld's directory as root",
         "hosts/programs/read_error_log.py",
         'become(files["owner"])',

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.bootstrap.checks.finding import Finding, passed, warning
+from raftctl.bootstrap.checks.finding import Finding, failure, passed, warning
 from raftctl.bootstrap.checks.script import run_python
 from raftctl.hosts.base import Host
 from raftctl.hosts.programs import program_source
@@ -33,13 +33,15 @@ def inspect_hooks(machine: Host, hooks: Mapping[str, str], *, has_mysql: bool) -
     return run_python(machine, _INSPECT, words, tuple[HookProgram, ...]) if words else ()
 
 
-def check_hooks(host: str, programs: Iterable[HookProgram]) -> Iterator[Finding]:
+def check_hooks(host: str, programs: Iterable[HookProgram], in_use: Mapping[str, str]) -> Iterator[Finding]:
+    """`in_use`: those that the host runs already. To refuse them would stop an upgrade, and close no way to root."""
     for program in programs:
         setting = program.hook if program.hook == PUBLISH_PROGRAM else f"hooks.{program.hook}"
         what = f"{setting} ({program.path})"
         if program.exposed:
             text = f"{what} runs as root, and others than root can change {program.exposed}: that is a way to root"
-            yield warning(host, "hooks", text, "let root own it, and run `chmod go-w` on it; or move the program")
+            report = warning if in_use.get(program.hook) == program.path else failure
+            yield report(host, "hooks", text, "let root own it, and run `chmod go-w` on it; or move the program")
         if not program.runs:
             yield warning(host, "hooks", f"{what} is missing or not executable", "install it there, with mode 0755")
         elif not program.exposed:

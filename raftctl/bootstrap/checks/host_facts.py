@@ -29,10 +29,11 @@ from raftctl.hosts.occupants import OtherClusterError, ports_of_others
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import own_place, reach, services_of
 from raftctl.hosts.services import Unit
-from raftctl.inventory.model import ClusterInventory, InventoryHost
+from raftctl.inventory.model import PUBLISH_PROGRAM, ClusterInventory, InventoryHost
 from raftctl.member_files import incarnation
 from raftctl.member_files.config import ControllerConfig, Secrets, parse_config, parse_secrets
 from raftctl.member_files.layout import HostLayout
+from raftctl.member_files.publish import program_in
 from raftctl.mysql.accounts import is_for_group
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.errors import AccessDenied
@@ -129,6 +130,7 @@ class HostFacts(msgspec.Struct, kw_only=True):
     measures_error: str = ""
     updates: AutomaticUpdates = AutomaticUpdates()
     hooks: tuple[HookProgram, ...] = ()
+    programs_in_use: dict[str, str] = {}  # the hooks and `publish.program` that its controller has
     addresses: tuple[str, ...] = ()  # the host's IP addresses; only collected if mysqld listens only on loopback
     ipv6_names: tuple[str, ...] = ()  # the members' host names without an IPv4 address here, unless a controller runs
     mysql: ServerFacts | None = None
@@ -226,6 +228,9 @@ def _read_surroundings(cluster: ClusterInventory, host: InventoryHost, machine: 
     bound = found.mysql.variables.get("bind_address", "*") if found.mysql is not None else "*"
     try:
         found.hooks = inspect_hooks(machine, cluster.programs, has_mysql=host.has_mysql)
+        if found.config is not None and any(program.exposed for program in found.hooks):
+            published = program_in(machine.read_file(HostLayout(host.directory).publish) or b"")
+            found.programs_in_use = found.config.hooks | {PUBLISH_PROGRAM: published}
         if found.mysql_error and found.platform is not None:
             found.mysql_bound = bound_address(machine.read_file(found.platform.option_file) or b"")
         if found.platform is not None and is_loopback_only(bound):

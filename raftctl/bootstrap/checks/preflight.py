@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
+
+import msgspec
 
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed, warning
 from raftctl.bootstrap.checks.hook_programs import check_hooks
@@ -22,6 +25,7 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.access import LOOPBACK, is_loopback_only
+from raftctl.mysql.requirements.equal import SESSION_DEFAULTS
 from raftctl.mysql.requirements.row import Consequence, Others, Server, Violation
 from raftctl.mysql.requirements.table import CAN_WAIT, violations
 from raftctl.planner.engines import rules_for
@@ -119,7 +123,7 @@ def _host(host: InventoryHost, found: HostFacts, secrets: Secrets, *, repairs: b
     yield from _services(host, found)
     yield from _certificate(host, found)
     yield from _ownership(host, found, secrets)
-    yield from check_hooks(host.name, found.hooks)
+    yield from check_hooks(host.name, found.hooks, found.programs_in_use)
     if not host.has_mysql:
         return
     if found.mysql is None:
@@ -292,6 +296,8 @@ def _servers(
         for host in cluster.hosts
         if (found := facts[host.name]).mysql is not None
     ]
+    if members is None and not any(server.is_set_up for server in servers):
+        servers = [_with_shared_defaults(server, cluster.settings.mysqld) for server in servers]
     outside = members or Others()
     are_all = outside.are_all and len(servers) == sum(host.has_mysql for host in cluster.hosts)
     for server in servers:
@@ -299,6 +305,13 @@ def _servers(
         is_planned = _is_to_be_configured(facts[server.name], repairs=repairs)
         is_lenient = repairs and server.is_set_up and members is None
         yield from check_server(server, others, is_planned=is_planned, is_lenient=is_lenient)
+
+
+def _with_shared_defaults(server: Server, shared: Mapping[str, str]) -> Server:
+    """The members of a new cluster get the inventory's values, whatever they have now."""
+    coming = {name: shared[name] for name in SESSION_DEFAULTS if name in shared}
+    facts = msgspec.structs.replace(server.facts, variables=server.facts.variables | coming)
+    return dataclasses.replace(server, facts=facts)
 
 
 def _options(found: HostFacts) -> dict[str, str]:
@@ -352,6 +365,8 @@ def check_server(server: Server, others: Others, *, is_planned: bool, is_lenient
 
 def _severity(violation: Violation, server: Server) -> Severity:
     row = violation.requirement
+    if row.refuses_new and not server.is_set_up:
+        return Severity.FAIL
     if row.consequence is Consequence.NOT_PROMOTABLE and server.role is not MemberRole.DATA:
         return Severity.WARN  # it is never promoted anyway
     return Severity.WARN if row.consequence is Consequence.WARN or row.when in CAN_WAIT else Severity.FAIL

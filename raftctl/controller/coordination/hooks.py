@@ -52,7 +52,7 @@ _POLL_SECONDS: Final = 0.05
 BEFORE_SWITCHOVER: Final = "before_switchover"
 _VERDICT_POLL_SECONDS: Final = 0.1
 
-Verdict = tuple[bool, str]  # whether the hook agrees, and one line that says how it ended
+Verdict = tuple[bool, str]  # whether the hook agrees, and a line on how it ended; a second one adds its output
 
 
 @dataclasses.dataclass(kw_only=True)
@@ -91,7 +91,7 @@ class Hooks:
         run = partial(self.launcher.run, name or new_run_name(event), program, variables, self.timeout, stdin=stdin)
         outcome = await in_own_thread(run)
         level = logging.DEBUG if is_routine and outcome.status == 0 else logging.INFO
-        logger.log(level, "hook %s (%s): %s", event, program, outcome.text)
+        logger.log(level, "hook %s (%s): %s", event, program, outcome.full_text)
         return outcome
 
     def end(self, name: str) -> None:
@@ -106,7 +106,10 @@ class Hooks:
 
     async def collect(self, name: str) -> Outcome | None:
         """Wait for a hook that an earlier controller started. Return None if it has left no result."""
-        return await in_own_thread(partial(self.launcher.collect, name, self.timeout + SPARE_SECONDS))
+        outcome = await in_own_thread(partial(self.launcher.collect, name, self.timeout + SPARE_SECONDS))
+        if outcome is not None and outcome.output:
+            logger.info("hook %s: %s", name, outcome.full_text)
+        return outcome
 
     def _variables(self, event: str, state: ClusterState) -> dict[str, str]:
         return {
@@ -338,12 +341,13 @@ class SwitchoverHook:
                 await self._record(state.primary, cancellation.text, planned)
                 return cancellation
             host, (agrees, text) = asking.result()
-            await self._record(host, text, planned)
+            lines = text.split("\n")  # only the person who has asked gets the second one, with the hook's output
+            await self._record(host, lines[0], planned)
         finally:
             asking.cancel()
             self._is_asking = False
         if not agrees:
-            text = f"the hook {BEFORE_SWITCHOVER} on {host} refused the switchover to {planned.target}: {text}"
+            text = f"the hook {BEFORE_SWITCHOVER} on {host} refused the switchover to {planned.target}: {lines[-1]}"
             return Refusal(Reason.HOOK_REFUSED, text, host, "nothing was changed. Remove the cause, then try again")
         return self._cancellation(state, is_wanted)
 
@@ -399,4 +403,4 @@ class SwitchoverHook:
             "RAFTCTL_REQUESTED_BY": planned.by,
         }
         outcome = await self.hooks.run(BEFORE_SWITCHOVER, state, about)
-        return outcome.status == 0, outcome.text
+        return outcome.status == 0, "\n".join(filter(None, [outcome.text, outcome.output and outcome.full_text]))

@@ -81,7 +81,7 @@ class OutsideFence:
         if not fenced and not again and "fence" in self.hooks.programs:
             host = split_address(member.raft)[0]
             about = {"RAFTCTL_FENCE_MEMBER": member.name, "RAFTCTL_FENCE_ADDRESS": host}
-            status, outcome, _ = await self.hooks.run("fence", state, about)
+            status, outcome, *_ = await self.hooks.run("fence", state, about)
             fenced, detail["hook"] = status == 0, outcome
         detail["fenced"] = fenced
         why = f"{'fenced' if fenced else 'not reached'}: {outcome}"

@@ -47,6 +47,8 @@ def _differences(server: Server, others: Others, defaults: Mapping[str, str]) ->
 
 def _comparable(name: str, default: str, server: Server) -> object:
     value = server.value(name, default)
+    if name == _SYSTEM_ZONE and value in ("GMT", "UCT"):
+        value = "UTC"
     if name == "innodb_data_file_path":  # the names of the files may differ
         files = [_SIZE.search(file) for file in value.split(";")]
         return [int(size[1]) * _UNITS[size[2].upper()] for size in files if size], "autoextend" in value.lower()
@@ -149,9 +151,15 @@ ROWS.row(
     )
 )
 
-_FOR_APPLICATIONS: Final = _equal(
-    "sql_mode", "time_zone", "transaction_isolation", "autocommit", "explicit_defaults_for_timestamp"
+SESSION_DEFAULTS: Final = (
+    "sql_mode",
+    "time_zone",
+    "transaction_isolation",
+    "autocommit",
+    "explicit_defaults_for_timestamp",
 )
+_FOR_APPLICATIONS: Final = _equal(*SESSION_DEFAULTS)
+_SYSTEM_ZONE: Final = "system_time_zone"
 
 
 @ROWS.row(
@@ -160,13 +168,24 @@ _FOR_APPLICATIONS: Final = _equal(
     "settings",
     compares=True,
     violated_if="`sql_mode`, `time_zone`, `transaction_isolation`, `autocommit` or `explicit_defaults_for_timestamp` "
-    "differs between data members",
+    "differs between data members, or `system_time_zone` where `time_zone` is SYSTEM",
     why="applications get other results after a change of primary",
-    fix="set the same value on all data members",
+    fix="set the same value on all data members: with `raftctl config set mysqld.NAME=VALUE` in a cluster, with SET "
+    "PERSIST on a server that is no member yet. Give the hosts one time zone, or set `time_zone`",
+    refuses_new=True,
 )
 def _same_session_defaults(server: Server, others: Others) -> str | None:
+    if server.role is not MemberRole.DATA:
+        return None
     candidates = [other for other in others.servers if other.role is MemberRole.DATA]
-    return _FOR_APPLICATIONS(server, Others(candidates)) if server.role is MemberRole.DATA else None
+    found = _FOR_APPLICATIONS(server, Others(candidates))
+    if found or not _uses_system_zone(server):
+        return found
+    return _equal(_SYSTEM_ZONE)(server, Others(list(filter(_uses_system_zone, candidates))))
+
+
+def _uses_system_zone(server: Server) -> bool:
+    return server.value("time_zone").upper() == "SYSTEM" and bool(server.value(_SYSTEM_ZONE))
 
 
 @ROWS.row(

@@ -97,6 +97,7 @@ class Requirement:
     engine: Engine | None = None  # None: both engines
     when: When | None = None  # how a repair takes effect, if it is a setting
     compares: bool = False  # it needs the facts of the other members
+    refuses_new: bool = False  # it only warns of a member, but a server that violates it does not become one
 
 
 class Violation(NamedTuple):

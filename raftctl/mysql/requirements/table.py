@@ -101,7 +101,7 @@ NOTICED: Final = frozenset(
 COMPARED: Final = (
     *("server_id", "lower_case_table_names", "innodb_page_size", "max_allowed_packet"),
     *("character_set_server", "collation_server", "character_set_filesystem"),
-    *("sql_mode", "time_zone", "transaction_isolation", "autocommit", "explicit_defaults_for_timestamp"),
+    *(*equal.SESSION_DEFAULTS, "system_time_zone"),
 )
 """The variables of the other members that these rows need."""
 

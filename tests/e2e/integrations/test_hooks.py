@@ -65,7 +65,9 @@ def test_a_switchover_is_refused_and_then_allowed(stage: Stage, files: Path, old
     assert stage.raftctl("switchover", "--dry-run").returncode == 0
     refused, said = stage.raftctl("switchover", "--yes"), f"exit status 7: import on {old}"
     assert (refused.returncode, said in " ".join(refused.stderr.split())) == (1, True), refused
-    assert [e.why for e in stage.history() if e.why.startswith("before_")] == [f"before_switchover: {said}"]
+    (why,) = (e.why for e in stage.history() if e.why.startswith("before_"))
+    assert (why.startswith("before_switchover: exit status 7"), "import on" in why) == (True, False)
+    assert said in stage.raftctl("logs").stdout
     assert stage.status().primary == old
     a_program(files, "exit 0", "before")
     stage.switch_over()

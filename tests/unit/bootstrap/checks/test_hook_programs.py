@@ -10,6 +10,8 @@ import pytest
 from raftctl.bootstrap.checks.finding import Severity
 from raftctl.bootstrap.checks.hook_programs import HookProgram, check_hooks, inspect_hooks
 from raftctl.hosts.local import LocalHost
+from raftctl.inventory.publish_settings import Publishing
+from raftctl.member_files.publish import dump_publishing, program_in
 from tests.support.programs.hook_programs import a_program
 
 
@@ -43,8 +45,14 @@ def test_who_else_can_change_a_program(tmp_path: Path) -> None:
         "missing": (False, ""),
         "free": (False, str(sticky)),
     }
-    warned = [name for name, one in found.items() if next(check_hooks("db1", [one])).severity is Severity.WARN]
-    assert warned == ["writable", "linked", "missing", "free"]
+
+    def judged(severity: Severity, in_use: dict[str, str]) -> list[str]:
+        return [name for name, one in found.items() if next(check_hooks("db1", [one], in_use)).severity is severity]
+
+    in_use = {name: one.path for name, one in found.items()}
+    assert judged(Severity.WARN, in_use) == ["writable", "linked", "missing", "free"]
+    assert judged(Severity.FAIL, {}) == ["writable", "linked", "free"]
+    assert judged(Severity.FAIL, in_use | {"linked": "/etc/former"}) == ["linked"]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -56,3 +64,8 @@ def test_a_program_of_another_user(tmp_path: Path) -> None:
 
 def test_a_witness_needs_only_fence() -> None:
     assert inspect_hooks(LocalHost("w1"), {"after_promote": "/none"}, has_mysql=False) == ()
+
+
+def test_the_published_program_that_a_host_has_is_known() -> None:
+    stored = dump_publishing(Publishing(program="/opt/publish"))
+    assert [program_in(data) for data in (stored, b"", b"{")] == ["/opt/publish", "", ""]

@@ -315,3 +315,25 @@ def test_a_newcomer_is_compared_with_the_members(config: Any) -> None:
     facts = {"db2": HostFacts(name="db2", mysql=with_variables(2, lower_case_table_names="0"), config=config)}
     found = check_cluster(alone, facts, SECRETS, repairs=True, members=Others([member]))
     assert results(found) == {"same-table-name-case": Severity.FAIL}
+
+
+@pytest.mark.parametrize(
+    ("db2", "shared", "is_member", "expected"),
+    [
+        ({"sql_mode": "ANSI"}, {}, False, [Severity.FAIL]),
+        ({"system_time_zone": "CET"}, {}, False, [Severity.FAIL]),
+        ({"system_time_zone": "CET"}, {}, True, [Severity.WARN]),
+        ({"system_time_zone": "GMT"}, {}, False, []),
+        ({"system_time_zone": "CET", "sql_mode": "ANSI"}, {"time_zone": "+01:00", "sql_mode": ""}, False, []),
+    ],
+)
+def test_a_server_that_would_give_other_results_does_not_become_a_member(db2, shared, is_member, expected) -> None:
+    cluster = msgspec.structs.replace(CLUSTER, settings=msgspec.structs.replace(CLUSTER.settings, mysqld=shared))
+    facts = {"w1": HostFacts(name="w1")}
+    for number, own in ((1, {}), (2, db2)):
+        mysql, name = a_mysql_facts(number), f"db{number}"
+        variables = mysql.variables | {"time_zone": "SYSTEM", "system_time_zone": "UTC"} | own
+        config = configuration() if is_member else None
+        facts[name] = HostFacts(name=name, mysql=msgspec.structs.replace(mysql, variables=variables), config=config)
+    found = check_cluster(cluster, facts, SECRETS)
+    assert [one.severity for one in found if one.requirement == "same-session-defaults"] == expected

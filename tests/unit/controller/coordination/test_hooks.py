@@ -58,7 +58,9 @@ def test_its_variables_and_its_path_stay_text(tmp_path: Path) -> None:
     ],
 )
 def test_its_result(tmp_path: Path, script: str, expected: tuple[int, str]) -> None:
-    assert outcome_of(tmp_path, a_program(tmp_path, script)) == Outcome(*expected)
+    outcome = outcome_of(tmp_path, a_program(tmp_path, script))
+    assert (outcome.status, outcome.full_text) == expected
+    assert not (outcome.output and outcome.output in outcome.text)
 
 
 def test_a_program_that_cannot_start(tmp_path: Path) -> None:
@@ -69,7 +71,8 @@ def test_a_program_that_cannot_start(tmp_path: Path) -> None:
 
 def test_a_hanging_program_is_killed_with_its_children(tmp_path: Path) -> None:
     program = a_program(tmp_path, f"sleep 60 & echo $! > {tmp_path}/pid; echo waiting; wait")
-    assert outcome_of(tmp_path, program, timeout=2) == Outcome(-1, "killed after 2 s: waiting")
+    outcome = outcome_of(tmp_path, program, timeout=2)
+    assert (outcome.status, outcome.full_text) == (-1, "killed after 2 s: waiting")
     wait_until(lambda: has_ended(lines_of(tmp_path / "pid")[0]), what="the child has ended")
 
 

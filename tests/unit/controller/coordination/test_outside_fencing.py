@@ -108,7 +108,7 @@ def test_a_member_that_is_primary_again_is_not_switched_off(tmp_path: Path) -> N
 
 def test_a_failed_program_is_in_the_history(tmp_path: Path) -> None:
     (record,) = entries_of(a_program(tmp_path, "echo no such outlet; exit 2"))
-    assert record.why == "not reached: exit status 2: no such outlet"
+    assert (record.why.startswith("not reached: exit status 2"), "outlet" in repr(record)) == (True, False)
 
 
 def test_without_a_program_the_attempt_is_in_the_history() -> None:

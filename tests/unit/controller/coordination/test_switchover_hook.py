@@ -98,7 +98,9 @@ def test_it_refuses(tmp_path: Path, script: str, asked: PlannedRequest, said: st
     cluster = Cluster(tmp_path, script, timeout=2)
     result = asyncio.run(cluster.request(asked))
     assert (result.applied, result.reason, result.text.endswith(said)) == (False, "hook-refused", True)
-    assert [entry.why for entry in cluster.log.state.history] == [f"before_switchover: {said}"]
+    (entry,) = cluster.log.state.history
+    assert entry.why.startswith(f"before_switchover: {said.partition(':')[0]}")
+    assert "a backup runs" not in repr(entry)
 
 
 def test_when_it_does_not_run(tmp_path: Path) -> None:
