@@ -28,7 +28,7 @@ all:
             # single_primary_mode: true
             # member_expel_timeout: 0          # seconds
             # unreachable_majority_timeout: 0  # seconds; 0: no limit
-            # exit_state_action: READ_ONLY     # READ_ONLY | OFFLINE_MODE | ABORT_SERVER
+            # exit_state_action: OFFLINE_MODE  # READ_ONLY | OFFLINE_MODE | ABORT_SERVER
             # consistency: BEFORE_ON_PRIMARY_FAILOVER   # EVENTUAL | BEFORE | AFTER | BEFORE_AND_AFTER
 
           # vip:                               # a virtual IP that moves with the primary: docs/operate/applications.md

@@ -39,7 +39,7 @@ class Ranking(msgspec.Struct, frozen=True):
     lacks: Callable[[ClusterStatus], str] = lambda _status: ""
 
 
-RANKINGS: Final[tuple[Ranking, ...]] = ()
+RANKINGS: Final[tuple[Ranking, ...]] = (Ranking("group.exit_state_action", ("READ_ONLY", "OFFLINE_MODE")),)
 
 
 class Move(msgspec.Struct, frozen=True):

@@ -132,7 +132,7 @@ class Settings(msgspec.Struct, frozen=True):
     group_single_primary_mode: bool = True
     group_member_expel_timeout: int = 0
     group_unreachable_majority_timeout: int = 0
-    group_exit_state_action: str = "READ_ONLY"
+    group_exit_state_action: str = "OFFLINE_MODE"
     group_consistency: str = "BEFORE_ON_PRIMARY_FAILOVER"
 
     vip_address: str = ""  # with its prefix length (`raftctl.cluster.settings.vip`); "" if there is no virtual IP

@@ -120,6 +120,9 @@ class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
     newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
     primary_awaits_members: bool = False  # a new primary's backlog waits for the other members' appliers
+    is_expelled: bool = False  # another member reports a later view without this one, which may not know that yet
+    is_vouched_for: bool = False  # a majority of its group reports the same view
+    was_cut_off: bool = False  # a short time ago it had no majority. If it was expelled then, it may not know that yet
     is_poor_successor: bool = False  # it is slow, its rows are in doubt, or too few could get its binary log (R17)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterable
 
 import msgspec
 
@@ -71,6 +72,11 @@ class GroupView(msgspec.Struct, frozen=True):
         return self.view_id.endswith(":1")
 
     @property
+    def changes(self) -> int:
+        """How often the members of the group have changed since it was bootstrapped."""
+        return int(self.view_id.rpartition(":")[2] or 0)
+
+    @property
     def state(self) -> GroupState:
         return next((member.state for member in self.members if self._is_own(member)), GroupState.OFFLINE)
 
@@ -116,6 +122,17 @@ class GroupView(msgspec.Struct, frozen=True):
 
     def _is_own(self, member: GroupMember) -> bool:
         return member.server_uuid == self.server_uuid
+
+
+def is_expelled(own: GroupView, others: Iterable[GroupView]) -> bool:
+    """Whether another member is in a later view of the same group, and that view lacks this server."""
+    later = (one for one in others if one.has_majority and one.origin == own.origin and one.changes > own.changes)
+    return any(own.server_uuid not in {member.server_uuid for member in one.members} for one in later)
+
+
+def is_vouched_for(own: GroupView, others: Iterable[GroupView]) -> bool:
+    """Whether a majority of the group, this server included, has the same view of it."""
+    return 2 * (1 + sum(one.has_majority and one.view_id == own.view_id for one in others)) > len(own.members)
 
 
 def present_members(group: GroupView) -> int:

@@ -11,13 +11,17 @@ SCHEMA: Final = "mysql_innodb_cluster_metadata"
 
 
 class Instance(msgspec.Struct, frozen=True, kw_only=True):
-    """A row of the table `instances`. Addresses are `host:port`. `x_address` is for the X protocol, or empty."""
+    """A row of the table `instances`. Addresses are `host:port`. `x_address` is for the X protocol, or empty.
+
+    `is_hidden`: Routers send it no clients. `is_ours_to_show`: raftctl has hidden it, and not a person."""
 
     id: int = 0  # 0 until it is stored
     server_uuid: str
     address: str
     x_address: str = ""
     is_read_replica: bool = False
+    is_hidden: bool = False
+    is_ours_to_show: bool = False
 
 
 class Metadata(msgspec.Struct, frozen=True, kw_only=True):

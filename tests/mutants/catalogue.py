@@ -585,12 +585,15 @@ MUTANTS += [
     ),
 ]
 TRUST, TRUSTED = "planner/evidence/trust.py", "tests/unit/planner/test_trust.py"
+IN_GROUP, ISOLATED = "planner/group/local.py", "tests/unit/planner/group/test_group_trust.py"
 FETCH, FOLLOWER = "planner/semi_sync/last_writes.py", "planner/semi_sync/replica.py"
 MUTANTS += [
     Mutant("R25: promote a member that lacks rows", TRUST, '"rows-missing", _ALL', '"rows-missing", _CHOICES', TRUSTED),
     Mutant("R25: no failover after a filter", TRUST, '"rows-filtered", _CHOICES', '"rows-filtered", _ALL', TRUSTED),
     Mutant("R25: no reads beside a delay", TRUST, '"delayed", Use.COPY', '"delayed", _CHOICES', TRUSTED),
     Mutant("R25: serve wrong rows", "controller/api/role.py", "None or distrust(report, Use.READS)", "None", TRUSTED),
+    Mutant("R25: serve without a majority", IN_GROUP, "not view_of(seen).has_majority or ", "", ISOLATED),
+    Mutant("R25: serve after an expulsion", IN_GROUP, "not (may_open or is_in_doubt)", "not may_open", ISOLATED),
     Mutant("R25: fetch from a member that receives", FETCH, " and report.fenced_epoch == state.epoch", "", TRUSTED),
     Mutant(
         "R25: fetch from the old primary", FETCH, "(state.previous_primary, *state.passive)", "state.passive", TRUSTED

@@ -440,6 +440,8 @@ def controlled(model: Model, log: Log, me: int) -> Model:
         heard = list(model.heard)
         heard[me] = (report, model.state)
         model = model._replace(heard=tuple(heard))
+    if actions and isinstance(actions[0], do.RefuseClients):  # it only closes, so it is worth no step of its own
+        model, actions = acted(model, log, me, actions[0]), actions[1:]
     return acted(model, log, me, actions[0]) if actions else model
 
 
@@ -476,7 +478,9 @@ def acted(model: Model, log: Log, me: int, action: do.Action) -> Model:
             if has_majority(model, me):
                 return model
             model = model.with_server(me, view=1 << me, primary=me, changes=own.changes + 1)
-            model = model.with_server(me, closed=own.closed or offline)
+            model = model.with_server(me, closed=offline)
+        case do.RefuseClients():
+            model = model.with_server(me, closed=True)
         case do.HoldWrites():
             model = model.with_server(me, closed=True, held=True)
         case do.EnableWrites():

@@ -21,7 +21,7 @@ import pytest
 from raftctl.cluster.commands import Admit, Lockout, Promote
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.group.leader import Verdict
-from raftctl.planner.local.actions import ForceGroup, FoundGroup
+from raftctl.planner.local.actions import ForceGroup, FoundGroup, RefuseClients
 from raftctl.planner.plans import LocalContext, LocalPlan
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport
@@ -199,7 +199,8 @@ class BootstrapsWithClients(GroupRules):
 
     def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
         plan = super().decide_local(state, me, seen, context)
-        return LocalPlan((FoundGroup(),)) if FoundGroup(offline=True) in plan.actions else plan
+        actions = (FoundGroup() if one == FoundGroup(offline=True) else one for one in plan.actions)
+        return LocalPlan(tuple(one for one in actions if not isinstance(one, RefuseClients)))
 
 
 ALL = "db1 db2 db3 settle"

@@ -174,6 +174,8 @@ def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:  #
         case do.RepairAccounts(members, own):
             whose = ", ".join([*(["the controller"] if own else []), *members])
             return Event.ACCOUNTS_REPAIRED, f"set up the account of {whose} again, which had failed in a rehearsal"
+        case do.RefuseClients(is_cut_off=True):
+            return Event.FENCED, "it is cut off from the group's majority, and refuses applications until it is back"
         case do.HoldWrites():
             return Event.WRITES_HELD, "the group has too few members for `durability_policy: strict`"
         case do.UnlockAccounts() if names:

@@ -96,6 +96,8 @@ class GroupActions:
             case do.LeaveGroup():
                 plugin.leave(conn, timeout=LEAVE_SECONDS)
                 self._find_foreign(conn)
+            case do.RefuseClients():
+                plugin.refuse_clients(conn, timeout=conn.timeout)
             case do.HoldWrites():
                 plugin.hold_writes(conn, timeout=conn.timeout)
             case do.UnlockAccounts(members):
@@ -120,6 +122,8 @@ class GroupActions:
             case do.ForceGroup(offline):
                 if offline:
                     fencing.set_offline(conn, timeout=conn.timeout)
+                else:
+                    fencing.set_online(conn)
                 own = variables.read(conn, "group_replication_local_address")
                 plugin.force_members(conn, [own], timeout=FORCE_SECONDS)
         return None

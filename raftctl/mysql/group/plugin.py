@@ -100,6 +100,9 @@ _CLOSED_BY = "SELECT SET_USER FROM performance_schema.variables_info WHERE VARIA
 # No row if the server is outside a group, or has begun to leave it.
 _INSIDE = "SELECT COUNT(*) FROM performance_schema.replication_group_communication_information"
 
+_ACCOUNTS_CHANGE = """
+SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'ACL CACHE' AND LOCK_TYPE = 'EXCLUSIVE'
+"""
 _PICOSECONDS: Final = 10**12
 # Only tables of performance_schema, and no derived table: MySQL refuses other queries while it changes the primary.
 _LONG_RUNNING: Final = """
@@ -455,6 +458,16 @@ def unlock_accounts(conn: Connection, members: Collection[str], *, timeout: floa
     ended = blockers.free_accounts(conn, timeout=timeout)
     accounts.admit(conn, *refused)
     return ended
+
+
+def refuse_clients(conn: Connection, *, timeout: float) -> None:
+    """Set offline_mode.
+
+    That would hang while an account statement waits for the group. So do all logins, so then only end the sessions."""
+    if conn.scalar(_ACCOUNTS_CHANGE, timeout=timeout):
+        fencing.end_client_sessions(conn, timeout=timeout)
+    else:
+        fencing.set_offline(conn, timeout=timeout)
 
 
 def hold_writes(conn: Connection, *, timeout: float) -> None:

@@ -63,8 +63,9 @@ def read(conn: Connection) -> Metadata | Unsupported | None:
     if cluster["cluster_type"] != "gr":
         return Unsupported.REPLICA_SET
     rows = conn.query(
-        f"{_SELECT} *, addresses->>'$.mysqlClassic' AS classic, addresses->>'$.mysqlX' AS x FROM {_INSTANCES}"
-        " ORDER BY instance_id"
+        f"{_SELECT} *, addresses->>'$.mysqlClassic' AS classic, addresses->>'$.mysqlX' AS x,"
+        " attributes->>'$.tags._hidden' AS hidden, attributes->>'$.tags.hidden_by_raftctl' AS ours"
+        f" FROM {_INSTANCES} ORDER BY instance_id"
     )
     return Metadata(
         cluster_id=cluster["cluster_id"],
@@ -77,6 +78,8 @@ def read(conn: Connection) -> Metadata | Unsupported | None:
                 address=row["classic"] or "",
                 x_address=row["x"] or "",
                 is_read_replica=row.get("instance_type") == "read-replica",
+                is_hidden=row["hidden"] == "true",
+                is_ours_to_show=row["ours"] == "true",
             )
             for row in rows
         ),
@@ -109,12 +112,16 @@ def _change_instances(conn: Connection, metadata: Metadata, changes: Changes) ->
     before = {row.id: row for row in metadata.instances}
     for row in changes.removed:
         conn.execute(f"DELETE FROM {_INSTANCES} {_ONE_INSTANCE}", (row.id, metadata.cluster_id))
-    for row in changes.updated:  # the label and the tags stay
+    for row in changes.updated:  # the label and a person's tags stay
         values: dict[str, Argument] = {"mysql_server_uuid": row.server_uuid}
         if row.address != before[row.id].address:
             values |= _addresses(row)
         sql = f"UPDATE {_INSTANCES} SET {_assignments(values)} {_ONE_INSTANCE}"
         conn.execute(sql, (*values.values(), row.id, metadata.cluster_id))
+        if (row.is_hidden, row.is_ours_to_show) != (before[row.id].is_hidden, before[row.id].is_ours_to_show):
+            tags = json.dumps({"tags": dict.fromkeys(("_hidden", "hidden_by_raftctl"), row.is_hidden or None)})
+            sql = f"UPDATE {_INSTANCES} SET attributes = JSON_MERGE_PATCH(IFNULL(attributes, '{{}}'), %s)"
+            conn.execute(f"{sql} {_ONE_INSTANCE}", (tags, row.id, metadata.cluster_id))
     for row in changes.added:
         values = {"cluster_id": metadata.cluster_id, "mysql_server_uuid": row.server_uuid, **_addresses(row)}
         values |= {"instance_name": row.address, "attributes": "{}"}

@@ -104,7 +104,7 @@ def _has_just_worked(state: ClusterState, view: ClusterView) -> bool:
 
 def _newest(groups: Collection[GroupView]) -> GroupView | None:
     """Return the newest group view. An expelled member that returns may show an old one."""
-    return max(groups, key=lambda group: int(group.view_id.rpartition(":")[2] or 0), default=None)
+    return max(groups, key=lambda group: group.changes, default=None)
 
 
 def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:

@@ -45,8 +45,29 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     plan = _decide(state, me, seen, context)
     if do.LeaveGroup(kill=True) not in plan.actions and _must_free_applier(state, me, seen, context):
         # First, because account changes, STOP GROUP_REPLICATION and a change of primary all wait for the applier.
-        return msgspec.structs.replace(plan, actions=(do.FreeApplier(), *plan.actions))
+        plan = msgspec.structs.replace(plan, actions=(do.FreeApplier(), *plan.actions))
+    if (
+        not seen.offline_mode
+        and _may_have_old_rows(state, me, seen, context)
+        and not any(map(_decides_on_clients, plan.actions))
+    ):
+        # It needs no quorum of controllers, and comes first: what follows may fail for as long as it is cut off.
+        refuse = do.RefuseClients(is_cut_off=view_of(seen).state is GroupState.ONLINE and not view_of(seen).is_foreign)
+        plan = msgspec.structs.replace(plan, actions=(refuse, *plan.actions))
     return plan
+
+
+def _may_have_old_rows(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether the group may commit without this data member. Only MySQL's views count (rule R14)."""
+    if not _is_in_group_by_role(state, me) or _is_to_stay_out(state, me):
+        return False
+    if state.phase is Phase.PROMOTING and (state.primary == me or state.epoch == 1):
+        return False  # it has all transactions, or the cluster's first group is only beginning
+    return not view_of(seen).has_majority or context.group.is_expelled
+
+
+def _decides_on_clients(action: do.Action) -> bool:
+    return isinstance(action, do.Fence | do.JoinGroup | do.ForceGroup) or action == do.LeaveGroup(kill=True)
 
 
 def _decide(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -204,7 +225,9 @@ def _keep_online_member(
     actions += _change_mode(state, me, group)
     # MySQL may be about to make a new primary writable. In a group that is too small, clients must not be there then.
     may_open = group.is_primary and lacks_members(state, group) and context.group.closure is Closure.NONE
-    if seen.offline_mode and not may_open:
+    # After a network failure, an expelled member sees a whole group for some seconds.
+    is_in_doubt = context.group.is_expelled or (context.group.was_cut_off and not context.group.is_vouched_for)
+    if seen.offline_mode and not (may_open or is_in_doubt):
         actions += (do.DisableOfflineMode(),)
     is_secondary = state.phase is Phase.STEADY and state.primary != me and not group.is_primary
     if is_secondary and not (seen.super_read_only or context.was_super_read_only):
@@ -244,7 +267,7 @@ def _without_majority(state: ClusterState, me: str, seen: MySQLObservation, cont
         return LocalPlan(locks or (do.ForceGroup(offline=needs_others(state, view_of(seen))),), note="goes on alone")
     if state.phase is Phase.FAILOVER:
         return LocalPlan((do.LeaveGroup(kill=True),), note="leaves a group that has lost its majority")
-    return LocalPlan(locks, note="its group has lost the majority: writes wait")
+    return LocalPlan(locks, note="its group has lost the majority, so it refuses applications")
 
 
 def _may_go_on_alone(state: ClusterState, me: str, seen: MySQLObservation) -> bool:

@@ -22,6 +22,7 @@ from raftctl.reports.observation import MySQLObservation
 STARTING_SECONDS: Final = 300.0  # a long relay log delays mysqld's first answer, and does so again after a kill
 LAST_MEMBER_SECONDS: Final = 300.0  # after a kill, a member without a majority needs the lost members to go on
 PLUGIN_SECONDS: Final = 120.0  # MySQL itself gives up on a join after 60 s
+EXPELLED_SECONDS: Final = 60.0  # once the network is back, an expelled member learns of that within this time
 APPLIER_FAILURES: Final = 3  # at the same transaction; then only a rebuild helps
 REBUILD_SECONDS: Final = 30.0  # the pause after a rebuild, if the applier fails again. It doubles each time
 REBUILD_SECONDS_MAX: Final = 3600.0
@@ -83,6 +84,7 @@ class GroupMemory:
         self._switchover = Stopwatch()
         self._applier = FailingApplier()
         self._writes = HeldWrites()
+        self._cut_off_at = float("-inf")
 
     def mysqld_starts(self) -> None:
         self._group, self._is_starting = None, True
@@ -106,6 +108,10 @@ class GroupMemory:
             self.error = group.error or self.error
         if group.state is GroupState.RECOVERING and not self._stop_hangs:
             self._plugin_hangs.stop()  # the start has ended, and catching up may take hours
+        if group.state is not GroupState.ONLINE:
+            self._cut_off_at = float("-inf")
+        elif not group.has_majority:
+            self._cut_off_at = now
         is_changing = (state.phase is Phase.SWITCHOVER and not context.is_draining) or is_closing(seen)
         remembered = msgspec.structs.replace(
             context.group,
@@ -113,6 +119,7 @@ class GroupMemory:
             applier_fails_for_good=self._applier.fails_for_good,
             may_rebuild=self._applier.rebuilds.is_due(now),
             closure=Closure.HELD if self._writes.is_held else context.group.closure,
+            was_cut_off=now - self._cut_off_at < EXPELLED_SECONDS,
             switchover_seconds=self._switchover.note(is_changing, now),
             plugin_hangs=self._plugin_hangs.seconds(now) >= self._longer(PLUGIN_SECONDS),
         )

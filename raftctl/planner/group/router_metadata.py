@@ -26,7 +26,9 @@ class Server(NamedTuple):
 
 
 class Group(NamedTuple):
-    """`present`: the servers in the group. `absent`: the other data members, which keep their rows for their return."""
+    """`present`: the servers in the group. `absent`: the other data members, which keep their rows for their return.
+
+    `gets_reads`: by server UUID, whether Routers may send clients there (rule R25). Other rows keep their tags."""
 
     name: str
     present: tuple[Server, ...]
@@ -34,6 +36,7 @@ class Group(NamedTuple):
     is_multi_primary: bool = False
     first_name: str = ""
     follows_outside_metadata: bool = False  # an outside source replicates this schema, if it has one
+    gets_reads: Mapping[str, bool] = {}
 
 
 class Plan(NamedTuple):
@@ -114,6 +117,7 @@ def _instance_changes(metadata: Metadata, group: Group, rows: Mapping[Server, In
         if one not in rows
     ]
     corrected = [_corrected(rows[one], one, metadata.instances) for one in group.present if one in rows]
+    corrected = [_tagged(row, group.gets_reads.get(row.server_uuid)) for row in corrected]
     removed = [
         row
         for row in metadata.instances
@@ -121,6 +125,13 @@ def _instance_changes(metadata: Metadata, group: Group, rows: Mapping[Server, In
     ]
     updated = [row for row in corrected if row not in metadata.instances]
     return Changes(added=tuple(added), updated=tuple(updated), removed=tuple(removed))
+
+
+def _tagged(row: Instance, gets_reads: bool | None) -> Instance:
+    """What a person has hidden stays hidden."""
+    if gets_reads is None or (row.is_hidden and not row.is_ours_to_show):
+        return row
+    return replace(row, is_hidden=not gets_reads, is_ours_to_show=not gets_reads)
 
 
 def _corrected(row: Instance, server: Server, instances: Sequence[Instance]) -> Instance:

@@ -310,9 +310,20 @@ class UseGroupAccount(GroupAction, frozen=True):
 
 
 class ForceGroup(GroupAction, frozen=True):
-    """Continue as the only member of a group that has lost its majority. `offline`: refuse clients first."""
+    """Continue as the only member of a group that has lost its majority.
+
+    `offline`: whether to refuse clients. That is set first: the statement returns long after the server works again."""
 
     offline: bool = False
+
+
+class RefuseClients(GroupAction, frozen=True):
+    """Disconnect and refuse applications (offline_mode), because this member's rows may be old.
+
+    This is the first step of fencing. The later ones would kill a mysqld whose commits wait for the majority.
+    `is_cut_off`: the member has not left the group, but has lost touch with it."""
+
+    is_cut_off: bool = False
 
 
 class HoldWrites(GroupAction, frozen=True):
@@ -397,6 +408,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     ChangeGroupSettings: "change Group Replication settings",
     UseGroupAccount: "set the Group Replication password",
     ForceGroup: "continue as the only member of the MySQL group",
+    RefuseClients: "turn on offline_mode",
     HoldWrites: "make mysqld read-only",
     UnlockAccounts: "unlock replication accounts",
     EndTransactions: "kill the sessions that block the switchover",

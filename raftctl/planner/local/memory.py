@@ -67,6 +67,7 @@ from raftctl.reports.facts import (
     PathFailure,
     Stall,
 )
+from raftctl.reports.group_view import is_expelled, is_vouched_for
 from raftctl.reports.observation import MySQLObservation
 
 FIRST_WRITE_SECONDS: Final = 1.0  # clients usually send their first write within this time after a promotion
@@ -420,7 +421,11 @@ class Memory:
         """`GroupMemory.observed` adds the rest."""
         group = seen.group if seen else None
         primary = known.reports[state.primary].observation if state.primary in known.reports else None
+        heard = (report.observation for name, report in known.heard.items() if name != self._me)
+        others = [one.group for one in heard if one and one.group]
         return GroupContext(
+            is_expelled=group is not None and is_expelled(group, others),
+            is_vouched_for=group is not None and is_vouched_for(group, others),
             closure=Closure.UNEXPLAINED if self._closed.is_due(now) else Closure.NONE,
             may_join=self._join_backoff.is_due(now),
             newer_primary=primary.version

@@ -43,6 +43,7 @@ _CLOSING: Final = (
     do.LockAccounts,
     do.LeaveGroup,
     do.HoldWrites,
+    do.RefuseClients,
     do.EndChannels,
 )
 # Clients wait for these.

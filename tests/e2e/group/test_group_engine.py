@@ -17,6 +17,7 @@ from raftctl.client.cluster import open_cluster
 from raftctl.errors import MySQLError
 from raftctl.mysql.accounts import replication_user
 from raftctl.mysql.connection.client import connect
+from raftctl.mysql.connection.errors import OfflineMode
 from raftctl.mysql.group.plugin import read_view
 from raftctl.reports.group_view import GroupState
 from raftctl.sandbox.cluster import Target
@@ -233,6 +234,28 @@ def test_an_isolated_primary_acknowledges_nothing(stage: Stage) -> None:
         late = [t for t in minority.acknowledged if t > isolated]
         assert len(late) <= 1, "only a write on which the group had agreed before the partition"
         assert [t for t in late if t > replaced] == []
+    stage.verify(writer)
+
+
+def answers(stage: Stage, member: str) -> bool:
+    try:
+        with connect(stage.endpoint(member), connect_timeout=5.0, timeout=5.0) as conn:
+            return bool(conn.scalar("SELECT 1"))
+    except OfflineMode:
+        return False
+
+
+@pytest.mark.parametrize(("claim", "member"), [("The primary is cut off", "db1"), ("A replica is cut off", "db3")])
+def test_an_isolated_member_serves_nobody_until_it_is_back(stage: Stage, claim: str, member: str) -> None:
+    stage.make_primary("db1")
+    with stage.writing() as writer, connect(stage.endpoint(member), connect_timeout=10.0, timeout=10.0) as reader:
+        with fault(stage, claim):
+            wait_until(reader.has_hung_up, what="its reader is disconnected", timeout=60)
+            assert not answers(stage, member)
+            assert writer.wait_for(20, 60), stage.story()
+            assert not answers(stage, member)
+        stage.wait_healthy()
+        assert answers(stage, member)
     stage.verify(writer)
 
 

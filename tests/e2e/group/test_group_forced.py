@@ -36,7 +36,7 @@ def test_the_survivor_of_three_continues_alone(stage: Stage) -> None:
     assert is_open_primary(stage, survivor)
     with stage.writing() as writer:
         with fault(stage, "Two hosts are lost for good"):
-            blocked = "its group has lost the majority: writes wait"
+            blocked = "its group has lost the majority, so it refuses applications"
             minority = stage.wait(lambda s: any(blocked in i.text for i in s.issues), "status says that writes wait")
             assert minority.health == "critical"
             assert not is_open_primary(stage, survivor)

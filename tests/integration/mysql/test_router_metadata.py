@@ -69,6 +69,16 @@ def test_all_changes_are_one_transaction_and_keep_the_rest(
     assert "-" not in dba.scalar("SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, %s)", (executed,)).partition(":")[2]
 
 
+def test_a_member_is_hidden_and_shown_again_beside_other_tags(standing: MySQLMember, dba: Connection) -> None:
+    create_metadata(dba, "g", {"a": "db1:3306"})
+    dba.execute("""UPDATE instances SET attributes = '{"tags": {"rack": "7"}}'""")
+    before, (shown,) = instances(dba), read(standing).instances
+    for row in (replace(shown, is_hidden=True, is_ours_to_show=True), shown):
+        sql.change(standing.admin(), lambda _, row=row: Changes(updated=(row,)))
+        assert read(standing).instances == (row,)
+    assert instances(dba) == before
+
+
 def test_read_replicas_and_routers_are_seen(standing: MySQLMember, dba: Connection) -> None:
     create_metadata(dba, "g", {"a": "db1:3306"})
     add_instance(dba, "r", "r1:3306", "read-replica")

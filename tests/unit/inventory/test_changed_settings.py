@@ -105,7 +105,7 @@ def test_a_mysql_group_has_settings_of_its_own(inventory: Path) -> None:
     after = changed(inventory, group__member_expel_timeout=30, group__consistency="AFTER")
     assert (after.group_member_expel_timeout, after.group_consistency) == (30, "AFTER")
     written = as_written(after, Engine.GROUP)
-    assert (written["group.member_expel_timeout"], written["group.exit_state_action"]) == (30, "READ_ONLY")
+    assert (written["group.member_expel_timeout"], written["group.exit_state_action"]) == (30, "OFFLINE_MODE")
     assert changed_settings(inventory, "orders", after, written) == after
 
 

@@ -49,5 +49,5 @@ def test_the_old_series_wins_a_failover_unless_it_lacks_a_write(engine, on_db2, 
 
 def test_a_member_that_is_too_old_for_its_group_neither_joins_nor_clones():
     context = a_context(data=Data.INCOMPLETE, group=GroupContext(newer_primary=NEW))
-    plan = RULES.decide_local(STATE, "db2", a_replica(channel=None, version=OLD), context)
+    plan = RULES.decide_local(STATE, "db2", a_replica(channel=None, version=OLD, offline_mode=True), context)
     assert (plan.actions, OLD in plan.note, NEW in plan.note) == ((), True, True)

@@ -13,7 +13,10 @@ from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.group import router_metadata as sql
+from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.group.router_metadata import Group, group_of, plan
+from raftctl.planner.view import UP_STATES
+from raftctl.reports.facts import MemberReport
 from raftctl.reports.group_view import GroupView
 from raftctl.reports.router_metadata import SCHEMA, Changes, Trouble
 
@@ -70,6 +73,10 @@ class RouterMetadataWatch(Watcher):
         reports = self._context.reports().items()
         uuids = {name: report.observation.server_uuid for name, report in reports if report.observation}
         group = group_of(self._context.log.state, view, uuids, self._former_uuids)
+        gets_reads = {
+            uuids[name]: distrust(report, Use.READS) is None for name, report in reports if _is_judged(report)
+        }
+        group = group._replace(gets_reads=gets_reads | {view.server_uuid: True})  # the primary's rows are the cluster's
         try:
             trouble, self._error = await self._in_thread(self._keep, Path(files.datadir), group), ""
         except MySQLError as error:
@@ -104,6 +111,11 @@ class RouterMetadataWatch(Watcher):
         except OSError:
             return sql.exists(self._session.open())
         return True
+
+
+def _is_judged(report: MemberReport) -> bool:
+    """The report about a mysqld that does not answer lacks some findings."""
+    return report.observation is not None and report.mysql is not None and report.mysql.state in UP_STATES
 
 
 def _described(changes: Changes) -> str:

@@ -32,6 +32,7 @@ from tests.support.builders.settings import some_settings
 
 LOST = a_change(Phase.FAILOVER, engine=Engine.GROUP)
 OUTSIDE = a_replica(channel=None)
+OFFLINE = a_replica(channel=None, offline_mode=True)  # as a controller leaves a member without a majority
 STATE: ClusterState = a_state(engine=Engine.GROUP)
 COMPARED = LocalContext(
     authority=Authority.CONFIRMED, proofs=Proofs(asked_epoch=STATE.epoch, primary_executed=OUTSIDE.holds)
@@ -262,7 +263,7 @@ def test_an_empty_member_copies_the_data_unless_the_group_is_new(required: str, 
     state = a_state(engine=Engine.GROUP, required_gtids=gtids(required))
     proofs = Proofs(accounts=state.accounts, locked=(), primary_executed=gtids(executed))
     context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs)
-    empty = a_replica(executed="", channel=None)
+    empty = a_replica(executed="", channel=None, offline_mode=True)
     (found,) = decide_local(state, "db3", empty, context).actions
     assert isinstance(found, action)
 
@@ -410,7 +411,7 @@ def test_a_primary_finds_out_whether_its_group_works(is_due: bool) -> None:
 def test_a_member_that_needs_purged_binary_logs_is_rebuilt_by_raftctl_and_not_by_mysql(needs_purged: bool) -> None:
     proofs = Proofs(accounts=STATE.accounts, locked=(), primary_executed=OUTSIDE.holds)
     context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, group=GroupContext(needs_purged=needs_purged))
-    (action,) = decide_local(STATE, "db2", OUTSIDE, context).actions
+    (action,) = decide_local(STATE, "db2", OFFLINE, context).actions
     assert isinstance(action, do.Rebuild) == needs_purged
 
 
@@ -434,7 +435,7 @@ def test_a_backup_does_not_keep_the_last_of_two_members_from_going_on() -> None:
         GroupMember(uuid, f"{name}:3306", state, is_primary=name == "db1")
         for uuid, name, state in (("u1", "db1", GroupState.UNREACHABLE), ("u2", "db2", GroupState.ONLINE))
     )
-    seen = msgspec.structs.replace(OUTSIDE, server_uuid="u2", group=GroupView("u2", members=members))
+    seen = msgspec.structs.replace(OFFLINE, server_uuid="u2", group=GroupView("u2", members=members))
     context = LocalContext(authority=Authority.CONFIRMED, proofs=Proofs(accounts=alone.accounts, locked=()))
     assert decide_local(alone, "db2", seen, context).actions == (do.FreeAccounts(), do.LockAccounts(("db1",)))
 
@@ -522,7 +523,7 @@ def test_a_primary_that_stays_read_only_is_opened() -> None:
 def test_clients_that_lock_tables_do_not_keep_an_expelled_primary_out(closed: bool) -> None:
     """MySQL waits for them before it lets this server leave its group."""
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ERROR, is_primary=False)
-    seen = msgspec.structs.replace(OUTSIDE, read_only=closed, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
+    seen = msgspec.structs.replace(OFFLINE, read_only=closed, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     actions = decide_local(STATE, "db1", seen, COMPARED).actions
     assert actions == ((do.LeaveGroup(),) if closed else (do.FreeWriters(), do.LeaveGroup()))
 
@@ -534,22 +535,22 @@ def test_a_member_uses_its_new_password() -> None:
 def test_a_member_whose_data_do_not_fit_is_rebuilt() -> None:
     """Its applier has stopped with "user exists already", and would do so after each join."""
     for errors, action in (((1396, 3030), do.Rebuild), ((1205,), do.KeepAccounts), ((), do.KeepAccounts)):
-        seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, applier_errors=errors))
+        seen = msgspec.structs.replace(OFFLINE, group=GroupView(OUTSIDE.server_uuid, applier_errors=errors))
         assert isinstance(decide_local(STATE, "db3", seen, COMPARED).actions[0], action), errors
 
 
 def test_a_member_that_was_async_ends_that_replication_before_it_joins() -> None:
-    stopped = a_replica(channel=a_channel(receiver="OFF"))
+    stopped = a_replica(channel=a_channel(receiver="OFF"), offline_mode=True)
     assert decide_local(STATE, "db3", stopped, COMPARED).actions == (do.ForgetSource(),)
-    failed = a_replica(channel=a_channel(receiver="OFF", applier_error_code=1062))
+    failed = a_replica(channel=a_channel(receiver="OFF", applier_error_code=1062), offline_mode=True)
     assert isinstance(decide_local(STATE, "db3", failed, COMPARED).actions[0], do.Rebuild)
 
 
 def test_what_a_replica_received_after_the_comparison_is_not_errant() -> None:
     earlier = Proofs(asked_epoch=STATE.epoch, primary_executed=gtids("A:1"), receiver_epoch=STATE.epoch)
     context = LocalContext(authority=Authority.CONFIRMED, proofs=earlier)
-    assert decide_local(STATE, "db3", a_replica(), context).actions == (do.StopReceiver(),)
-    stopped = a_replica(channel=a_channel(receiver="OFF"))
+    assert decide_local(STATE, "db3", a_replica(offline_mode=True), context).actions == (do.StopReceiver(),)
+    stopped = a_replica(channel=a_channel(receiver="OFF"), offline_mode=True)
     assert decide_local(STATE, "db3", stopped, context).actions == (do.AskPrimary("db1"),)
 
 

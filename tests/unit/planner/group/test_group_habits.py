@@ -113,7 +113,7 @@ LAST_OF_TWO = a_change(
 def test_a_lock_is_ended_first_if_writes_wait_for_the_member(
     state: ClusterState, group: GroupView, frees: bool
 ) -> None:
-    seen = seen_in(replace(group, gtid_received=gtids("A:1-200")))
+    seen = seen_in(replace(group, gtid_received=gtids("A:1-200")), offline_mode=not group.has_majority)
     actions = rules.decide_local(state, "db2", seen, a_context(locked=None)).actions
     assert (actions[0] == do.FreeApplier(), do.FreeApplier() in actions) == (frees, frees)
 
@@ -480,8 +480,8 @@ def test_the_transactions_of_a_second_group_are_unknown_again_when_somebody_repe
 def test_the_member_of_a_second_group_is_fenced_leaves_and_is_rebuilt() -> None:
     db3, second = Controller("db3"), a_group("db3", ("db3",), primary="db3", is_foreign=True)
     assert [type(action) for action in db3.sees(seen_in(second), 0.0)] == [do.Fence]
-    assert db3.sees(seen_in(second, **CLOSED), 1.0) == (do.LeaveGroup(),)
-    (rebuild,) = db3.sees(outside(is_foreign=True, foreign_gtids=gtids("A:100")), 2.0)
+    assert db3.sees(seen_in(second, offline_mode=True, **CLOSED), 1.0) == (do.LeaveGroup(),)
+    (rebuild,) = db3.sees(replace(outside(is_foreign=True, foreign_gtids=gtids("A:100")), offline_mode=True), 2.0)
     assert isinstance(rebuild, do.Rebuild)
     assert db3.memory.report.errant == gtids("A:100")
 

@@ -79,6 +79,19 @@ def test_a_new_name_is_left_to_a_person_once_a_router_has_registered() -> None:
     assert plan(replace(THREE, has_routers=False), renamed) == Plan(replace(changes, group_name="new"))
 
 
+def test_a_member_in_doubt_is_hidden_and_shown_again_unless_a_person_has_hidden_it() -> None:
+    server = Server("uuid", "db9:3306")
+    shown, by_person = row(1, server), row(1, server, is_hidden=True)
+    hidden = row(1, server, is_hidden=True, is_ours_to_show=True)
+
+    def updated(before: Instance, **gets_reads: bool) -> tuple[Instance, ...]:
+        found = metadata(before)
+        return plan(found, Group(found.group_name, (server,), gets_reads=gets_reads)).changes.updated
+
+    assert (updated(shown, uuid=False), updated(hidden, uuid=True)) == ((hidden,), (shown,))
+    assert updated(hidden) == updated(by_person, uuid=True) == updated(by_person, uuid=False) == ()
+
+
 def test_the_primary_mode_follows() -> None:
     assert plan(THREE, Group("g", (A, B, C), is_multi_primary=True)) == Plan(Changes(is_multi_primary=True))
     back = plan(replace(THREE, is_multi_primary=True), Group("g", (A, B, C))).changes
