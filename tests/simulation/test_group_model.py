@@ -308,7 +308,8 @@ def budget(script: tuple[str, ...], *, writes: int) -> dict[str, int]:
     ("size", "rules", "script"), [(3, *broken) for broken in BROKEN] + [(2, *broken) for broken in BROKEN_OF_TWO]
 )
 def test_a_broken_rule_is_found(size: int, rules: type[GroupRules], script: tuple[str, ...]) -> None:
-    explored = explore(depth=6, size=size, rules=rules(), script=script, **budget(script, writes=4))
+    depth = {3: 6, 2: 7}[size]
+    explored = explore(depth=depth, size=size, rules=rules(), script=script, **budget(script, writes=4))
     assert explored.violation is not None, rules.__doc__
 
 
