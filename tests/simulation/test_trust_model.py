@@ -40,4 +40,6 @@ def test_a_whole_member_gets_the_last_writes_and_is_promoted() -> None:
 )
 def test_no_seed_promotes_it_loses_a_write_or_stays_stuck(seeds: range) -> None:
     for seed in seeds:
-        with_emptied_db2(World(seed)).run()
+        world = with_emptied_db2(World(seed))
+        world.run()
+        assert world.state.primary, seed
