@@ -55,6 +55,8 @@
     backup_programs: "{{ mysql_found }}"     # the paths of mysql, mysqladmin, mysqlcheck and mysqld
     backup_start_seconds: "{{ backup_step_seconds }}"  # the mysqld on the copy begins with a crash recovery
     backup_mysqld_options: []                # further options for the mysqld on the copy
+    backup_raftctl: [/opt/raftctl/raftctl]   # on the host
+    emptied: "{{ completed.stdout_lines | default([]) }}"
     copy_socket: "{{ backup_work }}/copy.sock"
     to_copy: ["--no-defaults", "--host=localhost", "--socket={{ copy_socket }}", "--user={{ mysql_admin }}"]
     to_member: "{{ [backup_programs.mysql] + mysql_command[1:] + ['--raw'] }}"
@@ -155,6 +157,26 @@
               changed_when: true
               timeout: "{{ backup_step_seconds }}"
 
+            - name: Count the tables that CLONE has left empty
+              ansible.builtin.command:
+                argv: "{{ to_member + ['--execute=' ~ statement] }}"
+                stdin: "{{ mysql_login }}"
+              vars:
+                statement: >-
+                  SELECT COUNT(*) FROM information_schema.TABLES WHERE (TABLE_SCHEMA, ENGINE) <> ('mysql', 'CSV')
+                  AND ENGINE NOT IN ('InnoDB', 'PERFORMANCE_SCHEMA', 'MEMORY', 'BLACKHOLE', 'FEDERATED')
+              no_log: "{{ 'password' in mysql_login }}"
+              register: other_engines
+              changed_when: false
+
+            - name: Add their rows, under a brief lock on only these tables
+              ansible.builtin.command:
+                argv: "{{ backup_raftctl + ['controller', 'complete-clone', '--config', raftctl_directory ~ '/controller.yaml', backup_work] }}"
+              register: completed
+              changed_when: true
+              timeout: "{{ backup_step_seconds }}"
+              when: other_engines.stdout | int > 0
+
             - name: Give the copy a keyring of its own
               ansible.builtin.command:
                 argv: "{{ backup_as_owner + ['sh', '-s', '--', backup_work, member.datadir, member.plugin_dir, key_file] }}"
@@ -239,6 +261,7 @@
               name: "{{ backup_name }}"
               gtid_executed: "{{ executed.stdout | replace('\n', '') }}"
               mysqld_options: "{{ data_options }}"
+              lacks_rows_of: "{{ emptied }}"
               needs_keyring: "{{ has_keyring | bool }}"
           changed_when: true
 
@@ -264,7 +287,7 @@
 
         - name: Remove the copied data
           ansible.builtin.command:
-            argv: "{{ backup_as_owner + ['rm', '-rf', backup_work + '/data', backup_work + '/keyring'] }}"
+            argv: "{{ backup_as_owner + ['rm', '-rf', backup_work + '/data', backup_work + '/keyring', backup_work + '/keys'] }}"
           timeout: "{{ backup_step_seconds }}"
           changed_when: true
 
@@ -272,6 +295,13 @@
       ansible.builtin.command:
         argv: "{{ backup_as_owner + ['rm', '-r', backup_work] }}"
       changed_when: true
+
+    - name: Check that the archive has all rows, before any old one is deleted
+      ansible.builtin.assert:
+        that: emptied | length == 0
+        fail_msg: >-
+          {{ backup_archives }}/{{ backup_name }}.tar.gz is stored, but lacks the rows of {{ emptied | join(', ') }}. Convert
+          these tables to InnoDB. {{ completed.stderr | default('') }}
 
     - name: Find the archives
       ansible.builtin.find:

@@ -11,6 +11,7 @@ import signal
 import sys
 import threading
 import traceback
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,10 +20,11 @@ import msgspec
 from raftctl import __version__
 from raftctl.backup.jobs import Job, explained
 from raftctl.backup.link import Link
-from raftctl.backup.saving import base, maintenance
+from raftctl.backup.saving import base, maintenance, other_rows
 from raftctl.backup.saving.archiver import archive_continuously
 from raftctl.backup.saving.verification import publish, reason_of
-from raftctl.backup.site import Site
+from raftctl.backup.scratch_server import Mysqld, ScratchServer
+from raftctl.backup.site import Site, connect_to_member
 from raftctl.backup.storage.stored import Verification
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.errors import RaftctlError, RefusedError
@@ -30,7 +32,7 @@ from raftctl.hosts.logs import JOBS_LOG
 from raftctl.member_files.backup import load_settings, parse_settings
 from raftctl.member_files.config import load
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql import full_texts
+from raftctl.mysql import copies, full_texts
 from raftctl.reports.backups import Duty, Outcome
 
 logger = logging.getLogger(__name__)
@@ -94,7 +96,7 @@ def do_duty(config_file: Path, duty: Duty) -> None:
         made = result = None
         if summary.is_base_due(settings.schedule, link.now()) or (order and order.owes_base(summary)):
             made, result = base.back_up(site, link, lambda *_: None, verifies=summary.verified.is_due(link.now()))
-            logger.info("the base backup %s is verified and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
+            logger.info("the base backup %s is checked and stored (%d MiB)", made.copy[:8], made.bytes >> 20)
             if result:
                 logger.info("the verification has ended after %.0f s: %s", result.seconds, result.why or result.outcome)
         try:
@@ -113,6 +115,19 @@ def tidy(config_file: Path) -> None:
         site = Site.of_member(load(config_file), settings)
         with site.alone(Duty.BASE), explained():
             base.tidy(site)
+
+
+def complete_clone(config_file: Path, directory: Path) -> list[str]:
+    """Add the tables outside InnoDB to the fresh CLONE in `directory`/data. Return those that stay empty."""
+    _prepare(config_file)
+    connect = partial(connect_to_member, load(config_file))
+    with explained():
+        with connect() as conn:
+            aside, options = ScratchServer(directory, Mysqld.like(conn)), copies.read_setup(conn).data
+        with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
+            copies.forget_source(conn)
+            fresh = other_rows.Fresh.of(conn)
+        return other_rows.carry(connect, aside, fresh, options, lambda *_: None) if fresh.tables else []
 
 
 def serve(config_file: Path) -> None:

@@ -42,7 +42,7 @@ def as_user(owner: int | None) -> dict[str, Any]:
 class Child:
     """A running program. Use it in a `with` block, and in one thread. `ending` is the signal that ends it early.
 
-    `errors`: a readable file for its standard error, which is closed with it."""
+    `errors`: a readable file for its standard error, which is closed with it. `inherits`: further descriptors."""
 
     def __init__(
         self,
@@ -55,6 +55,7 @@ class Child:
         errors: IO[bytes] | None = None,
         ending: signal.Signals = signal.SIGKILL,
         directory: Path = Path("/"),
+        inherits: Sequence[int] = (),
     ) -> None:
         self.name, self._ending = Path(argv[0]).name, ending
         self._errors = errors or in_memory()
@@ -67,6 +68,7 @@ class Child:
                 stderr=self._errors,
                 env=environment,
                 cwd=directory,
+                pass_fds=inherits,
                 umask=0o077,
                 start_new_session=True,  # no terminal: ssh must not ask anything
                 preexec_fn=lambda: _prctl(_PR_SET_PDEATHSIG, int(ending), 0, 0, 0),  # noqa: PLW1509 (takes no lock)

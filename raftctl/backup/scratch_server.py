@@ -183,7 +183,9 @@ class ScratchServer:
                 path.rename(self.data / path.name)
 
     @contextlib.contextmanager
-    def running(self, options: Sequence[str], *, keeps_data: bool = True) -> Iterator[Connection]:
+    def running(
+        self, options: Sequence[str], *, keeps_data: bool = True, inherits: Sequence[int] = ()
+    ) -> Iterator[Connection]:
         """Start mysqld, and yield a session with all privileges.
 
         Shut it down cleanly. After an error, or without `keeps_data`, kill it."""
@@ -191,7 +193,7 @@ class ScratchServer:
         with self.new_file(init_file) as file:
             file.write(copies.account_statements(password).encode())
         endpoint = Endpoint(user=copies.RESTORE_USER, password=password, unix_socket=str(self.socket), dial=self._dial)
-        with self._process(self.command([*options, f"--init-file={init_file}"])) as self.server:
+        with self._process(self.command([*options, f"--init-file={init_file}"]), inherits) as self.server:
             with self._connect(self.server, endpoint) as conn:
                 try:
                     yield conn
@@ -207,9 +209,9 @@ class ScratchServer:
             init_file.unlink()
             (self.directory / _EARLY_ERRORS).unlink()
 
-    def _process(self, argv: Sequence[str]) -> Child:
-        errors = self.new_file(self.directory / _EARLY_ERRORS)
-        return Child(argv, owner=self.mysqld.owner, environment=server_environment(self.time_zone), errors=errors)
+    def _process(self, argv: Sequence[str], inherits: Sequence[int] = ()) -> Child:
+        errors, environment = self.new_file(self.directory / _EARLY_ERRORS), server_environment(self.time_zone)
+        return Child(argv, owner=self.mysqld.owner, environment=environment, errors=errors, inherits=inherits)
 
     def has_server(self) -> bool:
         """InnoDB locks its files."""
@@ -250,14 +252,18 @@ class ScratchServer:
         ]
 
     def check_tables(self, conn: Connection, progress: Progress) -> list[copies.Table]:
-        """Check the tables of InnoDB, and return the others: CLONE has copied them without their rows."""
-        tables = copies.tables(conn)
+        """Raise for a damaged table of InnoDB. Return the damaged ones of other engines, which a crash can leave."""
+        tables, damaged = [table for table in copies.tables(conn) if table.keeps_rows], []
         for number, table in enumerate(tables):
             progress("checking the tables", number / len(tables))
-            if table.engine == "InnoDB":
+            try:
                 with self.watching(conn, f"the check of {table}"):
                     copies.check_table(conn, table)
-        return [table for table in tables if table.engine not in ("InnoDB", "BLACKHOLE")]
+            except MySQLError:
+                if table.engine == "InnoDB" or not conn.is_open:
+                    raise
+                damaged.append(table)
+        return damaged
 
     def watching(self, conn: Connection, what: str) -> contextlib.AbstractContextManager[None]:
         """Give up the block's statements once the server no longer reads or writes."""

@@ -27,6 +27,17 @@ from raftctl.waiting import retry
 _CALL_SECONDS: Final = 60.0
 
 
+def connect_to_member(member: ControllerConfig) -> Connection:
+    """Raises RaftctlError."""
+    mysql, unit = member.mysql, member.services.mysqld_unit
+    assert mysql is not None, "a witness runs no backup job"
+    password = load_secrets(member.secrets_file).password(ADMIN_USER)
+    endpoint = Endpoint(user=ADMIN_USER, password=password, unix_socket=mysql.socket, unit=unit, program=WATCHER)
+    conn = connect(endpoint, connect_timeout=10.0, timeout=_CALL_SECONDS)
+    never_wait(conn)
+    return conn
+
+
 @dataclasses.dataclass
 class Site:
     """`scratch`: a private directory. A member has a `config`; elsewhere `find_mysqld` finds the program."""
@@ -51,13 +62,7 @@ class Site:
 
     def connect(self) -> Connection:
         """Log in to the member's mysqld. Raises RaftctlError."""
-        mysql, unit = self.member.mysql, self.member.services.mysqld_unit
-        assert mysql is not None, "a witness runs no backup job"
-        password = load_secrets(self.member.secrets_file).password(ADMIN_USER)
-        endpoint = Endpoint(user=ADMIN_USER, password=password, unix_socket=mysql.socket, unit=unit, program=WATCHER)
-        conn = connect(endpoint, connect_timeout=10.0, timeout=_CALL_SECONDS)
-        never_wait(conn)
-        return conn
+        return connect_to_member(self.member)
 
     @functools.cached_property
     def mysqld(self) -> Mysqld:

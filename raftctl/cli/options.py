@@ -44,7 +44,7 @@ FOR_VIEWERS = (
 FOR_OPERATORS = ("switchover", "failover", "pause", "resume", "member drain", "member undrain")
 WITHOUT_CREDENTIAL = ("inventory", "playbooks", "sandbox", "help", "version")
 # Like `restore --into`, these must work without waiting for a cluster that may be lost.
-_BESIDE_THE_CLUSTER = ("backup expire", "backup verify")
+_BESIDE_THE_CLUSTER = ("backup dump", "backup expire", "backup verify")
 _ADMINISTRATORS_OPTIONS = {"accept_data_loss": "--accept-data-loss", "region": "--region"}
 _FAULTS_SHOWN = 3
 

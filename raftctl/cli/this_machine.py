@@ -8,6 +8,7 @@ import functools
 import os
 import shutil
 import stat
+import sys
 import tempfile
 from importlib.util import find_spec
 from pathlib import Path
@@ -55,8 +56,15 @@ def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
     return sandbox_programs.mysqld()
 
 
+def own_command(cluster: ClusterInventory) -> list[str]:
+    """Return how the DBA runs this raftctl for this cluster, from any directory."""
+    path = Path(sys.argv[0])
+    program = [str(path.absolute())] if path.name == "raftctl" else [sys.executable, "-P", "-m", "raftctl"]
+    return [*program, f"--inventory={cluster.path.absolute()}", f"--cluster={cluster.name}"]
+
+
 def client_command(cluster: ClusterInventory, program: str) -> list[str]:
-    """Return how the DBA runs a client such as mysqldump. A socket is to follow."""
+    """Return how the DBA runs a client such as mysqladmin. A socket is to follow."""
     if not is_sandbox(cluster):
         return [program, "--host=localhost", "--protocol=socket", f"--user={cluster.admin.user}"]
     from raftctl.cli import sandbox_programs

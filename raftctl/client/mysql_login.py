@@ -10,19 +10,22 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.reach import located, mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
-from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly
+from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 
 T = TypeVar("T")
 
 CALL_SECONDS = 5.0  # for a statement. While it waits for a lock, applications may wait behind it
+COPY_CALL_SECONDS = 600.0  # nobody waits behind a statement on a restored copy
 LOCK_ATTEMPTS = 3
 
 
@@ -78,6 +81,17 @@ def _fail(error: HostError, _timeout: float) -> socket.socket:
 def log_in(endpoint: Endpoint) -> Connection:
     """Connect to a host's mysqld, with a deadline for each call. Raises MySQLError."""
     return connect(endpoint, connect_timeout=ANSWER_SECONDS, timeout=CALL_SECONDS)
+
+
+def log_in_to_copy(host: InventoryHost | None, path: str, login: AdminLogin) -> Connection:
+    """Log in as the DBA at the socket of a restored copy. None is this machine. Raises RaftctlError."""
+    dial = mysql_dialer(replace(host, mysql_socket=path)) if host else None
+    endpoint = Endpoint(user=login.user, password=admin_secret(login), unix_socket=path, dial=dial)
+    try:
+        return connect(endpoint, connect_timeout=ANSWER_SECONDS, timeout=COPY_CALL_SECONDS)
+    except AccessDenied as error:
+        error.hint = f"set {ADMIN_PASSWORD_VARIABLE} to the password that {login.user} had at the restored time"
+        raise
 
 
 def despite_brief_locks(endpoint: Endpoint, change: Callable[[Connection], T]) -> T:

@@ -18,13 +18,14 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.replication.clone import xid_of
-from raftctl.mysql.table_definitions import quoted
+from raftctl.mysql.table_definitions import WITHOUT_DURABLE_ROWS, quoted
 from raftctl.reports.error_texts import FULL_TEXT, applier_failure, without_data
 from raftctl.secret import Secret
 from raftctl.waiting import WATCHED_SECONDS
 
 RESTORE_USER: Final = "raftctl_restore"  # exists only on a copy, and only while raftctl works on it
 CHANNEL: Final = "restore"
+WITHOUT_CHANNELS: Final = "--server-id=0"  # without an id, mysqld opens no replication channel
 LONG_SECONDS: Final = 48 * 3600.0  # for one statement that reads all the data
 NO_TABLESPACE: Final = 1814  # ER_TABLESPACE_DISCARDED
 
@@ -93,6 +94,11 @@ class Table(NamedTuple):
     def __str__(self) -> str:
         return f"{self.db}.{self.name}"
 
+    @property
+    def keeps_rows(self) -> bool:
+        """Whether it has rows of its own that outlast a restart."""
+        return self.engine.upper() not in WITHOUT_DURABLE_ROWS
+
 
 def _options(values: Mapping[str, str], names: Iterable[str]) -> list[str]:
     return [f"--loose-{name}={values[name]}" for name in names if values.get(name)]
@@ -134,6 +140,10 @@ def encrypts_logs(conn: Connection) -> bool:
     return bool(conn.scalar("SELECT @@innodb_redo_log_encrypt OR @@innodb_undo_log_encrypt"))
 
 
+def encrypts_binlog(conn: Connection) -> bool:
+    return bool(conn.scalar("SELECT @@binlog_encryption"))
+
+
 def clone_into(conn: Connection, directory: Path) -> None:
     conn.execute("CLONE LOCAL DATA DIRECTORY = %s", (str(directory),), timeout=WATCHED_SECONDS)
 
@@ -165,6 +175,10 @@ def tables(conn: Connection) -> list[Table]:
     return [Table(**row) for row in conn.query(_TABLES, timeout=LONG_SECONDS)]
 
 
+def folds_names(conn: Connection) -> bool:
+    return bool(conn.scalar("SELECT @@lower_case_table_names"))
+
+
 def needs_keys(conn: Connection) -> bool:
     sql = "SELECT COUNT(*) FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION = 'Y'"
     return bool(conn.scalar(sql, timeout=LONG_SECONDS))
@@ -194,20 +208,25 @@ def check_table(conn: Connection, table: Table) -> None:
         raise MySQLError(f"the table {table} is damaged: {'; '.join(map(without_data, texts))}")
 
 
+def repair_table(conn: Connection, table: Table) -> None:
+    """Keep what can be read of a table outside InnoDB."""
+    conn.query(f"REPAIR TABLE {quoted(table.db)}.{quoted(table.name)}", timeout=WATCHED_SECONDS)
+
+
 def obstacles(conn: Connection) -> Iterator[str]:
     """Describe what in these data will block an application, and what to do about it."""
     if prepared := [xid_of(row) for row in conn.query("XA RECOVER CONVERT XID")]:
         yield (
-            f"prepared XA transactions hold their row locks, and their changes are not visible: {_some(prepared)}. "
+            f"prepared XA transactions hold their row locks, and their changes are not visible: {some_of(prepared)}. "
             "End each with XA COMMIT or XA ROLLBACK, as its transaction manager has decided"
         )
     if discarded := [row["NAME"] for row in conn.query(_DISCARDED, timeout=LONG_SECONDS)]:
-        yield f"tables without a tablespace cannot be used: {_some(discarded)}. Import it, or drop them"
+        yield f"tables without a tablespace cannot be used: {some_of(discarded)}. Import it, or drop them"
     if expired := list(variables.column(conn, _EXPIRED)):
-        yield f"the passwords of these accounts have expired: {_some(expired)}. Set new ones with ALTER USER"
+        yield f"the passwords of these accounts have expired: {some_of(expired)}. Set new ones with ALTER USER"
 
 
-def _some(names: list[str]) -> str:
+def some_of(names: list[str]) -> str:
     return "; ".join(names[:_NAMED]) + (f"; and {len(names) - _NAMED} more" if names[_NAMED:] else "")
 
 
@@ -223,8 +242,11 @@ def drop_account(conn: Connection) -> None:
     conn.execute(f"DROP USER IF EXISTS {RESTORE_USER}@localhost")
 
 
-def begin_replay(conn: Connection, relay_log: str) -> None:
-    """Apply a relay log. The index of CHANNEL must list it. No receiver starts, so the host is only a name."""
+def begin_replay(conn: Connection, relay_log: str, *, forgives: bool) -> None:
+    """Apply a relay log. The index of CHANNEL must list it. No receiver starts, so the host is only a name.
+
+    `forgives`: a row that is missing, or is there already, does not stop it."""
+    conn.execute("SET GLOBAL replica_exec_mode = %s", ("IDEMPOTENT" if forgives else "STRICT",))
     source = "SOURCE_HOST = 'archive.invalid', SOURCE_AUTO_POSITION = 0, RELAY_LOG_FILE = %s, RELAY_LOG_POS = 4"
     conn.execute(f"CHANGE REPLICATION SOURCE TO {source} FOR CHANNEL %s", (f"./{relay_log}", CHANNEL))
     conn.execute("START REPLICA SQL_THREAD FOR CHANNEL %s", (CHANNEL,))

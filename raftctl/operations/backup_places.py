@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from raftctl.backup.jobs import Hurry, Job, StoreVerification, explained
-from raftctl.backup.restoring.restore_point import Target
+from raftctl.backup.restoring.restore_point import Target, not_archived
 from raftctl.backup.scratch_server import Mysqld, Progress
 from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import Route
@@ -252,6 +252,12 @@ class Places:
                 with contextlib.suppress(RaftctlError):  # its next round comes anyway
                     self.run(self.inventory.host(seen.archiver), Hurry(), progress)
         return False
+
+    def require_archived(self, route: Route, *, since: Seen | None) -> None:
+        """Refuse a route to the cluster's present that lacks what the cluster is known to have had at `since`."""
+        had = committed(*since) if since and route.history == self.own_history() else None
+        if had and (missing := had - route.gtids):
+            raise not_archived(missing)
 
 
 def _can_archive(reports: Reports) -> bool:

@@ -23,7 +23,7 @@ from raftctl import __version__
 from raftctl.backup.jobs import Job, PlanRestore
 from raftctl.backup.restoring import cluster_jobs as jobs
 from raftctl.backup.restoring.restore import Built, UnreadableTables
-from raftctl.backup.restoring.restore_point import Plan, Target
+from raftctl.backup.restoring.restore_point import Plan, Target, differing, not_archived
 from raftctl.backup.scratch_server import Progress
 from raftctl.backup.storage.catalog import timestamp
 from raftctl.bootstrap.backups import settings_for
@@ -102,9 +102,8 @@ class ClusterRestore:
         elif opened := rules.opened(self._state, self._command, self._holds.values(), self._released.values()):
             note = "this has only finished an earlier restore to that point. To restore anew, run the command again"
             self._mark = replace(opened, primary=self._state.last_primary, notes=(*opened.notes, note))
-            self.plan: Plan = (
-                from_json(opened.plan.encode(), Plan) if opened.plan else self._run(PlanRestore(target=target))
-            )
+            planning = PlanRestore(target=replace(target, accepts_differences=True))  # the data are restored already
+            self.plan: Plan = from_json(opened.plan.encode(), Plan) if opened.plan else self._run(planning)
             self._phase = RestorePhase.REOPENED
         else:
             try:
@@ -305,7 +304,9 @@ class ClusterRestore:
     def _build_copy(self, *, is_rehearsed: bool) -> Built:
         built = self._run(jobs.Build(plan=self.plan, is_rehearsed=is_rehearsed, falls_back=not self._target.base))
         self.plan = replace(self.plan, route=built.route)
-        notes = built.notes
+        notes = (*built.notes, *built.differences)
+        if built.differences and self._phase is RestorePhase.REVERSIBLE and not self._target.accepts_differences:
+            raise differing(built.differences)
         if built.unreadable:
             error = UnreadableTables(built.route, built.unreadable)
             if self._phase is RestorePhase.REVERSIBLE:
@@ -383,6 +384,8 @@ class ClusterRestore:
             self._mark = replace(self._mark, notes=(*self._mark.notes, str(error)))
         self._move_on()
         secured = self.plan.route.gtids if self._is_latest else now.gtids
+        if not (is_strict or now.gtids <= secured or self._target.accepts_differences):
+            raise not_archived(now.gtids - secured)
         if is_strict and (left := (now.gtids | rules.written(self._state, self._observe()).gtids) - secured):
             text = f"the restore would lose transactions that its plan does not name: {left}"
             raise RefusedError(text, reason="not-archived", hint="run the same command again")

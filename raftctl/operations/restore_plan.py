@@ -172,7 +172,7 @@ def losses(
     if source:
         yield (
             f"all data of {state.cluster} are replaced by those of {source}, also accounts and passwords. The "
-            f"scheduled events of {source} will run here too"
+            f"scheduled events of {source} will be disabled"
         )
     elif not is_latest:
         later = plan.left_out if archive.is_foreign else plan.left_out | (now.gtids - plan.route.gtids)
@@ -181,8 +181,8 @@ def losses(
             "transactions so far. What the repository has of them stays for the time of backup.keep"
         )
     yield (
-        "lost for good: errant transactions, rows written with sql_log_bin = 0 since the base backup, rows of tables "
-        "that do not use InnoDB, and replication channels or delays that were set by hand"
+        "lost for good: errant transactions, rows written with sql_log_bin = 0 since the base backup, rows of MEMORY "
+        "tables, and replication channels or delays that were set by hand"
     )
     if state.sources:
         yield (

@@ -48,10 +48,13 @@ class Unrestorable(enum.Enum):
     KEY_HOLDER_ASYNC = enum.auto()  # a cluster's restore opens the backup on the next primary
     OTHER_SERIES = enum.auto()  # a later series may not open the files, or may reject a logged statement
     LOG_OF_OTHER_SERIES = enum.auto()  # made during an upgrade, so statements of the old series follow it
+    LACKS_ROWS = enum.auto()  # it has only those of InnoDB
 
 
 def why_unrestorable(origin: BaseOrigin, state: ClusterState, reports: Reports) -> Unrestorable | None:
     """Return None if they can, or if these reports do not tell."""
+    if origin.lacks_rows:
+        return Unrestorable.LACKS_ROWS
     servers = {name: seen for name, report in reports.items() if (seen := report.observation)}
     holder, unknown = origin.key_holder, _heard_only_by_others(state, reports)
     if not servers or holder in unknown:

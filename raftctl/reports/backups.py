@@ -92,6 +92,7 @@ class BaseOrigin(msgspec.Struct, frozen=True, kw_only=True):
     primary_mysql: str = ""
     key_holder: str = ""
     server_uuid: str = ""
+    lacks_rows: bool = False  # of tables outside InnoDB, which a new base backup would have
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):

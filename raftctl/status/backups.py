@@ -37,6 +37,7 @@ _UNRESTORABLE: Final = {
     Unrestorable.KEY_HOLDER_ASYNC: "needs the keyring of {0.key_holder}, which cannot become the primary",
     Unrestorable.OTHER_SERIES: "is from MySQL {0.mysql}, and another series would have to restore it",
     Unrestorable.LOG_OF_OTHER_SERIES: "needs binary logs of MySQL {0.primary_mysql}, whose series no member runs",
+    Unrestorable.LACKS_ROWS: "lacks the rows of tables that do not use InnoDB",
 }
 
 

@@ -440,6 +440,7 @@ MUTANTS += [
 ]
 DRILLS, TRIALS = "tests/unit/backup/test_drills.py", "tests/unit/backup/test_verifications.py"
 COMMIT_TIMES, WRONG_STAMPS = "backup/storage/commit_times.py", "tests/unit/backup/test_commit_times.py"
+LACKING, FORGIVEN = "backup/restoring/lacking_rows.py", "tests/unit/backup/test_lacking_rows.py"
 STEP, STEP_MODEL = "planner/local/step.py", "tests/simulation/test_step_model.py"
 MUTANTS += [
     Mutant("R19: let a drill expire production's backups", CATALOG, "return is_related and ", "return ", DRILLS),
@@ -449,6 +450,31 @@ MUTANTS += [
         "elif newest[1:]:",
         "elif False:",
         DRILLS,
+    ),
+    Mutant(
+        "R19: restore rows in doubt",
+        "backup/restoring/restore_point.py",
+        "if risks and not",
+        "if False and not",
+        TRIALS,
+    ),
+    Mutant(
+        "R19: install a copy that lacks rows",
+        "operations/cluster_restore.py",
+        "if built.differences and ",
+        "if False and ",
+        "tests/unit/operations/test_restore_steps.py",
+    ),
+    Mutant("R19: forgive every table", LACKING, "changed and changed <= self.names", "changed", FORGIVEN),
+    Mutant("R19: replay rows ahead of their DDL", LACKING, "if has_statement:", "if False:", FORGIVEN),
+    Mutant("R19: lose sight of a renamed table", LACKING, "in effect.new_names:", "in ():", FORGIVEN),
+    Mutant("R19: call a base without rows verified", CATALOG, "not base.emptied and ", "", TRIALS),
+    Mutant(
+        "R19: write events in plain text",
+        "backup/storage/sealed_file.py",
+        "return stream.update(data)",
+        "return data",
+        "tests/unit/backup/test_sealed_file.py",
     ),
     Mutant("R19: trust a stamp from the future", COMMIT_TIMES, " if time <= ended]", "]", WRONG_STAMPS),
     Mutant("R19: guess the side of a commit", COMMIT_TIMES, "elif doubt:", "elif False:", WRONG_STAMPS),

@@ -12,6 +12,7 @@ import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +28,7 @@ from raftctl.backup.restoring.event_statuses import Events, events_at
 from raftctl.backup.restoring.restore_point import Plan
 from raftctl.backup.restoring.side_server import installed_version
 from raftctl.backup.saving.archiver import Archiver
+from raftctl.backup.saving.other_rows import asking
 from raftctl.backup.scratch_server import SERVER_STALL_SECONDS, Progress, ScratchServer, ServerFailed
 from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import ForeignRepository, Route
@@ -41,14 +43,18 @@ from raftctl.member_files import clone_mark
 from raftctl.member_files.config import load_secrets
 from raftctl.mysql import accounts, copies, restoring
 from raftctl.mysql.connection import variables
-from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.erasing import clear
 from raftctl.mysql.observe.files import innodb_bytes
 from raftctl.mysql.observe.server_facts import ServerFacts
+from raftctl.mysql.other_engines import recipient
+from raftctl.mysql.other_engines.stage import Stage
+from raftctl.mysql.other_engines.tables import durable
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.replication import clone
 from raftctl.mysql.replication.replica import Source
 from raftctl.reports.backups import Lineage, Order
+from raftctl.reports.table_files import Answer, Question
 from raftctl.untrusted_files import acting_as
 from raftctl.waiting import WATCHED_SECONDS, Deadline, retry
 
@@ -183,6 +189,7 @@ class Build(Job[restore.Built], frozen=True, kw_only=True):
             is_built = restore.is_built(aside, route) and aside.read(aside.directory / _EVENTS)
             if not (is_built or restore.advance(site.repository, route, aside, progress, then=note_events)):
                 built = restore.build(site.repository, route, aside, progress, falls_back=self.falls_back, then=inspect)
+            built = replace(built, differences=restore.differences_of(aside))
             with site.connect() as conn:
                 _require_room_for(conn, size := aside.size())
             if self.is_rehearsed:
@@ -331,9 +338,27 @@ class Install(Job[Installed], frozen=True, kw_only=True):
                 if not (last and last.state == "Completed" and last.began != before and mark and mark.starts == 1):
                     causes = [last.error] if last and last.error else []
                     raise RaftctlError("the CLONE of the restored copy did not finish", causes=causes, hint=_AGAIN)
+                _add_other_rows(site, aside, self.route, conn, progress)
                 _require_planned(conn, self.route)
                 clone_mark.remove(directory)
                 return Installed(variables.read(conn, "server_uuid"), events, obstacles)
+
+
+def _add_other_rows(site: Site, aside: ScratchServer, route: Route, conn: Connection, progress: Progress) -> None:
+    """The CLONE has emptied the member's tables outside InnoDB. Give them the files of the copy."""
+    if not (found := durable(conn)):
+        return
+
+    def ask(question: Question) -> Answer:
+        progress("installing the tables outside InnoDB", None)
+        return answer(question)
+
+    with (
+        aside.running([*restore.options_at(route), copies.WITHOUT_CHANNELS]) as copy,
+        asking(partial(connect, copy.endpoint, connect_timeout=_CHECK_SECONDS, timeout=copy.timeout)) as answer,
+        Stage(Path(variables.read(conn, "datadir")), aside.mysqld.owner) as stage,
+    ):
+        recipient.carry(recipient.survey(conn, found), stage, site.connect, ask=ask, ask_slowly=ask)
 
 
 def _clone(site: Site, conn: Connection, donor: Source, progress: Progress) -> None:

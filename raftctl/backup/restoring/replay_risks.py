@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from raftctl.backup.storage.catalog import Catalog, Route, timestamp
 from raftctl.backup.storage.stored import Base
 from raftctl.reports.backups import Outcome
 
 
-class ReplayRisk(NamedTuple):
-    text: str
-    is_certain: bool = False
-
-
-def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[ReplayRisk]:
+def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
     """`time`: that of the state to which `route` leads."""
     base, began = route.base, catalog.histories[route.history].began
     for verification in catalog.verifications(route.history):
@@ -26,12 +20,11 @@ def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[Replay
         )
         if is_later and (time >= verification.compared_at or verification.base == base.copy):
             when = timestamp(verification.compared_at)
-            text = f"rows have changed without the binary log before {when}: {verification.why}"
-            yield ReplayRisk(text, is_certain=time >= verification.compared_at)
+            yield f"rows have changed without the binary log before {when}: {verification.why}"
     rebuilds = {backup.rebuilt for backup in catalog.bases(route.history)}
     rebuilds |= {segment.rebuilt for segment in catalog.segments(route.history)}
     if later := [at for at in rebuilds if max(base.rebuilt, began) < at <= time]:
-        yield ReplayRisk(
+        yield (
             f"a member was rebuilt at {timestamp(max(later))}. If that was to spread rows that were written without "
             "the binary log, the base backup lacks them"
         )

@@ -6,15 +6,16 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
-import re
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from raftctl.backup.programs import Stream, require_room
+from raftctl.backup.restoring.lacking_rows import LackingRows, effects_in
+from raftctl.backup.restoring.replay import Replay, options_for, replaying
 from raftctl.backup.restoring.replay_risks import earlier_routes, replay_risks
 from raftctl.backup.restoring.restore_point import doubtful
 from raftctl.backup.saving.server_settings import zone_values
@@ -22,24 +23,21 @@ from raftctl.backup.scratch_server import Mysqld, Progress, ScratchServer
 from raftctl.backup.storage.catalog import Catalog, Piece, Route
 from raftctl.backup.storage.repository import Repository
 from raftctl.backup.storage.restic import RepositoryError
-from raftctl.backup.storage.stored import ServerSettings
+from raftctl.backup.storage.stored import Base, ServerSettings
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql import copies
-from raftctl.mysql.binlog.segments import copy_from_segment
+from raftctl.mysql.binlog.statement_effects import Effect
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.other_engines import missing_files
+from raftctl.mysql.other_engines.tables import MERGE, WITH_FILES, durable
 
 _MARK: Final = "raftctl-restore.json"
+_DOUBTS: Final = "raftctl-doubts.json"
 _NAMED_TABLES: Final = 10
-# After a crash the copy is built anew, so nothing has to be durable before the shutdown.
-_REPLAYING: Final = (
-    *("--server-id=4294967295", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=OFF"),
-    *("--loose-replica-parallel-type=LOGICAL_CLOCK", "--replica-preserve-commit-order=OFF"),
-    *copies.WITHOUT_LIMITS,
-    *("--performance-schema-instrument=%=OFF", "--innodb-log-writer-threads=OFF"),
-)
+_OPENED: Final = {"INNODB", *WITH_FILES}  # the engines whose rows a base backup has
 
 
 def require_fit(route: Route, mysqld: Mysqld, directory: Path, options: Sequence[str] = ()) -> None:
@@ -56,10 +54,10 @@ def require_fit(route: Route, mysqld: Mysqld, directory: Path, options: Sequence
 
 
 def unreadable_tables(conn: Connection, progress: Progress) -> tuple[str, ...]:
-    """Name the first InnoDB tables that the copy cannot open, each with its error. Raises MySQLError.
+    """Name the first tables that the copy cannot open, each with its error. Raises MySQLError.
 
     mysqld starts and has the right GTIDs even if a table's key, file or plugin is missing."""
-    tables, found = [table for table in copies.tables(conn) if table.engine == "InnoDB"], []
+    tables, found = [table for table in copies.tables(conn) if table.engine.upper() in _OPENED], []
     for number, table in enumerate(tables):
         progress("opening the tables", number / len(tables))
         if why := copies.why_unreadable(conn, table):
@@ -90,7 +88,28 @@ def is_unfinished(aside: ScratchServer) -> bool:
 
 def is_built(aside: ScratchServer, route: Route) -> bool:
     """Whether `build` has proven the copy in this directory."""
-    return aside.read(aside.directory / _MARK) == _proof(route)
+    return aside.read(aside.directory / _MARK) == _proof(route) and bool(aside.read(aside.directory / _DOUBTS))
+
+
+class _Doubts(msgspec.Struct):
+    """`tables`: those of `lacking` that should have kept their rows. `zones`: why a replay had another time zone."""
+
+    lacking: LackingRows = msgspec.field(default_factory=LackingRows)
+    tables: list[str] = []
+    zones: set[str] = set()
+
+
+def _doubts_of(aside: ScratchServer) -> _Doubts:
+    return msgspec.json.decode(aside.read(aside.directory / _DOUBTS), type=_Doubts)
+
+
+def differences_of(aside: ScratchServer) -> tuple[str, ...]:
+    """Say where the rows of a built copy are not, or may not be, those that the cluster had."""
+    doubts = _doubts_of(aside)
+    lacking = [f"these tables lack rows that the base backup does not have: {copies.some_of(doubts.tables)}"]
+    risk = "so a replayed ALTER TABLE may have shifted the values of a TIMESTAMP column"
+    zones = [f"the cluster's time zone {why}, {risk}" for why in sorted(doubts.zones)]
+    return (*(lacking if doubts.tables else ()), *zones)
 
 
 def mark(aside: ScratchServer, proven: Route | None) -> None:
@@ -106,7 +125,7 @@ def _proof(route: Route) -> bytes:
 class Built(msgspec.Struct, frozen=True):
     """The route that a restore has taken in the end, and what the operator must know about the result.
 
-    `unreadable`: see `unreadable_tables`. The caller must not call such a copy fine.
+    `unreadable`, `differences`: see `unreadable_tables` and `differences_of`. No caller may call such a copy fine.
     `bytes`, `needs_keys`: what other members need to take it; only the rehearsal of a cluster's restore tells."""
 
     route: Route
@@ -114,6 +133,7 @@ class Built(msgspec.Struct, frozen=True):
     unreadable: tuple[str, ...] = ()
     bytes: int = 0
     needs_keys: bool = False
+    differences: tuple[str, ...] = ()
 
 
 def build(
@@ -140,15 +160,15 @@ def build(
                 raise
             unreadable, route = route.base, _instead_of(repository.catalog(), route, error)
             notes.append(f"the base backup {unreadable.copy[:8]} cannot be read, so {route.base.copy[:8]} was used")
-    notes += _replay_all(repository, route, aside, progress, options=options, then=then)
-    return Built(route, tuple(notes))
+    _replay_all(repository, route, aside, progress, options=options, then=then)
+    return Built(route, tuple(notes), differences=differences_of(aside))
 
 
 def _instead_of(catalog: Catalog, route: Route, error: RepositoryError) -> Route:
     if (earlier := next(earlier_routes(catalog, route), None)) is None:
         raise error
-    if found := [warning.text for warning in replay_risks(catalog, earlier, route.base.at)]:
-        raise doubtful(earlier, [error, *found])
+    if found := list(replay_risks(catalog, earlier, route.base.at)):
+        raise doubtful(earlier, [error, *found], names_base=True)
     return earlier
 
 
@@ -164,6 +184,7 @@ def advance(
     try:
         proof = msgspec.json.decode(aside.read(aside.directory / _MARK), type=dict[str, str])
         built = GTIDSet.parse(proof["gtid_executed"])
+        _doubts_of(aside)
     except (msgspec.DecodeError, KeyError, ValueError):
         return False
     if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
@@ -182,35 +203,49 @@ def _replay_all(
     options: Sequence[str] = (),
     built: GTIDSet | None = None,
     then: Callable[[Connection], object],
-) -> list[str]:
-    """Replay what the copy lacks of `route`, and mark it as proven. Return what the operator must know.
+) -> None:
+    """Replay what the copy lacks of `route`, and mark it as proven.
 
     The server starts again wherever the cluster's settings have changed. `built`: what the copy has, unless it is the
     base backup."""
     state, what = (route.base.gtids, "the base backup") if built is None else (built, "the earlier copy")
     pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - state)]
     stages = [(name, list(part)) for name, part in itertools.groupby(pieces, lambda part: part.segment.settings)]
-    unsure = set()
+    doubts = _Doubts() if built is None else _doubts_of(aside)
+    for_replay = options_for(route.base.bytes, sum(piece.segment.bytes for piece in pieces)) if pieces else []
     for name, part in stages or [(route.base.settings, [])]:
         progress("starting a server on the copy", None)
-        settings, all_options = route.settings.get(name), [*options_at(route, name), *_replay_options(route), *options]
-        with _in_its_zone(aside, settings, all_options) as (conn, is_in_zone):
-            _require_state(conn, state, what)
+        settings, all_options = route.settings.get(name), [*options_at(route, name), *for_replay, *options]
+        has_keys = aside.mysqld.keyring is not None or route.base.needs_keys
+        is_secret = any(has_keys or piece.segment.is_encrypted for piece in part)
+        start = partial(replaying, aside, all_options, doubts.lacking, is_secret=is_secret)
+        with in_its_zone(aside, settings, start) as (replay, is_in_zone):
+            require_state(conn := replay.conn, state, what)
+            if state == route.base.gtids:
+                doubts.lacking.add(_emptied(route.base, copies.tables(conn)))
+                missing_files.create(aside.data, aside.mysqld.owner, durable(conn), (), lambda _: b"")
             try:
-                _replay(repository, part, aside, conn, progress)
+                if _replay(repository, part, replay, progress, is_in_zone=is_in_zone):
+                    doubts.zones.add(f"{settings.time_zone} cannot be set here" if settings else "is not recorded")
             except MySQLError as error:
                 error.hint = error.hint or _hint_for_replay(route, aside.mysqld)
                 raise
             state, what = state | GTIDSet.union_of(piece.gtids for piece in part), "the restored copy"
-            if not is_in_zone and any(piece.segment.statements for piece in part):
-                unsure.add(f"{settings.time_zone} cannot be set here" if settings else "is not recorded")
             if part[-1:] == pieces[-1:]:
-                _require_state(conn, route.gtids, what)
+                require_state(conn, route.gtids, what)
+                doubts.tables = [str(one) for one in doubts.lacking.among(copies.tables(conn)) if one.keeps_rows]
                 then(conn)
             progress("writing the copy to disk", None)
+    with aside.new_file(aside.directory / _DOUBTS) as file:
+        file.write(msgspec.json.encode(doubts))
     mark(aside, route)
-    risk = "If a replayed ALTER TABLE has converted a TIMESTAMP column, restore on a host with the cluster's zone"
-    return [f"the cluster's time zone {why}. {risk}" for why in sorted(unsure)]
+
+
+def _emptied(base: Base, tables: Sequence[copies.Table]) -> list[copies.Table]:
+    """Return those of the base backup's `tables` that lack their rows."""
+    if base.has_other_engines:  # a MERGE table may show the rows of any other
+        return [table for table in tables if str(table) in base.emptied or (base.emptied and table.engine == MERGE)]
+    return [table for table in tables if table.engine != "InnoDB"]
 
 
 def _hint_for_replay(route: Route, mysqld: Mysqld) -> str:
@@ -231,17 +266,19 @@ def options_at(route: Route, name: str | None = None) -> list[str]:
 
 
 @contextlib.contextmanager
-def _in_its_zone(
-    aside: ScratchServer, settings: ServerSettings | None, options: Sequence[str]
-) -> Iterator[tuple[Connection, bool]]:
-    """Run the copy's mysqld. Yield a session, and whether it converts times as the cluster did."""
+def in_its_zone(
+    aside: ScratchServer,
+    settings: ServerSettings | None,
+    start: Callable[[], contextlib.AbstractContextManager[Replay]],
+) -> Iterator[tuple[Replay, bool]]:
+    """Run the copy's mysqld. Also yield whether it converts times as the cluster did."""
     values = zone_values(aside, settings)
     for value in values:
         aside.time_zone = value
-        with aside.running(options) as conn:
-            is_same = settings is not None and copies.zone_offsets(conn) == settings.offsets
+        with start() as replay:
+            is_same = settings is not None and copies.zone_offsets(replay.conn) == settings.offsets
             if is_same or value == values[-1]:
-                yield conn, is_same
+                yield replay, is_same
                 return
 
 
@@ -266,52 +303,30 @@ def _unpack(
     aside.sync()
 
 
-def free_memory_bytes() -> int:
-    found = re.search(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text())
-    return int(found[1]) << 10 if found else 0
-
-
-def _replay_options(route: Route) -> list[str]:
-    """A member's mysqld may run on this host: take a quarter of the memory that is left."""
-    if not route.pieces:
-        return []
-    logs = sum(piece.segment.bytes for piece in route.pieces)
-    pool = max(min(free_memory_bytes() // 4, route.base.bytes + logs, 64 * logs), 128 << 20)
-    return [
-        *_REPLAYING,
-        f"--innodb-buffer-pool-size={pool}",
-        f"--loose-innodb-redo-log-capacity={min(max(2 * logs, 100 << 20), 1 << 30)}",
-        f"--replica-parallel-workers={min(2 * (os.cpu_count() or 1), 16)}",
-        *(["--replica-exec-mode=IDEMPOTENT"] if route.base.emptied else []),  # it would not find their rows
-    ]
-
-
 def _replay(
-    repository: Repository, pieces: Sequence[Piece], aside: ScratchServer, conn: Connection, progress: Progress
-) -> None:
-    """Give each piece to MySQL's parallel applier, as a relay log with nothing else in it."""
-    assert aside.server is not None
-    total, done = sum(piece.gtids.count() for piece in pieces), 0
-    relay_log = aside.data / f"relay-{copies.CHANNEL}.000001"
+    repository: Repository, pieces: Sequence[Piece], replay: Replay, progress: Progress, *, is_in_zone: bool
+) -> bool:
+    """Return whether the wrong time zone may have changed a value."""
+    total, done, has_altered = sum(piece.gtids.count() for piece in pieces), 0, False
+
+    def tick(left: int) -> None:
+        progress("replaying the archive", (done - left) / total)
+
     progress("replaying the archive", 0.0)
     for piece, file in zip(pieces, repository.fetch([piece.segment for piece in pieces]), strict=True):
-        require_room(aside.directory, piece.segment.bytes)
-        with aside.new_file(relay_log) as out, aside.new_file(relay_log.with_suffix(".index")) as index:
-            index.write(f"./{relay_log.name}\n".encode())
-            if missing := piece.gtids - copy_from_segment(file, out, piece.gtids):
-                raise RefusedError(f"the segment {piece.segment.snapshot[:8]} lacks {missing}", reason="archive-gap")
-        copies.begin_replay(conn, relay_log.name)
         done += piece.gtids.count()
-        for _ in aside.server.watch(copies.LONG_SECONDS, every=0.0):
-            left = copies.left_to_replay(conn, piece.gtids, wait_seconds=0.5).count()
-            progress("replaying the archive", (done - left) / total)
-            require_room(aside.directory)
-            if not left:
-                break
-        copies.end_replay(conn)
+        replay.apply(file, piece.gtids, tick)
+        if piece.segment.statements and not is_in_zone:
+            has_altered |= any(_may_use_zone(effect) for _, effect in effects_in(file, piece.gtids))
+    return has_altered
 
 
-def _require_state(conn: Connection, planned: GTIDSet, what: str) -> None:
+def _may_use_zone(effect: Effect) -> bool:
+    """Whether it is a statement that computes values from the rows of a table."""
+    return bool(effect.mentioned) or (bool(effect.tables) and effect.summary.upper().startswith("ALTER"))
+
+
+def require_state(conn: Connection, planned: GTIDSet, what: str) -> None:
     if (found := variables.gtid_executed(conn)) != planned:
         causes = [f"it {how} {gtids}" for how, gtids in (("lacks", planned - found), ("has", found - planned)) if gtids]
         raise RefusedError(f"{what} does not have the planned transactions", reason="not-proven", causes=causes)

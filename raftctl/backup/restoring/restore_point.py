@@ -19,6 +19,7 @@ from raftctl.errors import RefusedError
 from raftctl.mysql.binlog.reader import has
 from raftctl.mysql.binlog.segments import GTIDCollector, transactions
 
+ACCEPT: Final = "--accept-differences"
 _LIST: Final = "`raftctl backup list` shows what can be restored"
 
 
@@ -26,7 +27,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """What the cluster had at `time`, or just before the transaction `before`. With neither, its newest state.
 
     `history` and `base`, if given, are names from `raftctl backup list`. `own`: the history of the cluster that asks.
-    `cluster`: the name of another cluster, whose backups are meant."""
+    `cluster`: the name of another cluster, whose backups are meant.
+    `accepts_differences`: the DBA takes rows that are not, or may not be, those that the cluster had."""
 
     time: float | None = None
     before: GTIDSet = GTIDSet()
@@ -34,6 +36,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     base: str = ""
     own: str = ""
     cluster: str = ""
+    accepts_differences: bool = False
 
     @property
     def is_present(self) -> bool:
@@ -53,7 +56,10 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def warnings(self) -> list[str]:
         names = ", ".join(self.route.base.emptied)
-        emptied = f"tables that do not use InnoDB lack the rows from before the base backup: {names}"
+        emptied = (
+            f"the base backup lacks the rows of tables that do not use InnoDB: {names}. If the restored data lack "
+            f"rows for that reason, the restore needs {ACCEPT}"
+        )
         return [*([emptied] if names else []), *self.caveats]
 
 
@@ -82,7 +88,7 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
         history, gtids = histories[0], catalog.newest(histories[0])
         time = max([catalog.complete_to(history), *(base.at for base in catalog.bases(history))])
     if route := catalog.route(history, gtids, base_id=target.base):
-        caveats = _bearable_risks(catalog, route, time, target, is_own=history == target.own)
+        caveats = _accepted_risks(catalog, route, time, target, is_own=history == target.own)
         caveats += [] if target.time is None else corrections(catalog, history, time)
         return Plan(route=route, time=time, left_out=catalog.newest(history) - gtids, caveats=tuple(caveats))
     if any(base.gtids <= gtids and base.copy.startswith(target.base) for base in catalog.usable_bases(history)):
@@ -92,20 +98,36 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
     raise RefusedError(text, reason=reason, causes=_reach(catalog), hint=_LIST)
 
 
-def _bearable_risks(catalog: Catalog, route: Route, time: float, target: Target, *, is_own: bool) -> list[str]:
-    """Refuse a risk that is certain or that a new backup would avoid, unless the DBA has named the base backup."""
-    found = list(replay_risks(catalog, route, time))
-    texts = [risk.text for risk in found]
-    can_do_better = target.is_present and is_own  # the cluster still has the rows
-    if not target.base and any(risk.is_certain or can_do_better for risk in found):
-        raise doubtful(route, texts, "run `raftctl backup create` first. " if can_do_better else "")
-    return texts
+def _accepted_risks(catalog: Catalog, route: Route, time: float, target: Target, *, is_own: bool) -> list[str]:
+    risks = list(replay_risks(catalog, route, time))
+    if risks and not target.accepts_differences:
+        can_do_better = target.is_present and is_own  # the cluster still has the rows
+        raise doubtful(route, risks, "run `raftctl backup create` first. " if can_do_better else "")
+    return risks
 
 
-def doubtful(route: Route, causes: Sequence[str | Exception], better: str = "") -> RefusedError:
+def doubtful(
+    route: Route, causes: Sequence[str | Exception], better: str = "", *, names_base: bool = False
+) -> RefusedError:
+    """`names_base`: the restore would not choose this base backup by itself."""
     name = route.base.copy[:8]
+    flags = f"--backup {name} {ACCEPT}" if names_base else ACCEPT
     text = f"a restore from the base backup {name} may not give the rows that the cluster had"
-    return RefusedError(text, reason="rows-in-doubt", causes=causes, hint=f"{better}--backup {name} accepts the risk")
+    return RefusedError(text, reason="rows-in-doubt", causes=causes, hint=f"{better}{flags} accepts the risk")
+
+
+def differing(
+    causes: Sequence[str], *, hint: str = f"choose another point, or accept that with {ACCEPT}"
+) -> RefusedError:
+    text = "the restored copy may not have the rows that the cluster had"
+    return RefusedError(text, reason="rows-differ", causes=causes, hint=hint)
+
+
+def not_archived(gtids: GTIDSet) -> RefusedError:
+    """For a restore of the present."""
+    text = f"the archive lacks the cluster's last {gtids.count()} transactions, so the restored data would lack them"
+    hint = f"see `raftctl status`. {ACCEPT} restores what the archive has"
+    return RefusedError(text, reason="not-archived", causes=[str(gtids)], hint=hint)
 
 
 def _reach(catalog: Catalog) -> list[str]:

@@ -16,6 +16,7 @@ from typing import Final
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import Child, in_memory
 from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.restore_point import differing
 from raftctl.backup.scratch_server import (
     SOCKET_BYTES_MAX,
     Mysqld,
@@ -100,12 +101,15 @@ class Verify(Job[None], frozen=True, kw_only=True):
 
             def check(conn: Connection) -> None:
                 restore.require_readable(conn, self.route, progress)
-                aside.check_tables(conn, progress)
+                if damaged := aside.check_tables(conn, progress):
+                    raise restore.UnreadableTables(self.route, [f"{table} is damaged" for table in damaged])
 
             try:
-                restore.build(site.repository, self.route, aside, progress, options=self.options, then=check)
+                built = restore.build(site.repository, self.route, aside, progress, options=self.options, then=check)
             finally:
                 aside.remove()
+            if built.differences:
+                raise differing(built.differences, hint="run `raftctl backup create`")
 
 
 class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
@@ -117,6 +121,7 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
     directory: str
     options: tuple[str, ...] = ()
     falls_back: bool = True
+    accepts_differences: bool = False
     dry_run: bool = False
 
     def run(self, site: Site, progress: Progress) -> restore.Built:
@@ -150,11 +155,13 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
                 falls_back=self.falls_back,
                 then=inspect,
             )
+            if built.differences and not self.accepts_differences:
+                raise differing(built.differences)
             restore.mark(aside, None)  # until its server runs, the same command may begin again
         progress("starting the read-only server", None)
         aside.start_for_good([*restore.options_at(built.route), *self.options, *_READ_ONLY])
         restore.mark(aside, self.route)
-        return restore.Built(built.route, (*built.notes, *blocking), tuple(unreadable))
+        return restore.Built(built.route, (*built.notes, *built.differences, *blocking), tuple(unreadable))
 
 
 def _objection(aside: ScratchServer, work_dir: Path) -> str:

@@ -7,7 +7,6 @@ import hashlib
 import itertools
 import logging
 import secrets
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -25,9 +24,11 @@ from raftctl.backup.storage.catalog import Catalog, ForeignRepository
 from raftctl.backup.storage.commit_times import NOTICE_SECONDS
 from raftctl.backup.storage.expiry import clearance, is_overdue
 from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.sealed_file import empty, feeding, sealed_file
 from raftctl.backup.storage.stored import BackupHistory, Segment
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
+from raftctl.mysql import copies
 from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.binlog.search import Position
 from raftctl.mysql.binlog.segments import Copied, copy_from_server
@@ -66,7 +67,7 @@ class Archiver:
         self.catalog: Catalog = self._repository.catalog()
         self.history: BackupHistory | None = None
         self._segment: Segment | None = None
-        self._file: IO[bytes] = tempfile.TemporaryFile(dir=site.scratch, buffering=1 << 20)  # noqa: SIM115
+        self._file: IO[bytes] = sealed_file(site.scratch)
         self._opened_at = 0.0  # how far the archive had come before `_segment`
         self._closes = Deadline(0.0)
         self._may_forget = Deadline(0.0)
@@ -97,6 +98,7 @@ class Archiver:
         settings = server_settings.record(self._site, self.catalog).name
         with self._site.connect() as conn:
             executed, lacks = variables.gtid_executed(conn), (variables.gtid_purged(conn) & order.kept) - archived
+            is_encrypted = copies.encrypts_binlog(conn)
         while True:
             if not (skips or lacks <= order.lost):
                 raise LacksLogs(lacks)
@@ -123,6 +125,7 @@ class Archiver:
             bytes=self._file.tell(),
             statements=segment.statements + copied.statements,
             rebuilt=order.rebuilt or segment.rebuilt,
+            is_encrypted=is_encrypted or segment.is_encrypted,
         )
         self._store(segment)
         return not copied.is_full
@@ -143,8 +146,7 @@ class Archiver:
             self._position = None, None
         elif segment.bytes < SEGMENT_BYTES and not self._closes.has_passed and segment.settings == settings:
             return segment
-        self._file.seek(0)
-        self._file.truncate()
+        empty(self._file)
         self._closes.restart(SEGMENT_SECONDS)
         name, to = secrets.token_hex(8), self.catalog.complete_to(history.history)
         self._opened_at = to
@@ -182,11 +184,13 @@ class Archiver:
 
     def _store(self, segment: Segment) -> None:
         """Also without new transactions: that proves the repository, and moves the end of what can be restored."""
-        self._file.flush()
-        with open(f"/proc/self/fd/{self._file.fileno()}", "rb", 0) as content:  # noqa: PTH123 (with an offset of its own)
-            segment = replace(segment, sha256=hashlib.file_digest(content, "sha256").hexdigest())
-            content.seek(0)
-            self._segment = self._repository.put(segment, content if segment.bytes else None)
+        self._file.seek(0)
+        digest = hashlib.sha256()
+        while data := self._file.read(1 << 20):
+            digest.update(data)
+        segment = replace(segment, sha256=digest.hexdigest())
+        with feeding(self._file) as pump:
+            self._segment = self._repository.put(segment, pump.end if segment.bytes else None, pump.check)
         self.catalog.add(self._segment)
 
 

@@ -1,14 +1,16 @@
 """Make a base backup of this member.
 
-CLONE copies the data directory. A server starts on the copy, checks every table, and shuts down cleanly, so that a
-later version of MySQL can open it too. Then the copy goes to the repository, and counts once it has been read back:
-restic trusts its index, so a new snapshot can refer to damaged data of an earlier one."""
+CLONE copies the data directory, and `other_rows.py` adds the tables outside InnoDB. A server starts on the copy, checks
+every table, and shuts down cleanly, so that a later version of MySQL can open it too. Then the copy goes to the
+repository, and counts once it has been read back: restic trusts its index, so a new snapshot can refer to damaged data
+of an earlier one."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
 import subprocess
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from typing import Final
@@ -18,7 +20,7 @@ from msgspec.structs import replace
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restoring.event_statuses import keep_list
-from raftctl.backup.saving import server_settings, verification
+from raftctl.backup.saving import other_rows, server_settings, verification
 from raftctl.backup.saving.maintenance import PRIMARY_SECONDS, maintain, own_history
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
@@ -28,6 +30,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.watching import work_done
 from raftctl.mysql.observe.files import innodb_bytes
 from raftctl.reports.backups import Order, Outcome
@@ -39,7 +42,7 @@ CATCH_UP_SECONDS: Final = Patience(600.0)
 COPY_SECONDS: Final = Patience(3600.0)  # a CLONE shows no progress while it syncs
 KEPT_SECONDS: Final = 60.0
 ROOM: Final = "free some space, or set backup.work_dir to a larger disk"
-_NAMED_TABLES: Final = 10
+_CLONES_MAX: Final = 3
 _SEEN_SECONDS: Final = 15.0
 
 
@@ -74,18 +77,16 @@ def make_base(
     order, aside = link.with_primary(PRIMARY_SECONDS), site.aside("base")
     settings = server_settings.record(site, site.repository.catalog())
     tidy(site)
-    aside.create()
     try:
         with site.connect() as conn:
             encrypts_logs, server_uuid = copies.encrypts_logs(conn), variables.read(conn, "server_uuid")
-        options = _copy(site, link, aside, progress)
-        keep_list(site, aside)
-        progress("starting a server on the copy", None)
-        with aside.running([*options, "--server-id=0"]) as conn:  # without an id, it opens no replication channel
+        with _whole_copy(site, link, aside, progress) as (conn, options, emptied):
             gtids = variables.gtid_executed(conn)
             kept_in = _require_kept(link, gtids, since=order)
             at = link.now()
-            copies.forget_source(conn)
+            for table in (damaged := aside.check_tables(conn, progress)):  # a restore must be able to open it
+                with aside.watching(conn, f"the repair of {table}"):
+                    copies.repair_table(conn, table)
             base = Base(
                 history=history if kept_in.epoch == order.epoch else own_history(site, link)[1],
                 copy="",
@@ -96,7 +97,8 @@ def make_base(
                 gtids=gtids,
                 mysql=variables.read(conn, "version"),
                 options=options,
-                emptied=tuple(map(str, aside.check_tables(conn, progress)[:_NAMED_TABLES])),
+                emptied=tuple(sorted({*emptied, *map(str, damaged)})),
+                has_other_engines=True,
                 needs_keys=encrypts_logs or copies.needs_keys(conn),
                 settings=settings.name,
                 time_zone=settings.time_zone,
@@ -120,6 +122,32 @@ def make_base(
     link.tell(changed_at=base.finished)
     wait_until(lambda: _is_known(link.ask(), base), timeout=_SEEN_SECONDS)
     return base
+
+
+@contextlib.contextmanager
+def _whole_copy(
+    site: Site, link: Link, aside: ScratchServer, progress: Progress
+) -> Iterator[tuple[Connection, tuple[str, ...], list[str]]]:
+    """Yield a session on a new copy, the options that the copy needs, and the tables whose rows it lacks."""
+    for attempt in range(1, _CLONES_MAX + 1):
+        aside.create()
+        options = _copy(site, link, aside, progress)
+        keep_list(site, aside)
+        progress("starting a server on the copy", None)
+        with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
+            copies.forget_source(conn)
+            if not (fresh := other_rows.Fresh.of(conn)).tables:
+                yield conn, options, []
+                return
+        try:
+            emptied = other_rows.carry(site.connect, aside, fresh, options, progress)
+            break
+        except other_rows.Overtaken as error:
+            if attempt == _CLONES_MAX:
+                raise
+            logger.warning("%s", error)
+    with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
+        yield conn, options, emptied
 
 
 def _store_or_repair(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import collections
-import tempfile
 import time
 from functools import partial
 from typing import Final
@@ -17,6 +16,7 @@ from raftctl.backup.site import Site
 from raftctl.backup.storage.expiry import clearance, contains, date_of, removable_of_all
 from raftctl.backup.storage.repository import LOCK_SECONDS
 from raftctl.backup.storage.restic import RepositoryError
+from raftctl.backup.storage.sealed_file import sealed_file
 from raftctl.backup.storage.stored import AnyStored, Segment
 from raftctl.errors import RefusedError
 
@@ -52,7 +52,7 @@ class PlanExpiry(Job[Expiry], frozen=True, kw_only=True):
 
 
 def _proven(site: Site, newest: Segment, earlier: list[Segment]) -> list[Segment]:
-    with tempfile.TemporaryFile(dir=site.scratch) as file:
+    with sealed_file(site.scratch) as file:
         try:
             site.repository.read_segment(newest, file, partial(require_room, site.scratch))
         except RepositoryError as error:

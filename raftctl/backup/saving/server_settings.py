@@ -22,6 +22,7 @@ from raftctl.backup.storage.catalog import Catalog
 from raftctl.backup.storage.stored import ServerSettings
 from raftctl.cluster.codec import to_json
 from raftctl.mysql import copies
+from raftctl.mysql.connection.client import Connection
 
 _ZONES: Final = "/usr/share/zoneinfo"
 _ZONE_BYTES_MAX: Final = 64 << 10
@@ -30,17 +31,22 @@ _ZONE_BYTES_MAX: Final = 64 << 10
 def record(site: Site, catalog: Catalog) -> ServerSettings:
     """Return those of this member, and store them if they are new. Raises RaftctlError."""
     with site.connect() as conn:
-        name, rules = _zone_of(conn.server_pid())
-        found = ServerSettings(
-            options=copies.statement_options(conn),
-            time_zone=name,
-            zone_file=base64.urlsafe_b64encode(zlib.compress(rules)).decode() if rules else "",
-            offsets=copies.zone_offsets(conn),
-        )
-    found = replace(found, name=hashlib.sha256(to_json(found)).hexdigest()[:16])
+        found = read(conn)
     if found.name not in catalog.settings:
         catalog.add(site.repository.put(found))
     return found
+
+
+def read(conn: Connection) -> ServerSettings:
+    """`conn` uses the server's unix socket. Raises MySQLError."""
+    name, rules = _zone_of(conn.server_pid())
+    found = ServerSettings(
+        options=copies.statement_options(conn),
+        time_zone=name,
+        zone_file=base64.urlsafe_b64encode(zlib.compress(rules)).decode() if rules else "",
+        offsets=copies.zone_offsets(conn),
+    )
+    return replace(found, name=hashlib.sha256(to_json(found)).hexdigest()[:16])
 
 
 def _zone_of(process: int | None) -> tuple[str, bytes]:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from raftctl.backup.link import Link
 from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.replay import MEMORY_RESERVE_BYTES, free_memory_bytes
 from raftctl.backup.restoring.replay_risks import earlier_routes, replay_risks
 from raftctl.backup.scratch_server import Progress, ScratchServer
 from raftctl.backup.site import Site
@@ -33,7 +34,6 @@ from raftctl.waiting import Deadline, Patience, wait_until
 Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
 
 MEMORY_BYTES: Final = 1 << 30  # for a small mysqld and restic
-MEMORY_RESERVE_BYTES: Final = 128 << 20
 ARCHIVE_SECONDS: Final = Patience(600.0)
 SEEN_SECONDS: Final = 30.0
 _NAMED_TABLES: Final = 10
@@ -45,8 +45,8 @@ _OUTCOMES: Final = {
 
 
 def digests_of(aside: ScratchServer, conn: Connection, progress: Progress) -> Digests:
-    """Leave out the system's tables, in which members differ, and those that CLONE copies without rows."""
-    tables = [table for table in copies.tables(conn) if table.engine == "InnoDB" and table.db not in SYSTEM_SCHEMAS]
+    """Leave out the system's tables, in which members differ, and those that keep no rows."""
+    tables = [table for table in copies.tables(conn) if table.keeps_rows and table.db not in SYSTEM_SCHEMAS]
     found: Digests = {}
     for number, name in enumerate(TableName(table.db, table.name) for table in tables):
         progress("reading the rows", number / len(tables))
@@ -77,7 +77,7 @@ def route_to(catalog: Catalog, base: Base) -> Route:
     itself = catalog.route(base.history, base.gtids, base_id=base.copy) or Route(base.history, base.gtids, base, ())
     if (route := next(earlier_routes(catalog, itself), None)) is None or any(replay_risks(catalog, route, base.at)):
         return itself
-    is_sound = catalog.last_outcome(route.base) in (None, Outcome.PASSED)
+    is_sound = catalog.last_outcome(route.base) in (None, Outcome.PASSED) and {*route.base.emptied} <= {*base.emptied}
     return route if is_sound and _can_restore(base, route.base) else itself
 
 
@@ -114,6 +114,8 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
         restore.build(
             site.repository, route, aside, guarded, then=lambda conn: restored.update(digests_of(aside, conn, guarded))
         )
+        for name in (name for name in list(expected) if f"{name.database}.{name.table}" in base.emptied):
+            expected[name] = _UNREAD, "the base backup lacks its rows"
         unread = {name: why for name, (rows, why) in expected.items() if rows == _UNREAD}
         for name, why in unread.items():
             restored[name] = expected[name]
@@ -145,7 +147,7 @@ def _archived_up_to(site: Site, link: Link, base: Base) -> Catalog:
 
 
 def _require_memory(needed: int) -> None:
-    if (free := restore.free_memory_bytes()) < needed:
+    if (free := free_memory_bytes()) < needed:
         text = f"the host has {free >> 20} MiB of memory available, and a verification needs {MEMORY_BYTES >> 20}"
         raise RefusedError(text, reason="no-memory")
 

@@ -266,7 +266,7 @@ class Catalog:
 
     def is_verified(self, base: Base) -> bool:
         outcome = self.last_outcome(base)
-        return outcome is Outcome.PASSED if outcome else base.is_read_back
+        return not base.emptied and (outcome is Outcome.PASSED if outcome else base.is_read_back)
 
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)

@@ -6,7 +6,6 @@ import collections
 import contextlib
 import logging
 import re
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -21,6 +20,7 @@ from raftctl.backup.programs import Child, Stream, Tick, in_memory, require_room
 from raftctl.backup.storage import latest
 from raftctl.backup.storage.catalog import Catalog
 from raftctl.backup.storage.restic import RESTIC_ADVISED, RepositoryError, Restic
+from raftctl.backup.storage.sealed_file import filling, sealed_file
 from raftctl.backup.storage.stored import AnyStored, BackupHistory, Base, Copy, Segment, ServerSettings, Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
 from raftctl.cluster.codec import from_json, to_json
@@ -264,31 +264,48 @@ class Repository:
 
     def read_segment(self, segment: Segment, file: IO[bytes], tick: Tick = lambda: None) -> None:
         """Replace the content of `file` with that of exactly this snapshot."""
-        file.truncate(0)
-        file.seek(0, 2)
-        with self._start_reading(segment, file, "--no-lock") as restic:
-            self.restic.finish(restic, f"read the segment {segment.snapshot[:8]} from", tick, needs_all=True)
+        with self._fetching(segment, file, tick) as finish:
+            finish()
+
+    @contextlib.contextmanager
+    def _fetching(self, segment: Segment, file: IO[bytes], tick: Tick) -> Iterator[Callable[[], None]]:
+        """Begin to read it into `file`. Yield a function that waits for the end."""
+
+        def look() -> object:
+            pump.check()
+            return tick()
+
+        def finish() -> None:
+            try:
+                self.restic.finish(restic, f"read the segment {segment.snapshot[:8]} from", look, needs_all=True)
+            finally:
+                restic.end()
+                pump.finish()
+            pump.check()
+
+        with filling(file) as pump, self._start_reading(segment, pump.end, "--no-lock") as restic:
+            yield finish
 
     def fetch(self, segments: Sequence[Segment], tick: Tick = lambda: None) -> Iterator[IO[bytes]]:
         """Yield each segment as a temporary file, and fetch the next one meanwhile. It may have grown since."""
         with contextlib.ExitStack() as stack:
-            under_way: collections.deque[tuple[contextlib.ExitStack, IO[bytes], Child]] = collections.deque()
+            under_way: collections.deque[tuple[contextlib.ExitStack, IO[bytes], Callable[[], None]]]
+            under_way = collections.deque()
             for at, segment in enumerate(segments):
                 for coming in segments[at + len(under_way) : at + 2]:
                     require_room(self._scratch, coming.bytes)
                     its = stack.enter_context(contextlib.ExitStack())
-                    file = its.enter_context(tempfile.TemporaryFile(dir=self._scratch))
-                    under_way.append((its, file, its.enter_context(self._start_reading(coming, file, "--no-lock"))))
-                its, ready, child = under_way.popleft()
+                    file = its.enter_context(sealed_file(self._scratch))
+                    under_way.append((its, file, its.enter_context(self._fetching(coming, file, tick))))
+                its, ready, finish = under_way.popleft()
                 with its:
-                    self._complete(segment, ready, child, tick)
+                    self._complete(segment, ready, finish, tick)
                     yield ready
 
-    def _complete(self, segment: Segment, file: IO[bytes], child: Child, tick: Tick) -> None:
+    def _complete(self, segment: Segment, file: IO[bytes], finish: Callable[[], None], tick: Tick) -> None:
         try:
-            self.restic.finish(child, "read", tick, needs_all=True)
+            finish()
         except RepositoryError:  # maintenance may have replaced the snapshot, or moved its data
-            child.end()
             self._despite_pruning(lambda: self.read_segment(self.catalog().grown(segment), file, tick))
         if file.seek(0, 2) < segment.bytes:
             raise RepositoryError(f"the segment {segment.snapshot[:8]} is incomplete", reason="damaged")

@@ -55,7 +55,8 @@ class Copy(Stored, frozen=True, kw_only=True, tag="copy"):
 class Base(Stored, frozen=True, kw_only=True, tag="base"):
     """A server has started on the snapshot `copy`, and checked its tables. All of `gtids` was committed before `at`.
 
-    `options`: what mysqld needs to open it. `emptied`: some of the tables that CLONE has copied without their rows.
+    `options`: what mysqld needs to open it. `emptied`: the tables whose rows it lacks. Without `has_other_engines`,
+    it has only the rows of InnoDB, and `emptied` names some of the other tables, even those that keep no rows.
     `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
     `verification`: the serial of the one that is to follow it, 0 for none.
     `mysql`, `server_uuid`: the member's. `primary_mysql`: the version that wrote the binary log at that time. A base
@@ -80,6 +81,7 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     verification: int = 0
     server_uuid: str = ""
     primary_mysql: str = ""
+    has_other_engines: bool = False
 
     @property
     def key_holder(self) -> str:
@@ -89,7 +91,11 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     @property
     def origin(self) -> BaseOrigin:
         return BaseOrigin(
-            mysql=self.mysql, primary_mysql=self.primary_mysql, key_holder=self.key_holder, server_uuid=self.server_uuid
+            mysql=self.mysql,
+            primary_mysql=self.primary_mysql,
+            key_holder=self.key_holder,
+            server_uuid=self.server_uuid,
+            lacks_rows=bool(self.emptied) and not self.has_other_engines,
         )
 
 
@@ -119,6 +125,7 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     keep: float = USUAL_KEEP_SECONDS
     sha256: str = ""  # of its content, for `expiry.py`. A segment may have no checksum
     clock_errors: tuple[ClockError, ...] = ()  # for `commit_times.py`. A segment may not list them
+    is_encrypted: bool = False  # on its member, by `binlog_encryption`. A segment may not say so
 
 
 class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):

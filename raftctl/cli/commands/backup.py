@@ -102,9 +102,9 @@ def create(
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
-    text = (
-        f"the base backup {views.id_of(base)} of {base.member} is verified and stored ({views.size_text(base.bytes)})"
-    )
+    is_verified = base.is_read_back and not base.emptied
+    state = "verified and stored" if is_verified else "stored"
+    text = f"the base backup {views.id_of(base)} of {base.member} is {state} ({views.size_text(base.bytes)})"
     if (trial := made.verification) and trial.why:
         if verifies:
             what = f"{text}, but the trial restore has not passed"
@@ -113,7 +113,38 @@ def create(
         warn(warnings[-1])
     elif trial:
         text += f"; a trial restore gave the same rows in {trial.seconds:.0f} s"
-    result([text], views.base_value(base, is_verified=base.is_read_back) | {"warnings": warnings}, options.output)
+    result([text], views.base_value(base, is_verified=is_verified) | {"warnings": warnings}, options.output)
+
+
+@app.command()
+@with_options
+def dump(
+    options: Options,
+    database: Annotated[str, typer.Argument(metavar="DB", help="The table's database in the copy.")],
+    table: Annotated[str, typer.Argument(metavar="TABLE", help="The table.")],
+    socket: Annotated[str, text_option("--socket", "PATH", "The socket of the server that `restore --into` runs.")],
+    where: Annotated[str | None, text_option("--where", "CONDITION", "Only the rows that meet it.")] = None,
+    skip_triggers: Annotated[bool, typer.Option("--skip-triggers", help="Leave out the table's triggers.")] = False,
+    on: On = None,
+) -> None:
+    """Print a table of a restored copy as SQL.
+
+    Unlike mysqldump, it keeps every value exactly. Pipe it into mysql on the primary; it fails there if the table
+    exists. Logs in like `bootstrap`, with the password that this account had at the restored time.
+
+    Example: raftctl backup dump --socket /var/tmp/old/mysqld.sock shop orders
+    """
+    import sys
+
+    from raftctl.backup.restoring import table_dump
+    from raftctl.client.lookup import managed_cluster
+    from raftctl.client.mysql_login import log_in_to_copy
+    from raftctl.mysql.table_definitions import TableName
+
+    cluster = managed_cluster(options)
+    with log_in_to_copy(cluster.host(cluster.full_name(on)) if on else None, socket, cluster.admin) as conn:
+        name = TableName(database, table)
+        sys.stdout.buffer.writelines(table_dump.dump(conn, name, where=where or "", with_triggers=not skip_triggers))
 
 
 @app.command()
@@ -264,7 +295,7 @@ def verify(
     places, began = places_for(options, on), time.monotonic()
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress, replicas_first=True)
-        target = Target(history=history or places.own_history(), base=backup or "")
+        target = Target(history=history or places.own_history(), base=backup or "", accepts_differences=True)
         plan = places.run(place, PlanRestore(target=target), progress)
         job = Verify(route=plan.route, options=tuple(mysqld_options or ()))
         trial, holder = replace(job, dry_run=True), plan.route.base.key_holder

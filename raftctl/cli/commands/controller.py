@@ -107,6 +107,17 @@ def try_login(config: Config, member: Annotated[str, typer.Argument(metavar="MEM
     log_in(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate))
 
 
+@app.command("complete-clone", hidden=True)
+def complete_clone(config: Config, directory: Annotated[Path, typer.Argument(metavar="DIR")]) -> None:
+    """Add the rows of the tables outside InnoDB to a fresh CLONE LOCAL in DIR/data, for backup.yml.
+
+    Prints the tables that stay empty."""
+    from raftctl.backup.host_process import complete_clone as complete
+
+    for table in complete(config, directory):
+        typer.echo(table)
+
+
 @app.command("give-back", hidden=True)
 def restore_settings(
     config: Config, primary: Annotated[bool, typer.Option("--primary", help="This server stays the primary.")] = False

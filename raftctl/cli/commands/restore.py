@@ -28,6 +28,10 @@ ToTime = Annotated[
 ]
 BeforeGtid = Annotated[str | None, text_option("--before-gtid", "GTID", "The state just before this transaction.")]
 Latest = Annotated[bool, typer.Option("--latest", help="The newest state that the repository has.")]
+AcceptDifferences = Annotated[
+    bool,
+    typer.Option("--accept-differences", help="Go on although rows are missing or may differ from the cluster's."),
+]
 Into = Annotated[
     str | None, text_option("--into", "DIR", "Leave the cluster alone, and start a read-only server in this directory.")
 ]
@@ -45,6 +49,7 @@ def restore(
     history: HistoryId = None,
     backup: BaseId = None,
     mysqld_options: MysqldOptions = None,
+    accept_differences: AcceptDifferences = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
@@ -70,6 +75,7 @@ def restore(
         before=_one_gtid(before_gtid or ""),
         history=history or "",
         base=backup or "",
+        accepts_differences=accept_differences,
     )
     places = places_for(options, on, source)
     target = replace(target, cluster=places.source)
@@ -142,9 +148,18 @@ def _beside(
         raise UsageError(f"{directory!r} has a control character", hint="choose another directory")
     with shown() as progress:
         place, _ = places.first(Open(), progress)
+        began = places.look()
         is_complete = places.wait_for_archive(target, progress)
         plan = places.run(place, PlanRestore(target=replace(target, own=places.own_history())), progress)
-        job = RestoreInto(route=plan.route, directory=directory, options=mysqld_options, falls_back=not target.base)
+        if target.is_present and not (is_complete or target.accepts_differences):
+            places.require_archived(plan.route, since=began)
+        job = RestoreInto(
+            route=plan.route,
+            directory=directory,
+            options=mysqld_options,
+            falls_back=not target.base,
+            accepts_differences=target.accepts_differences,
+        )
         place, _ = places.first(replace(job, dry_run=True), progress, prefer=plan.route.base.key_holder)
     views.say_where(places, place)
     if place and place.connection is ConnectionType.SSH and not into.startswith("/"):

@@ -13,7 +13,7 @@ from raftctl.backup.storage.catalog import timestamp
 from raftctl.backup.storage.stored import Base
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options
-from raftctl.cli.this_machine import client_command
+from raftctl.cli.this_machine import client_command, own_command
 from raftctl.cli.times import local_time
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column
@@ -32,11 +32,6 @@ _WINDOWS: Final = (Column("RESTORABLE FROM"), Column("TO"), Column("HISTORY"))
 _MATCHES: Final = (
     *(Column("TIME"), Column("GTID"), Column("KIND", 1), Column("ROWS", right=True)),
     *(Column("SIZE", 2, right=True), Column("SUMMARY", wraps=True)),
-)
-# With the copy's GTIDs, a dump would turn the binary log off, and no replica would get the rows.
-_DUMP: Final = (
-    *("--set-gtid-purged=OFF", "--single-transaction", "--skip-add-drop-table", "--skip-add-locks"),
-    *("--no-tablespaces", "--hex-blob", "--max-allowed-packet=1G"),
 )
 
 
@@ -73,7 +68,7 @@ def base_value(base: Base, *, is_verified: bool) -> dict[str, Any]:
 
 def what_it_lacks(base: Base) -> Iterator[str]:
     if base.emptied:
-        yield f"the backup has no rows of MyISAM and other tables that do not use InnoDB: {', '.join(base.emptied)}"
+        yield f"the backup lacks the rows of these tables, which do not use InnoDB: {', '.join(base.emptied)}"
     if base.needs_keys:
         yield f"the backup has encrypted data, but not their keys: back up the keyring of {base.member} yourself"
 
@@ -211,7 +206,9 @@ def commands_for_copy(
     def client(program: str, *arguments: str) -> list[str]:
         return [*client_command(cluster, program), f"--socket={socket}", *arguments]
 
-    loading = ["--max-allowed-packet=1G", f"--database={table.schema}"]
+    there = [f"--on={place.name}"] if place else []
+    dump = shlex.join([*own_command(cluster), "backup", "dump", *there, f"--socket={socket}", "--", *table])
+    loading = ["--binary-mode", "--comments", "--max-allowed-packet=1G", f"--database={table.schema}"]
     if primary is None:
         load = shlex.join(["mysql", "--host=PRIMARY", "--user=USER", "-p", *loading])
     else:
@@ -219,7 +216,7 @@ def commands_for_copy(
         load = _on(primary, [*client_command(cluster, "mysql"), *named, *loading])
     return {
         "log_in": _on(place, client("mysql"), "-t"),
-        "copy_back": f"{_on(place, client('mysqldump', *_DUMP, '--', *table), '-n')} | {load}",
+        "copy_back": f"{dump} | {load}",
         "stop": _on(place, client("mysqladmin", "shutdown"), "-n"),
     }
 

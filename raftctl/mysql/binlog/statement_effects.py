@@ -34,7 +34,8 @@ class Change(NamedTuple):
 class Effect(NamedTuple):
     """`mentioned`: all that could be a table in a statement that changes rows: only a parser could tell which is.
 
-    `is_partial`: a statement was too long to read, and may name more. `row_bytes`: the size of its row events."""
+    `is_partial`: a statement was too long to read, and may name more. `row_bytes`: the size of its row events.
+    `new_names`: each old and new name, in order. `empties`: it drops or truncates the whole of its `tables`."""
 
     summary: str
     tables: tuple[Name, ...] = ()
@@ -43,6 +44,8 @@ class Effect(NamedTuple):
     changes: tuple[Change, ...] = ()
     is_partial: bool = False
     row_bytes: int = 0
+    new_names: tuple[tuple[Name, Name], ...] = ()
+    empties: bool = False
 
 
 def parse_table(text: str) -> Name | None:
@@ -71,9 +74,16 @@ def effect_of(text: str, schema: str) -> Effect:
         kind = "TABLE"
     else:
         kind = "" if verb in ("", "GRANT", "REVOKE") else _go_past(statement, *_OBJECTS)
-    tables = tuple(dict.fromkeys(filter(None, _tables(statement, verb, kind))))
+    named = list(filter(None, _tables(statement, verb, kind)))
     change = Change("DDL", _removes(read())) if verb in _DDL else Change("OTHER")
-    return Effect(summary, tables, is_ddl=verb in _DDL, changes=(change,))
+    return Effect(
+        summary,
+        tuple(dict.fromkeys(named)),
+        is_ddl=verb in _DDL,
+        changes=(change,),
+        new_names=tuple(zip(named[::2], named[1::2], strict=False)) if verb in ("RENAME", "ALTER") else (),
+        empties=change.removes and verb != "ALTER",
+    )
 
 
 def _verb_after_with(statement: Statement) -> str:

@@ -40,7 +40,7 @@ def effect_of_transaction(segment: IO[bytes], transaction: Logged, *, counts: bo
     mentioned: set[Name] = set()
     rows: dict[Change, int | None] = {}
     maps: dict[bytes, bytes] = {}
-    is_ddl, is_partial, row_bytes = False, False, 0
+    is_ddl, is_partial, row_bytes, last = False, False, 0, Effect("")
     for kind, size, head, rest in _events(map(segment.read, sizes), 4 * has_checksums(transaction.description)):
         if kind == _TABLE_MAP:  # also for a table that a trigger could have changed, but did not
             maps[head[_TABLE_ID]] = head
@@ -50,7 +50,7 @@ def effect_of_transaction(segment: IO[bytes], transaction: Logged, *, counts: bo
             count = _count(kind, columns, itertools.chain([head], rest)) if counts else None
             row_bytes += size
         elif kind in _QUERIES and (stated := _of_query(kind, head)):
-            one, count = stated, None
+            one, count, last = stated, None, stated
             mentioned |= one.mentioned
             is_ddl, is_partial = is_ddl or one.is_ddl, is_partial or size > HEAD_BYTES
         else:
@@ -62,7 +62,8 @@ def effect_of_transaction(segment: IO[bytes], transaction: Logged, *, counts: bo
         rows[change] = None if before is None or count is None else before + count
     summary = one_line("; ".join(said)) or "empty transaction"
     changes = tuple(one._replace(rows=count) for one, count in rows.items()) if counts else tuple(rows)
-    return Effect(summary, tuple(tables), frozenset(mentioned), is_ddl, changes, is_partial, row_bytes)
+    whole = Effect(summary, tuple(tables), frozenset(mentioned), is_ddl, changes, is_partial, row_bytes)
+    return whole._replace(new_names=last.new_names, empties=last.empties)  # such DDL is a transaction of its own
 
 
 @functools.lru_cache(maxsize=256)

@@ -205,6 +205,21 @@ class Connection:
             row = cursor.fetchone()
             return row[0] if row else None
 
+    def raw_rows(self, sql: str, *, timeout: float) -> Iterator[tuple[bytes | None, ...]]:
+        """Yield the rows as the server sends them, without holding them all. `timeout` applies to each of them.
+
+        Errors: see `execute`. Afterwards the connection is closed."""
+        with self, self._call((), timeout):
+            self._session.decoders, self._session.use_unicode = {}, False
+            self._session.query(sql, unbuffered=True)
+            result = self._session._result
+            try:
+                while (row := result._read_rowdata_packet_unbuffered()) is not None:
+                    yield row
+                    self._session.allow(timeout)
+            finally:
+                result.unbuffered_active = False  # else PyMySQL would read the rest
+
     def command(self, code: int, payload: bytes) -> Generator[bytes, None, None]:
         """Send a command of MySQL's protocol, and yield the packets of the answer without their first byte.
 

@@ -21,12 +21,12 @@ _LOADER: Final = "raftctl source copy"  # a named lock, by which a later run fin
 _LOCK_SECONDS: Final = 30
 # The loader takes whatever the source could store: an invalid date, an id of 0, the empty value of an ENUM. Like an
 # applier, it also takes a foreign key to a column that is not unique.
-FIRST_STATEMENTS: Final = f"""{session_settings.BASIC}, explicit_defaults_for_timestamp = ON
+LOADER_SESSION: Final = f"""{session_settings.BASIC}, explicit_defaults_for_timestamp = ON
 /*!80030 , sql_generate_invisible_primary_key = OFF */ /*!80400 , restrict_fk_on_non_standard_key = OFF */;
 SET NAMES utf8mb4;
 SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = OFF, unique_checks = OFF;
-DO GET_LOCK('{_LOADER}', 0);
 """
+FIRST_STATEMENTS: Final = f"{LOADER_SESSION}DO GET_LOCK('{_LOADER}', 0);\n"
 SNAPSHOT: Final = f"""{session_settings.BASIC};
 SET NAMES utf8mb4;
 SET SESSION character_set_results = binary, sql_mode = 'ALLOW_INVALID_DATES', group_concat_max_len = {1 << 30},
@@ -57,6 +57,12 @@ class SourceEvent(NamedTuple):
     name: str
     statement: str
     settings: tuple[str, ...]  # sql_mode, time_zone, collation_connection
+
+
+def begin_snapshot(conn: Connection) -> None:
+    """Let this session read as the reader of pipe_dump.py does."""
+    for statement in SNAPSHOT.split(";\n")[:-1]:
+        conn.execute(statement)
 
 
 def read_order(login: SourceLogin, password: Secret) -> dict[str, object]:

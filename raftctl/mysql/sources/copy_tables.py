@@ -17,6 +17,8 @@ from raftctl.mysql.table_definitions import Column, TableName, column_of, quoted
 _COLUMNS: Final = """SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, COLUMN_TYPE AS type, COLLATION_NAME AS collation,
 IS_NULLABLE AS nullable, GENERATION_EXPRESSION <> '' AS is_generated FROM information_schema.COLUMNS
 WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s ORDER BY ORDINAL_POSITION"""
+_TRIGGERS: Final = """SELECT TRIGGER_NAME AS name FROM information_schema.TRIGGERS
+WHERE EVENT_OBJECT_SCHEMA = %s AND EVENT_OBJECT_TABLE = %s ORDER BY ACTION_ORDER"""
 _EXACT_NUMBERS: Final = frozenset({"tinyint", "smallint", "mediumint", "int", "bigint", "decimal"})
 _STORED_AS_NUMBERS: Final = frozenset({"enum", "set", "bit", "year"})
 
@@ -30,10 +32,29 @@ def create_table_as_printed(conn: Connection, table: TableName) -> str:
     return f"USE {quoted(table.database)};\n{_show_create(conn, 'TABLE ' + '.'.join(map(quoted, table)))};\n"
 
 
-def table_order(conn: Connection, table: TableName, *, is_local: bool = False) -> dict[str, object]:
+def create_triggers(conn: Connection, table: TableName) -> list[str]:
+    """Return statements for `mysql`. They create each trigger in the current database, under its own settings."""
+    return [_create_trigger(conn, table, row["name"]) for row in conn.query(_TRIGGERS, table)]
+
+
+def _create_trigger(conn: Connection, table: TableName, name: str) -> str:
+    row = _shown_as_stored(conn, f"TRIGGER {quoted(table.database)}.{quoted(name)}")
+    settings = ", ".join(
+        f"{one} = '{row[one]}'" for one in ("sql_mode", "character_set_client", "collation_connection")
+    )
+    text, end = row["SQL Original Statement"], ";;"
+    while end in text:
+        end += ";"
+    return f"SET SESSION {settings};\nDELIMITER {end}\n{text}\n{end}\nDELIMITER ;\n"
+
+
+def table_order(
+    conn: Connection, table: TableName, *, is_local: bool = False, names_database: bool = True, where: str = ""
+) -> dict[str, object]:
     """Return a table's part of the order for pipe_dump.py.
 
-    `is_local`: it is created and filled in the member's default time zone, not in UTC."""
+    `is_local`: it is created and filled in the member's default time zone, not in UTC. Without
+    `names_database`, it is created in the loader's current one. `where`: a condition for the rows."""
     name, rows = ".".join(map(quoted, table)), conn.query(_COLUMNS, table)
     with temporarily(conn, "SET SESSION time_zone = IF(%s, @@GLOBAL.time_zone, '+00:00')", (is_local,), (False,)):
         create = _show_create(conn, f"TABLE {name}")  # it prints a TIMESTAMP's default in the session's zone
@@ -49,12 +70,14 @@ def table_order(conn: Connection, table: TableName, *, is_local: bool = False) -
     nulls = "".join(f", ISNULL({quoted(column.name)})" for column in columns)
     selected = ", ".join([*(expression for expression, _ in cells), *types, f"CONCAT(''{nulls})"])
     session = f"SET SESSION time_zone = {'DEFAULT' if is_local else repr('+00:00')};\n"
+    use, target = (f"USE {quoted(table.database)};\n", name) if names_database else ("", quoted(table.table))
+    condition = f" WHERE {where}\n" if where else ""
     return {
         "name": str(table),
-        "create": f"{session}USE {quoted(table.database)};\n{create};\n",
+        "create": f"{session}{use}{create};\n",
         "session": session,
-        "select": f"SELECT {selected} FROM {name} AS copied;\n",  # noqa: S608 (quoted names)
-        "insert": f"INSERT INTO {name} ({', '.join(quoted(column.name) for column in columns)}) VALUES ",  # noqa: S608
+        "select": f"SELECT {selected} FROM {name} AS copied{condition};\n",  # noqa: S608 (quoted names)
+        "insert": f"INSERT INTO {target} ({', '.join(quoted(column.name) for column in columns)}) VALUES ",  # noqa: S608
         "columns": [shown(column.name) for column in columns],
         "forms": [form for _, form in cells],
     }
@@ -81,12 +104,15 @@ def _instant(column: Column) -> tuple[str, str]:
 
 
 def _show_create(conn: Connection, what: str) -> str:
+    return list(_shown_as_stored(conn, what).values())[1]
+
+
+def _shown_as_stored(conn: Connection, what: str) -> dict[str, str]:
     """A string in an expression may have any character set, so the text keeps its bytes."""
     setting = "SET SESSION sql_quote_show_create = ON, character_set_results = %s"
     with temporarily(conn, setting, ("binary",), ("utf8mb4",)):
         (row,) = conn.query(f"SHOW CREATE {what}")
-    statement: bytes = list(row.values())[1]
-    return statement.decode(errors="surrogateescape")
+    return {key: one.decode(errors="surrogateescape") if isinstance(one, bytes) else one for key, one in row.items()}
 
 
 def _with_labels(create: str, column: Column, in_hex: dict[int, str]) -> str:

@@ -14,7 +14,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.backup.restoring import restore
 from raftctl.backup.restoring.search import ListBackups
 from raftctl.backup.scratch_server import ScratchServer
 from raftctl.backup.storage.catalog import Route
@@ -151,7 +150,13 @@ def _replay_by_hand(copy: ScratchServer, route: Route, logs: Sequence[str], opti
         with subprocess.Popen(reading, stdout=subprocess.PIPE) as reader:
             subprocess.run(applying, stdin=reader.stdout, timeout=LONG_SECONDS, check=True)
 
-    with copy.running([*route.base.options, *restore._replay_options(route), *options]) as conn:
+    with copy.running(
+        [
+            *route.base.options,
+            *replay.options_for(route.base.bytes, sum(piece.segment.bytes for piece in route.pieces)),
+            *options,
+        ]
+    ) as conn:
         assert variables.gtid_executed(conn) == route.base.gtids
         seconds = _timed(replay)
         assert variables.gtid_executed(conn) == route.gtids

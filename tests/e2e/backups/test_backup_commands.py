@@ -50,7 +50,7 @@ def home():
 @pytest.fixture
 def page(home, distribution, tmp_path):
     *loader, mysql = distribution.client_argv
-    clients = ("mysql", "mysqldump", "mysqladmin", "mysqlbinlog")
+    clients = ("mysql", "mysqladmin", "mysqlbinlog")
     scripts = {name: shlex.join([*loader, str(Path(mysql).with_name(name))]) for name in clients}
     scripts["restic"] = shlex.quote(find_or_fetch_restic())
     scripts["raftctl"] = shlex.join(["env", f"PATH={os.environ['PATH']}", sys.executable, "-m", "raftctl"])
@@ -107,8 +107,12 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     assert f"--before-gtid {bad['gtid']} " in raftctl("backup", "find", "--table", "shop.items").stdout
     exposed = ("--into", f"{home}/s/{replica}/mysql-files/copy", "--on", replica, "--dry-run")
     assert "secure_file_priv" in raftctl("restore", "--before-gtid", bad["gtid"], *exposed).stderr
+    sql(primary, "ALTER TABLE shop.orders ADD f FLOAT INVISIBLE; UPDATE shop.orders SET f = 151.20929")
+    exact = "SELECT CAST(f AS DOUBLE) FROM shop.orders WHERE id = 1"
+    (before,) = sql(primary, exact)
     page.run_until("--into")
     wait_for_orders("1", "2")
+    assert sql(replica, exact) == [before]
 
     # A search finds what has happened a moment ago, and a member's host restores it as well as this machine does.
     sql(primary, "INSERT INTO shop.orders VALUES (3); DROP TABLE shop.orders")

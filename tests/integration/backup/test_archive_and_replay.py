@@ -174,7 +174,7 @@ def test_retention_leaves_all_that_a_restore_needs_and_also_follows_a_failed_upl
     stored = one.repository.catalog().stored
     assert [it.copy for it in stored if isinstance(it, Base)] == [newer.copy]
     assert [it.snapshot for it in stored if isinstance(it, Copy)] == [newer.copy]
-    assert newer.emptied == ("t.m",)
+    assert newer.emptied == ()
     assert one.restored(values) == [1, 2]
 
 

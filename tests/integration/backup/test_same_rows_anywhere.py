@@ -45,10 +45,13 @@ def test_statement_is_replayed_in_the_zone_in_which_it_ran(one, monkeypatch):
     with one.member.admin() as conn:
         allow_writes(conn)
     convert(one, "west")
-    assert (one.restored(noons), one.built.notes) == (2 * NOONS, ())
+    assert (one.restored(noons), one.built.differences) == (2 * NOONS, ())
 
     monkeypatch.setattr(restore, "zone_values", lambda *_: [":/nowhere", "EST5"])
-    assert (one.restored(noons), len(one.built.notes)) == (["1988-06-30 22:00:00", "2029-12-31 23:00:00", *NOONS], 1)
+    assert (one.restored(noons), len(one.built.differences)) == (
+        ["1988-06-30 22:00:00", "2029-12-31 23:00:00", *NOONS],
+        1,
+    )
 
 
 def test_replay_follows_changed_settings_and_names_what_will_block_applications(one):

@@ -15,7 +15,9 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.backup.restoring.restore import require_fit
+from raftctl.backup.restoring.search import Find
 from raftctl.errors import RefusedError
+from raftctl.mysql import copies
 from raftctl.mysql.accounts import create_admin
 from raftctl.sandbox.mysqld import greets
 from tests.support.backups import BackedUp
@@ -69,6 +71,28 @@ def member(distribution, home):
             yield made
         finally:
             process.kill()
+
+
+def test_encrypted_events_reach_no_disk_in_plain_text(member, home, monkeypatch):
+    mark, seen = b"a customer's address", []
+
+    def look(*_):
+        """Files without a name are found through the descriptors of this process."""
+        unnamed = [path for path in Path("/proc/self/fd").iterdir() if str(path.resolve()).startswith(str(home))]
+        named = [path for path in home.glob("work/*/data/relay*") if not path.is_symlink()]
+        seen.extend(mark in path.read_bytes() for path in (*unnamed, *named) if path.is_file())
+
+    begin = copies.begin_replay
+    monkeypatch.setattr(copies, "begin_replay", lambda *args, **how: (look(), begin(*args, **how)))
+    with BackedUp(member, home) as one:
+        one.sql("CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v BLOB) ENCRYPTION = 'Y'")
+        one.back_up()
+        one.sql(f"INSERT INTO shop.t VALUES (1, X'{mark.hex()}')")
+        one.archive()
+        look()
+        assert Find(limit=5).run(one.site, look).matches
+        assert one.restored(lambda conn: conn.scalar("SELECT v FROM shop.t")) == mark
+    assert set(seen) == {False}
 
 
 def test_it_is_restored_without_touching_its_keyring_and_without_roots_rights(member, home):

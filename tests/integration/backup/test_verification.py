@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from raftctl.backup.restoring import restore
+from raftctl.backup.saving import verification
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.errors import RefusedError
 from raftctl.reports.backups import Outcome
@@ -58,7 +58,11 @@ def test_rows_that_the_binary_log_lacks_are_noticed_with_one_copy_on_disk(one):
     one.sql(UNLOGGED, "UPDATE t.`o``dd` SET f = 0.10000001 WHERE id = 2", "INSERT INTO t.t VALUES (7, 7)")
     found = one.verify()
     assert (found.outcome, "t.`o``dd`" in found.why, "t.t " in found.why) == (Outcome.DIFFERENT, True, True)
-    assert (one.verified().passed_at, one.plan().caveats, len(one.plan(base=first.copy).caveats)) == (passed.at, (), 1)
+    assert (
+        one.verified().passed_at,
+        one.plan().caveats,
+        len(one.plan(base=first.copy, accepts_differences=True).caveats),
+    ) == (passed.at, (), 1)
 
     one.sql(UNLOGGED, "INSERT INTO t.t VALUES (8, 8)", "SET sql_log_bin = 1", "UPDATE t.t SET v = 9")
     assert [one.verify().outcome for _ in range(2)] == [Outcome.FAILED, Outcome.PASSED]
@@ -83,9 +87,10 @@ def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_rep
     first = one.back_up()
     one.rebuilt = time.time()
     one.archive()
-    assert len(one.plan().caveats) == 1
-    with pytest.raises(RefusedError, match=first.copy[:8]):
-        one.plan(own=first.history)
+    assert len(one.plan(accepts_differences=True).caveats) == 1
+    for target in ({}, {"own": first.history}, {"base": first.copy}):
+        with pytest.raises(RefusedError, match=first.copy[:8]):
+            one.plan(**target)
     damaged_base(one)
     with pytest.raises(RefusedError) as refused:
         one.restored(noise)
@@ -101,7 +106,7 @@ def test_earlier_base_is_not_taken_across_a_rebuild_and_damage_that_stays_is_rep
 def test_it_gives_way_when_memory_is_short_and_the_base_backup_stays(one, monkeypatch, phase):
     def take_memory(now, _done):
         if now == phase:
-            monkeypatch.setattr(restore, "free_memory_bytes", lambda: 64 << 20)
+            monkeypatch.setattr(verification, "free_memory_bytes", lambda: 64 << 20)
 
     assert one.verify(take_memory).outcome is Outcome.SKIPPED
     assert (len(one.repository.catalog().bases()), list(one.directory.glob("work/*"))) == (1, [])

@@ -32,6 +32,13 @@ pytestmark = [pytest.mark.mysql]
 MEMBER = "db1.orders.a-long-name-of-a-data-centre.eu-central.example.com"
 USER = pwd.getpwuid(os.geteuid()).pw_name
 PASSWORD = "s3cret"
+# raftctl's command, with root's login in place of a controller's configuration
+COMPLETE = f"""from raftctl.backup import host_process as job
+from raftctl.cli.main import main
+from raftctl.mysql.connection.client import Endpoint, Secret, connect
+root = Endpoint(user="root", password=Secret("{PASSWORD[:3]}" "{PASSWORD[3:]}"), unix_socket=sys.argv.pop(1))
+job.load, job.connect_to_member = str, lambda _: connect(root, connect_timeout=30, timeout=60)
+main()"""
 
 
 @pytest.fixture
@@ -85,6 +92,7 @@ def back_up(home: Path, installed: dict[str, str]) -> subprocess.CompletedProces
         "backup_parent": f"{home}/copies",
         "backup_archives": f"{home}/archives",
         "backup_programs": installed,
+        "backup_raftctl": [sys.executable, "-c", f"import sys; {COMPLETE}", f"{home}/my.sock"],
     }
     command = [str(Path(sys.executable).with_name("ansible-playbook")), "-v", "-i", f"{home}/hosts.yaml"]
     command += [str(PLAYBOOKS / "backup.yml"), "-e", json.dumps(variables)]
@@ -168,6 +176,8 @@ def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: My
         conn.execute("ALTER USER root@localhost IDENTIFIED BY %s", [PASSWORD])
         conn.execute("CREATE DATABASE shop")
         conn.execute("CREATE TABLE shop.orders (n INT PRIMARY KEY)")
+        conn.execute("CREATE TABLE shop.old (n INT) ENGINE = MyISAM")
+        conn.execute("INSERT INTO shop.old VALUES (5)")
         done = back_up(home, installed)
         assert done.returncode == 0, done.stdout[-4000:] + done.stderr
         conn.execute("FLUSH BINARY LOGS")
@@ -181,4 +191,5 @@ def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: My
     assert (home / "relabelled").exists()
     with running(mysqld, home, PASSWORD) as conn:
         run(replay)
+        assert conn.scalar("SELECT n FROM shop.old") == 5
         assert conn.scalar("SELECT n FROM shop.orders") == 7

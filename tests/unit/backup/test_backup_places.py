@@ -96,8 +96,8 @@ def test_a_command_waits_for_the_archive_only_while_that_can_help(places, target
 def test_names_stay_text_through_both_shells(places):
     cluster, table = places.inventory, Name("a b", "'$(x)`")
     commands = commands_for_copy(cluster, cluster.host("db3"), "/a b/s", table=table, primary=cluster.host("db1"))
-    _, _, source, dump, _, _, target, load = shlex.split(commands["copy_back"])
-    assert (source, shlex.split(dump)[-2:]) == ("db3", list(table))
+    *dump, _, _, target, load = shlex.split(commands["copy_back"])
+    assert dump[-5:] == ["--on=db3", "--socket=/a b/s", "--", *table]
     assert (target, shlex.split(load)[-1]) == ("db1", "--database=a b")
 
 

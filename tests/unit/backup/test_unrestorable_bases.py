@@ -42,6 +42,7 @@ def reports_of(versions, known=None):
         (PLAIN, (OLD, OLD, None), None),
         (PLAIN, (OLD, NEW, NEW), None),
         (PLAIN, (None, None, None), None),
+        (replace(PLAIN, lacks_rows=True), (OLD, OLD, OLD), Unrestorable.LACKS_ROWS),
         (PLAIN, (NEW, NEW, NEW), Unrestorable.OTHER_SERIES),
         (replace(PLAIN, mysql=NEW), (OLD, OLD, None), Unrestorable.OTHER_SERIES),
         (replace(PLAIN, mysql=NEW), (NEW, NEW, NEW), Unrestorable.LOG_OF_OTHER_SERIES),

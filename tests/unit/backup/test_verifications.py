@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from raftctl.backup.restoring.replay_risks import replay_risks
+from raftctl.backup.restoring.restore_point import Target, plan_restore
 from raftctl.backup.saving.verification import route_to
 from raftctl.backup.storage.stored import ServerSettings, Verification
 from raftctl.backup.storage.tags import from_tags, tags_of
+from raftctl.errors import RefusedError
 from raftctl.reports.backups import Outcome, Schedule
 from tests.support.builders.backup_life import DAY, Life
 from tests.support.builders.member_facts import gtids
@@ -81,15 +85,33 @@ def test_previous_base_is_restored_if_this_member_can_open_it(life, earlier):
     assert route_to(life.catalog, new).base == (new if earlier else previous)
 
 
-def test_difference_is_certain_only_from_the_compared_base_on(life):
+def test_difference_is_a_risk_only_for_the_bases_before_it(life):
     first = life.catalog.bases()[0]
     verify(life, Outcome.DIFFERENT)
 
-    def certainty(count, time, base_id=""):
+    def risks(count, time, base_id=""):
         route = life.catalog.route(life.name, gtids(count), base_id=base_id)
-        return [one.is_certain for one in replay_risks(life.catalog, route, time)]
+        return len(list(replay_risks(life.catalog, route, time)))
 
-    assert (certainty(5, 100.0), certainty(11, life.now, first.copy), certainty(11, life.now)) == ([False], [True], [])
+    assert (risks(5, 100.0), risks(11, life.now, first.copy), risks(11, life.now)) == (1, 1, 0)
+
+
+def test_a_risk_is_refused_unless_it_is_accepted_even_if_the_base_is_named(life):
+    first = life.catalog.bases()[0]
+    verify(life, Outcome.DIFFERENT)
+    repository = SimpleNamespace(catalog=lambda: life.catalog)
+    with pytest.raises(RefusedError) as refused:
+        plan_restore(repository, Target(base=first.copy))
+    assert refused.value.reason == "rows-in-doubt"
+    assert len(plan_restore(repository, Target(base=first.copy, accepts_differences=True)).caveats) == 1
+    assert plan_restore(repository, Target()).caveats == ()
+
+
+def test_a_base_that_lacks_rows_is_not_verified_and_is_replaced_if_that_helps(life):
+    older = life.back_up(**MYSQL, is_read_back=True, emptied=("t.m",))
+    assert (life.catalog.is_verified(older), older.origin.lacks_rows) == (False, True)
+    assert not replace(older, has_other_engines=True).origin.lacks_rows
+    assert route_to(life.catalog, new := begin(life)).base == new
 
 
 def test_nothing_expires_while_the_repository_is_damaged_and_the_last_result_never(life):

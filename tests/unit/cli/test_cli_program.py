@@ -38,6 +38,7 @@ READING = {
     "access list",
     "backup list",
     "backup find",
+    "backup dump",
     "config show",
     "config diff",
     "member list",

@@ -96,7 +96,7 @@ class World:
         self.state, self.seen = cluster_state(), {name: seen(name) for name in NAMES}
         self.controllers = {name: SimpleNamespace(version=__version__, secrets="same") for name in NAMES}
         self.files, self.given_up = {name: {} for name in NAMES}, set()
-        self.at_the_fence = lambda: None
+        self.at_the_fence, self.target = lambda: None, Target(time=1.0)
         self.facts = dict.fromkeys(NAMES, bare_facts("8.4.3", {}))
         self.settings, self.log_in, self.status = mock.Mock(), mock.Mock(), SimpleNamespace(members=[], issues=[])
         life = Life()
@@ -142,7 +142,7 @@ class World:
         return jobs.Installed(uuid, Events({}, undecided))
 
     def begin(self):
-        return ClusterRestore(self.cluster, Target(time=1.0), by="dba", progress=lambda *_: None, timeout=0.01)
+        return ClusterRestore(self.cluster, self.target, by="dba", progress=lambda *_: None, timeout=0.01)
 
     def restore(self):
         whole = self.begin()
@@ -294,6 +294,31 @@ def test_a_restore_whose_plan_has_named_the_loss_goes_on_without_the_archive(wor
     whole = world.restore()
     assert whole.primary == "db2"
     assert sum("cannot archive" in note for note in whole.notes) == 1
+
+
+def the_copy_lacks_rows(world):
+    world.jobs[jobs.Build] = lambda _: Built(world.plan.route, differences=("t.m lacks rows",))
+
+
+def the_last_writes_are_known_and_cannot_be_archived(world):
+    del world.seen["db1"]
+    world.target = Target()
+    world.jobs[jobs.Archive] = fail(HostError("its binary log is damaged"))
+    world.jobs[jobs.Install] = lambda _: world.install("db2")
+
+
+@pytest.mark.parametrize(
+    ("trouble", "reason"),
+    [(the_copy_lacks_rows, "rows-differ"), (the_last_writes_are_known_and_cannot_be_archived, "not-archived")],
+)
+def test_other_rows_than_the_clusters_are_refused_unless_they_are_accepted(world, trouble, reason):
+    trouble(world)
+    with pytest.raises(RefusedError) as refused:
+        world.restore()
+    assert (refused.value.reason, world.given_up, world.having(HOLD.name)) == (reason, set(), set())
+    world.target = replace(world.target, accepts_differences=True)
+    assert world.restore().notes
+    assert world.given_up == set(NAMES)
 
 
 # --- from the point of no return on ---

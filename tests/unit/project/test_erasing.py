@@ -109,8 +109,9 @@ NO_DATA = {
     ),
     "copies of a donor's files": ("mysql/other_engines/stage.py: _fetch", "mysql/other_engines/stage.py: discard"),
     "temporary files": (
-        "backup/saving/archiver.py: _segment_after",
-        "backup/storage/repository.py: read_segment",
+        "backup/restoring/replay.py: _new_relay_log",
+        "backup/storage/sealed_file.py: empty",
+        "backup/storage/sealed_file.py: truncate",
         "cli/this_machine.py: scratch_directory",
         "hosts/programs/measure_fsync.py: measure",
         "hosts/scratch.py: _FILL",
@@ -180,7 +181,10 @@ UNPROVEN = {
         "mysql/replication/replica.py: clear_delay",
         "mysql/replication/replica.py: point_receiver_to",
     ),
-    "the files of tables that a CLONE has emptied": ("mysql/other_engines/recipient.py: carry",),
+    "the files of tables that a CLONE has emptied": (
+        "backup/saving/other_rows.py: carry",
+        "mysql/other_engines/recipient.py: carry",
+    ),
     "an unfinished copy, whose originals are still there": ("controller/kept_files.py: _remove_draft",),
     "the relay log of a replay, which the repository has": ("mysql/copies.py: end_replay",),
     "snapshots that have lost their data, and that a later base backup replaces": (

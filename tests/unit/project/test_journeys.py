@@ -14,7 +14,7 @@ NOT_RUN = {
     "changes no cluster": (
         *("status", "check", "history", "logs", "explain", "doctor", "inventory", "playbooks", "generate", "web"),
         *("access list", "backup list", "backup verify", "config show", "member list", "notify test", "source list"),
-        *("help", "version", "member rehearse"),
+        *("help", "version", "member rehearse", "backup dump"),
     ),
     "changes only the repository, and contacts no host": ("backup expire",),
     "the hosts' units and other commands run it, not a person": ("controller",),

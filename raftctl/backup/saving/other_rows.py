@@ -1,0 +1,163 @@
+"""Give a fresh CLONE of this member the rows of its tables outside InnoDB.
+
+The member locks only these tables, for a moment, and their files then belong to the GTIDs that it has executed. The
+copy replays the member's binary log up to these, and takes the files. So it is a plain, consistent data directory."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import IO, Final, NamedTuple
+
+from raftctl.backup.programs import require_room
+from raftctl.backup.restoring.lacking_rows import LackingRows
+from raftctl.backup.restoring.replay import options_for, replaying
+from raftctl.backup.restoring.restore import in_its_zone, require_state
+from raftctl.backup.saving import server_settings
+from raftctl.backup.scratch_server import Progress, ScratchServer
+from raftctl.backup.storage.sealed_file import sealed_file
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import MySQLError, RefusedError
+from raftctl.mysql import copies
+from raftctl.mysql.binlog.segments import copy_from_server
+from raftctl.mysql.connection import variables
+from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.erasing import NOTHING, clear
+from raftctl.mysql.observe.files import server_files
+from raftctl.mysql.other_engines import tables
+from raftctl.mysql.other_engines.donor import Donor
+from raftctl.mysql.other_engines.stage import Ask, Stage
+from raftctl.reports.table_files import Answer, ListFiles, Lock, Question, Table, Unlock
+from raftctl.untrusted_files import UnexpectedFile
+from raftctl.waiting import Deadline
+
+logger = logging.getLogger(__name__)
+
+Connect = Callable[[], Connection]
+
+LOCK_SECONDS: Final = 600.0  # for a moment in which no long statement uses one of these tables
+_PART_BYTES: Final = 256 << 20
+_BROKEN_TABLE: Final = frozenset({29, 130, 144, 145, 1016, 1017, 1034, 1194, 1195})  # its file is missing or crashed
+
+
+class Overtaken(RefusedError):
+    """Only another CLONE can give a consistent copy."""
+
+    def __init__(self, cause: str | Exception) -> None:
+        text = "a table outside InnoDB was altered while it was copied"
+        super().__init__(text, reason="interrupted", causes=[cause], hint="try again")
+
+
+class Fresh(NamedTuple):
+    """What a CLONE has made. It needs `carry` if it has `tables` outside InnoDB."""
+
+    gtids: GTIDSet
+    tables: tuple[Table, ...]
+    lacking: LackingRows
+
+    @classmethod
+    def of(cls, conn: Connection) -> Fresh:
+        lacking = LackingRows(folds=copies.folds_names(conn))
+        lacking.add(table for table in copies.tables(conn) if table.engine != "InnoDB")
+        return cls(variables.gtid_executed(conn), tables.durable(conn), lacking)
+
+
+@contextlib.contextmanager
+def asking(connect: Connect) -> Iterator[Ask]:
+    """Yield a way to the files of a server on this host. Its lock ends with the `with` block."""
+    with connect() as conn:
+        files = server_files(conn, timeout=conn.timeout)
+    assert files is not None
+    with contextlib.closing(Donor(connect, files)) as donor:
+        yield donor.answer
+
+
+def carry(
+    connect: Connect, aside: ScratchServer, fresh: Fresh, options: Sequence[str], progress: Progress
+) -> list[str]:
+    """Return the tables that stay empty. The copy's mysqld is not running, and has forgotten the member's channels.
+
+    Raises RaftctlError, such as Overtaken, MalformedEvent and OSError."""
+
+    def ask(question: Question) -> Answer:
+        progress("copying the tables outside InnoDB", None)
+        return answer(question)
+
+    cloned, own, lacking = fresh
+    with asking(connect) as answer, Stage(aside.data, aside.mysqld.owner) as stage, contextlib.ExitStack() as files:
+        locked = _copy_files(stage, ask, aside, partial(stage.create_missing, own, ask))
+        if locked is None:
+            return [str(table) for table in own if table.engine != tables.MERGE]
+        parts = list(_logs_between(connect, cloned, locked.gtids, aside, files))
+        if own != locked.tables or any(lacking.is_touched(*part) for part in parts):
+            _catch_up(connect, aside, options, parts, lacking=lacking, goal=locked.gtids, progress=progress)
+        stage.install(locked, clear(NOTHING))  # it replaces only files of the copy
+    return [str(table) for table in locked.tables if table.engine not in {*tables.WITH_FILES, tables.MERGE}]
+
+
+def _copy_files(stage: Stage, ask: Ask, aside: ScratchServer, prepare: Callable[[], None]) -> Answer | None:
+    """Return the state under the lock. None if waiting cannot help: the other tables still need their backup."""
+    deadline, has_room = Deadline(LOCK_SECONDS), False
+    for _ in deadline.tries(0.2):
+        try:
+            prepare()
+            listed = ask(ListFiles())
+            require_room(aside.directory, 0 if has_room else sum(file.size for file in listed.files))
+            has_room = True
+            stage.update(listed, ask)
+            stage.update(locked := ask(Lock()), ask)
+            ask(Unlock(locked.session))
+        except (MySQLError, FileNotFoundError, UnexpectedFile) as error:
+            if isinstance(error, AccessDenied | UnexpectedFile) or getattr(error, "code", 0) in _BROKEN_TABLE:
+                logger.warning("cannot copy the tables outside InnoDB: %s", error)
+                return None
+            cause = error
+        else:
+            return locked
+    text, hint = "cannot lock the tables outside InnoDB", "end the statements that use them for long"
+    raise RefusedError(text, reason="stalled", causes=[cause], hint=hint)
+
+
+def _logs_between(
+    connect: Connect, known: GTIDSet, goal: GTIDSet, aside: ScratchServer, files: contextlib.ExitStack
+) -> Iterator[tuple[IO[bytes], GTIDSet]]:
+    """Yield parts of the member's binary log, each with its transactions."""
+    while wanted := goal - known:
+        file = files.enter_context(sealed_file(aside.directory))
+        with connect() as conn:
+            has_room, skipped = partial(require_room, aside.directory), known | variables.gtid_purged(conn)
+            copied = copy_from_server(
+                conn, file, known=skipped, wanted=wanted, start=None, limit_bytes=_PART_BYTES, tick=has_room
+            )
+        if not copied.gtids:
+            raise Overtaken(f"the binary log lacks {wanted}")
+        known |= copied.gtids
+        yield file, copied.gtids
+
+
+def _catch_up(
+    connect: Connect,
+    aside: ScratchServer,
+    options: Sequence[str],
+    parts: Sequence[tuple[IO[bytes], GTIDSet]],
+    *,
+    lacking: LackingRows,
+    goal: GTIDSet,
+    progress: Progress,
+) -> None:
+    with connect() as conn:
+        settings = server_settings.read(conn)
+    all_options = [*options, *options_for(aside.size(), sum(file.seek(0, 2) for file, _ in parts))]
+    start = partial(replaying, aside, all_options, lacking, is_secret=aside.mysqld.keyring is not None)
+    with in_its_zone(aside, settings, start) as (replay, _):
+        try:
+            for file, gtids in parts:
+                replay.apply(file, gtids, lambda _: progress("replaying the writes since the copy", None))
+        except MySQLError as error:  # DDL outside InnoDB is not atomic, so a CLONE may have a part of a statement
+            raise Overtaken(error) from None
+        require_state(replay.conn, goal, "the copy")
+        if converted := [one for one in lacking.among(copies.tables(replay.conn)) if one.engine == "InnoDB"]:
+            raise Overtaken(f"{converted[0]} now uses InnoDB")

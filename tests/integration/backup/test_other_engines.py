@@ -1,0 +1,151 @@
+"""Backups have the rows of tables outside InnoDB, and a replay forgives only tables that lack rows (rule R19)."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.backup.restoring import restore
+from raftctl.backup.restoring.side_server import RestoreInto, Verify
+from raftctl.backup.saving import other_rows
+from raftctl.errors import MySQLError, RefusedError
+from raftctl.mysql.connection import variables
+from raftctl.reports.backups import Outcome
+from tests.support.backups import BackedUp, silent
+from tests.support.mysql_members import start_members
+
+pytestmark = [pytest.mark.mysql]
+
+ENGINES = ("MyISAM", "CSV", "ARCHIVE")
+UNLOGGED = "SET sql_log_bin = 0"
+
+
+@pytest.fixture
+def one(mysqld_factory, tmp_path):
+    with BackedUp(start_members(mysqld_factory, "db1")[0], tmp_path) as made:
+        yield made
+
+
+def filled(name, engine):
+    return f"CREATE TABLE t.{name} (v INT NOT NULL) ENGINE = {engine}", f"INSERT INTO t.{name} VALUES (1), (2)"
+
+
+def values(*names):
+    return lambda conn: [sorted(variables.column(conn, f"SELECT v FROM t.{name}")) for name in names]
+
+
+def after_the_clone(one, monkeypatch, *rounds):
+    """Run the statements of one round between each CLONE and its lock."""
+    carry, left = other_rows.carry, iter(rounds)
+    monkeypatch.setattr(other_rows, "carry", lambda *args: (one.sql(*next(left, ())), carry(*args))[1])
+
+
+def test_rows_that_are_written_without_pause_are_restored_and_compared(one):
+    one.sql(*(statement for engine in ENGINES for statement in filled(engine, engine)))
+    one.sql("CREATE TABLE t.merged (v INT NOT NULL) ENGINE = MERGE UNION = (t.MyISAM)", *filled("heap", "MEMORY"))
+    ends, read = threading.Event(), values(*ENGINES, "t", "merged")
+
+    def write():
+        with one.member.root() as conn:
+            for number in itertools.takewhile(lambda _: not ends.wait(0.01), itertools.count(3)):
+                for name in (*ENGINES, "t"):
+                    conn.execute(f"INSERT INTO t.{name} (v) VALUES ({number})")
+                for name in ("MyISAM", "CSV", "heap"):
+                    conn.execute(f"UPDATE t.{name} SET v = v + 1 ORDER BY v LIMIT 1")
+
+    with ThreadPoolExecutor(1) as thread:
+        writing = thread.submit(write)
+        try:
+            first = one.back_up()
+        finally:
+            ends.set()
+        writing.result()
+    one.archive()
+    with one.member.root() as conn:
+        assert (first.emptied, one.restored(read), one.built.differences) == ((), read(conn), ())
+    passed = one.verify()
+    assert (passed.outcome, passed.base) == (Outcome.PASSED, first.copy)
+    one.sql(UNLOGGED, "INSERT INTO t.ARCHIVE VALUES (-1)")
+    assert one.verify().outcome is Outcome.DIFFERENT
+
+
+def test_ddl_during_the_backup_costs_no_row(one, monkeypatch):
+    one.sql(*(statement for name in "abcd" for statement in filled(name, "MyISAM")), *filled("e", "InnoDB"))
+    converting = ("RENAME TABLE t.a TO t.moved", "ALTER TABLE t.moved ENGINE = InnoDB")
+    others = (
+        *("RENAME TABLE t.b TO t.x, t.c TO t.b, t.x TO t.c", "DELETE FROM t.b WHERE v = 1", "DROP TABLE t.d"),
+        *("ALTER TABLE t.c ADD w INT", "ALTER TABLE t.e ENGINE = CSV", *filled("`f-ü`", "ARCHIVE")),
+    )
+    after_the_clone(one, monkeypatch, converting, others)
+    assert one.back_up().gtids == one.ask().executed
+    assert one.restored(values("moved", "b", "c", "e", "`f-ü`")) == [[1, 2], [2], [1, 2], [1, 2], [1, 2]]
+
+
+def test_ddl_without_pause_costs_neither_the_backup_nor_a_row(one):
+    one.sql(*filled("kept", "MyISAM"))
+    ends, read = threading.Event(), values("kept")
+    swap = "RENAME TABLE t.kept TO t.old, t.new TO t.kept"
+
+    def alter():
+        while not ends.is_set():
+            one.sql(
+                "CREATE TABLE t.new LIKE t.kept", "INSERT INTO t.new SELECT v + 1 FROM t.kept", swap, "DROP TABLE t.old"
+            )
+
+    with ThreadPoolExecutor(1) as thread:
+        altering = thread.submit(alter)
+        try:
+            one.back_up()
+        finally:
+            ends.set()
+        altering.result()
+    one.archive()
+    with one.member.root() as conn:
+        assert one.restored(read) == read(conn)
+
+
+def test_a_backup_that_cannot_lock_names_the_tables_and_is_not_verified(one):
+    one.sql(*filled("m", "MyISAM"), *filled("a", "ARCHIVE"))
+    one.sql(UNLOGGED, "REVOKE LOCK TABLES ON *.* FROM raftctl@localhost")
+    assert one.verify().outcome is Outcome.SKIPPED
+    assert one.repository.catalog().bases()[-1].emptied == ("t.a", "t.m")
+
+
+def test_only_tables_that_lack_rows_may_miss_one(one):
+    one.sql(*filled("heap", "MEMORY"), *filled("m", "MyISAM"))
+    one.back_up()
+    one.sql("UPDATE t.heap SET v = 3", "RENAME TABLE t.heap TO t.pile", "DELETE FROM t.pile", *filled("heap", "InnoDB"))
+    one.archive()
+    assert (one.restored(values("heap")), one.built.differences) == ([[1, 2]], ())
+
+    for name in ("t", "m"):
+        one.sql(UNLOGGED, f"INSERT INTO t.{name} (v) VALUES (7)", "SET sql_log_bin = 1", f"DELETE FROM t.{name}")
+        one.archive()
+        with pytest.raises(MySQLError, match="1032"):
+            one.restored(silent)
+        one.back_up()
+
+
+def test_rows_that_the_base_lacks_are_refused_unless_they_are_accepted(one, monkeypatch, tmp_path):
+    one.sql(*filled("heap", "MEMORY"), *filled("m", "MyISAM"))
+    monkeypatch.setattr(other_rows, "carry", lambda *_: [])
+    older = replace(one.back_up(), has_other_engines=False, emptied=("t.heap",))  # it names only some
+    assert (older.origin.lacks_rows, one.repository.catalog().is_verified(older)) == (True, False)
+    one.sql("UPDATE t.m SET v = 5", "ALTER TABLE t.m ENGINE = InnoDB", "DELETE FROM t.m", "INSERT INTO t.m VALUES (9)")
+    one.archive()
+    route, aside, found = replace(one.plan().route, base=older), one.site.aside("test"), []
+    for job in (RestoreInto(route=route, directory=str(tmp_path / "i")), Verify(route=route)):
+        one.site.find_mysqld = lambda: aside.mysqld  # so the job does not lower this process's priority
+        with pytest.raises(RefusedError) as refused:
+            job.run(one.site, silent)
+        assert (refused.value.reason, "t.m" in refused.value.causes[0]) == ("rows-differ", True)
+    built = restore.build(one.repository, route, aside, silent, then=lambda conn: found.extend(values("m")(conn)))
+    assert (found, len(built.differences)) == ([[9]], 1)
+
+    one.sql("DROP TABLE t.m")
+    one.archive()
+    assert restore.build(one.repository, replace(one.plan().route, base=older), aside, silent).differences == ()
