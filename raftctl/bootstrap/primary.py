@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
 
 import msgspec
 
@@ -22,6 +23,9 @@ from raftctl.mysql.binlog.row_changes import empty_transactions_command
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.planner.group.settings import WEIGHT
 from raftctl.reports.group_view import GroupState
+
+# The defaults of MySQL 8.0, so nobody has chosen them. With these, a new primary or an expelled member answers reads.
+SERVES_OLD_ROWS: Final = {"consistency": "EVENTUAL", "exit_state_action": "READ_ONLY"}
 
 
 class GroupRefusal(enum.StrEnum):
@@ -335,10 +339,10 @@ def find_group(hosts: Sequence[InventoryHost], servers: Mapping[str, ServerFacts
 
 
 def kept_settings(cluster: ClusterInventory, group: ExistingGroup) -> Settings:
-    """Return the inventory's settings. Fill missing ones from the running MySQL group."""
+    """Return the inventory's settings. Fill missing ones from the running MySQL group, except SERVES_OLD_ROWS."""
     own: dict[str, str | int] = {"group_name": group.name}
     for name in CHANGEABLE:
-        if live := group.settings[group.primary].get(name):
+        if (live := group.settings[group.primary].get(name)) and live != SERVES_OLD_ROWS.get(name):
             default = getattr(cluster.settings, f"group_{name}")
             own[f"group_{name}"] = live == "ON" if isinstance(default, bool) else type(default)(live)
     return cluster.applied_to(msgspec.structs.replace(cluster.settings, **own))

@@ -40,7 +40,7 @@ from raftctl.bootstrap.existing_cluster import (
     with_uids,
 )
 from raftctl.bootstrap.migrating import Migrations, Replacement
-from raftctl.bootstrap.primary import FirstPrimary
+from raftctl.bootstrap.primary import SERVES_OLD_ROWS, FirstPrimary, kept_settings
 from raftctl.bootstrap.publishing import PublishSurvey, check_servers
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.repository import BackupSurvey
@@ -570,6 +570,11 @@ def _describe_adoption(cluster: ClusterInventory, first: FirstPrimary, in_use: S
         waits = state.variables[_ACKS] if state.is_on("rpl_semi_sync_source_enabled") else "0"
         if waits != str(acks):
             yield f"{first.name}: {_ACKS}: {waits} -> {acks}"
+    if first.group is not None:
+        live, kept = first.group.settings[first.name], kept_settings(cluster, first.group)
+        for name, old in SERVES_OLD_ROWS.items():
+            if live.get(name) == old != (new := getattr(kept, f"group_{name}")):
+                yield f"group.{name}: {old} -> {new}. To keep {old}, write it into the inventory"
     yield f"cluster initialized with {first.name} as primary: {first.why}"
     if vip := cluster.settings.vip_address:
         yield f"{first.name}: holds the VIP {vip}, which moves with the primary from now on"

@@ -32,6 +32,19 @@ def test_status_on_a_database_host_needs_no_inventory(hosts: ContainerHosts, ord
     assert (status["cluster"], status["health"], len(status["members"])) == ("orders", "ok", 3)
 
 
+def test_logs_show_why_debians_mysqld_does_not_start(hosts: ContainerHosts, orders: Stage) -> None:
+    """It writes to a file, so the journal has only the exit status."""
+    replica, options = next(name for name in ("db2", "db3") if name != primary_of(orders)), "/etc/mysql/conf.d/typo.cnf"
+    hosts.sh(replica, f"cat > {options}", data=b"[mysqld]\nmax_conections = 5\n")
+    try:
+        hosts.sh(replica, "systemctl restart --no-block mysql")
+        wait_until(lambda: "max_conections" in hosts.raftctl("logs", replica), what="MySQL's error", timeout=120)
+        assert "max_conections" not in hosts.sh(replica, "journalctl -u mysql")
+    finally:
+        hosts.sh(replica, f"rm {options}")
+    orders.wait_healthy()
+
+
 @pytest.mark.core
 def test_a_stop_of_mysqld_by_systemctl_acknowledges_nothing_falsely(hosts: ContainerHosts, orders: Stage) -> None:
     old = primary_of(orders)

@@ -192,6 +192,11 @@ def test_an_async_member_keeps_its_delay(stage: Stage) -> None:
             lambda s: s.health == "ok" and mysql(s, delayed).replicating_from == primary, "it follows again", SECONDS
         )
         assert (mysql(status, delayed).delay_seconds, stage.executed(delayed)) == (3600, applied)
+        run(stage, "member", "rebuild", delayed)
+        status = stage.wait(
+            lambda s: s.health == "ok" and mysql(s, delayed).state == "replica", "it is copied", SECONDS
+        )
+        assert (mysql(status, delayed).delay_seconds, stage.executed(delayed) != applied) == (3600, True)
     run(stage, "member", "set", delayed, "role=data")
     healthy(stage)
     stage.verify(writer)

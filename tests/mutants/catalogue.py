@@ -1436,6 +1436,13 @@ MUTANTS += [
         "tests/unit/bootstrap/checks/test_preflight.py",
     ),
     Mutant(
+        "group: adopt a setting with which members serve old rows",
+        "bootstrap/primary.py",
+        " and live != SERVES_OLD_ROWS.get(name)",
+        "",
+        "tests/unit/bootstrap/test_existing_group.py",
+    ),
+    Mutant(
         "logs: follow a link in mysqld's directory as root",
         "hosts/programs/read_error_log.py",
         'become(files["owner"])',

@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
@@ -29,6 +31,7 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.held_process import StillExiting
 from raftctl.hosts.services import Unit
 from raftctl.member_files import clone_mark
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql import accounts, blockers, fencing, kept_settings
 from raftctl.mysql.binlog.row_changes import commit_empty
 from raftctl.mysql.binlog.saved import Saved, last_removed, save_transactions, saved_in
@@ -165,14 +168,26 @@ class ActionExecutor:
                 replica.clear_delay(conn, timeout=seconds)
             case do.PointTo(primary, keeps_relay_log):
                 source = self._source(primary)
-                point = replica.point_receiver_to if keeps_relay_log else replica.point_to
-                point(conn, source, timeout=seconds)
+                if keeps_relay_log:
+                    replica.point_receiver_to(conn, source, timeout=seconds)
+                else:
+                    self._point_to(conn, source, seconds)
                 self._login.remember(source.password.reveal(), source.authority)
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
             case _:
                 return self._as_source(conn, action)
         return None
+
+    def _point_to(self, conn: Connection, source: Source, seconds: float) -> None:
+        """A CLONE deletes the channel. Without its delay, a delayed replica would apply the next DROP at once."""
+        directory, me = self._context.directory, self._context.members().get(self._context.me)
+        kept = _DELAY.load(directory)
+        delay = kept.seconds if kept and me and me.role is MemberRole.ASYNC else 0
+        replica.point_to(conn, source, timeout=seconds, first_delay=delay)
+        if kept:
+            with contextlib.suppress(OSError):  # the next rebuild replaces it
+                _DELAY.remove(directory)
 
     def _as_source(self, conn: Connection, action: do.Action) -> Answer:
         seconds = STATEMENT_SECONDS + self._for_slow_disk(STATEMENT_FSYNCS)
@@ -478,6 +493,8 @@ class ActionExecutor:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""
         conn, source, directory = self._open(), self._donor(donor), self._context.directory
         was_complete = clone_mark.load(directory) is None
+        if was_complete and ((delay := replica.read_delay(conn)) or _DELAY.load(directory)):
+            _DELAY.try_save(directory, _Delay(delay))
         self._cloning(clone.last_clone(conn))
         new_uuid = directory / pre_start_protocol.NEW_UUID
         new_uuid.touch()
@@ -531,6 +548,15 @@ class ActionExecutor:
 
     def _own_password(self, me: Member) -> Secret:
         return self._context.password(accounts.replication_user(me.name), me.uid)
+
+
+class _Delay(msgspec.Struct, frozen=True):
+    """The SOURCE_DELAY that the channel had before a CLONE."""
+
+    seconds: int
+
+
+_DELAY: Final = StateFile("delay.json", _Delay)
 
 
 class _Remembered:

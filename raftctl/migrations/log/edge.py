@@ -81,7 +81,7 @@ def read_snapshot(data: bytes) -> ClusterState:
     content = envelope.content or data
     if envelope.cluster_version == CLUSTER_VERSION:
         return unpack(content, ClusterState)
-    stored = without_quotes(unpack(content, OldState), bytes(content))
+    stored: OldState = without_quotes(unpack(content, OldState), bytes(content))
     return seeding.with_seeds(seeding.as_today(stored), unpack(content, seeding.Seeded))
 
 

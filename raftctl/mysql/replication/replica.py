@@ -163,8 +163,8 @@ def wait_applied(conn: Connection, gtids: GTIDSet, *, timeout: float) -> bool:
             raise MySQLError(f"{conn.endpoint}: the applier has stopped: {_applier_error(conn)}")
 
 
-def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
-    """Stop the receiver thread and change the source. The receiver stays stopped.
+def point_to(conn: Connection, source: Source, *, timeout: float, first_delay: int = 0) -> None:
+    """Stop the receiver thread and change the source. The receiver stays stopped. `first_delay`: for a new channel.
 
     All received transactions must already be applied, because CHANGE REPLICATION SOURCE may discard them (rule R5).
     Otherwise this raises NotApplied. To save time, the applier keeps running if only the address or account changes.
@@ -181,6 +181,8 @@ def point_to(conn: Connection, source: Source, *, timeout: float) -> None:
         # their index lists missing files. Replication then starts only after a reset (errors 1871, 1872).
         _reset(conn, clearance, timeout=timeout)
     options = _RECEIVER_OPTIONS + (() if has_our_options else _APPLIER_OPTIONS)
+    if first_delay and not any(row["host"] for row in configured):
+        options += (f"SOURCE_DELAY = {first_delay:d}",)
     _change_source(conn, clearance, source, configured, options, timeout=timeout)
 
 
@@ -230,11 +232,14 @@ def clear_delay(conn: Connection, *, timeout: float) -> None:
     start_applier(conn, timeout=timeout)
 
 
+def read_delay(conn: Connection) -> int:
+    sql = "SELECT DESIRED_DELAY FROM performance_schema.replication_applier_configuration WHERE CHANNEL_NAME = ''"
+    return int(conn.scalar(sql) or 0)
+
+
 def _reset(conn: Connection, clearance: Clearance, *, timeout: float) -> None:
     """Delete the relay log. RESET REPLICA also clears SOURCE_DELAY, so set that again."""
-    delay = conn.scalar(
-        "SELECT DESIRED_DELAY FROM performance_schema.replication_applier_configuration WHERE CHANNEL_NAME = ''"
-    )
+    delay = read_delay(conn)
     erase(conn, clearance, "RESET REPLICA FOR CHANNEL ''", timeout=timeout)
     if delay:
         erase(

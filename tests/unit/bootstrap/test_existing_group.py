@@ -8,7 +8,15 @@ import pytest
 from raftctl.bootstrap.checks.finding import Finding, Severity
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.preflight import check_cluster
-from raftctl.bootstrap.primary import GroupRefusal, choose_primary, find_group, kept_priorities, kept_settings
+from raftctl.bootstrap.primary import (
+    FirstPrimary,
+    GroupRefusal,
+    choose_primary,
+    find_group,
+    kept_priorities,
+    kept_settings,
+)
+from raftctl.bootstrap.run import _describe_adoption
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Engine
 from raftctl.errors import RefusedError
@@ -80,10 +88,28 @@ orders:
   vars: {raftctl: {engine: group, group: {member_expel_timeout: 0}}}
   hosts: {db1: {ansible_host: 192.0.2.1}, db2: {ansible_host: 192.0.2.2}, db3: {ansible_host: 192.0.2.3}}
 """).cluster()
-    group = find_group(cluster.hosts, servers(server(1), server(2), server(3)))
+    group = find_group(cluster.hosts, servers(*(server(i, consistency="BEFORE") for i in (1, 2, 3))))
     assert group is not None
     kept = kept_settings(cluster, group)
-    assert (kept.group_member_expel_timeout, kept.group_consistency) == (0, "EVENTUAL")
+    assert (kept.group_member_expel_timeout, kept.group_consistency) == (0, "BEFORE")
+
+
+@pytest.mark.parametrize(
+    ("named", "expected"),
+    [
+        ("{}", ("BEFORE_ON_PRIMARY_FAILOVER", "OFFLINE_MODE")),
+        ("{consistency: EVENTUAL, exit_state_action: READ_ONLY}", ("EVENTUAL", "READ_ONLY")),
+    ],
+)
+def test_a_value_that_serves_old_rows_stays_only_if_the_inventory_names_it(named: str, expected: tuple) -> None:
+    text = f"orders: {{vars: {{raftctl: {{engine: group, group: {named}}}}}, hosts: {{db1: , db2: , db3: }}}}"
+    cluster = parse_inventory(text.encode()).cluster()
+    group = find_group(cluster.hosts, servers(*(server(i, exit_state_action="READ_ONLY") for i in (1, 2, 3))))
+    assert group is not None
+    kept = kept_settings(cluster, group)
+    assert (kept.group_consistency, kept.group_exit_state_action) == expected
+    plan = _describe_adoption(cluster, FirstPrimary("db1", "", group=group), None)
+    assert any(line.startswith("group.consistency") for line in plan) == (named == "{}")
 
 
 def test_a_group_with_several_primaries_keeps_them() -> None:
