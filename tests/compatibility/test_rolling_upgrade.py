@@ -59,13 +59,15 @@ def test_the_way_back_is_open_until_the_version_rises(tmp_path: Path, engine: st
             return set(stage.versions().values()), status.cluster_version, (status.epoch, old.mysqlds())
 
         rise, undisturbed = version_rise.plan_line(stage.cluster.inventory.name), look()[2]
-        assert answer(stage, "bootstrap", "--dry-run")["plan"][-1] == rise
+        plan = answer(stage, "bootstrap", "--dry-run")["plan"]
+        moves = plan[plan.index(rise) + 1 :]  # to safer defaults
+        assert [line.partition(":")[0] for line in moves] == (["group.exit_state_action"] if engine == "group" else [])
         with stage.writing(patience=60) as writer:
             report = old.upgrade(keep_way_back=True)
         assert (look(), writer.errors) == (({__version__}, version, undisturbed), [])
         assert (rise in report.changed, report.warnings[-1].check) == (False, version_rise.CHECK)
         assert answer(stage, "bootstrap", "--yes", "--keep-way-back")["changed"] == []
-        assert answer(stage, "bootstrap", "--dry-run")["plan"] == [rise]
+        assert answer(stage, "bootstrap", "--dry-run")["plan"] == [rise, *moves]
         stage.verify(writer)
 
         with stage.writing() as writer:
@@ -80,7 +82,7 @@ def test_the_way_back_is_open_until_the_version_rises(tmp_path: Path, engine: st
             assert look() == ({LAST_RELEASE}, version, undisturbed)
             assert old.history()[: len(history)] == history
             old.install(TODAY)
-            assert answer(stage, "bootstrap", "--yes")["changed"][-1] == rise
+            assert answer(stage, "bootstrap", "--yes")["changed"][-1 - len(moves) :] == [rise, *moves]
             assert look() == ({__version__}, CLUSTER_VERSION, undisturbed)
 
             controllers = [old.pid(name, Unit.CONTROLLER) for name in MEMBERS]
