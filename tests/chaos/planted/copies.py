@@ -18,10 +18,11 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.distribution import find_or_fetch
-from raftctl.sandbox.mysqld import MySQLPlace
+from raftctl.sandbox.mysqld import MySQLPlace, greets
 from raftctl.sandbox.restic import find_or_fetch_restic
 from raftctl.secret import Secret
 from tests.support.mysqld import RunningMySQL
+from tests.support.waiting import wait_until
 
 CALL_SECONDS: Final = 300.0
 _BINLOG_MAGIC: Final = b"\xfebin"
@@ -73,13 +74,13 @@ def rows_in_data_directory(path: Path) -> frozenset[str]:
         paths = (f"--datadir={place.datadir}", f"--socket={place.socket}", f"--log-error={place.error_log}")
         server = RunningMySQL(place, (*find_or_fetch().mysqld_argv(), *paths, *_SCRATCH_OPTIONS))
         try:
-            server.start()
+            with contextlib.suppress(AssertionError):  # it has ended, or the machine is busy
+                server.start()
+            wait_until(lambda: not server.is_running or greets(place.socket), what="a start", timeout=CALL_SECONDS)
+            if not server.is_running:
+                return frozenset()
             with root_at(place.socket) as conn:
                 return rows_of(conn)
-        except AssertionError:
-            if server.is_running:  # a slow start is no damage
-                raise
-            return frozenset()
         finally:
             server.kill()
 

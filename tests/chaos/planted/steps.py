@@ -373,13 +373,14 @@ def failing_replay(life: Life) -> None:
         with site.root(member) as conn:
             _force(conn, _UNLOGGED, f"DELETE FROM {table} WHERE id = 2")
     site.sql(life.primary, f"ALTER TABLE {table} ADD UNIQUE (address)")
+    life.command("backup", "find", "--table", table)  # it waits for the archive
     with life.application.resting:
         for member in site.members:
             life.accept(member, BY_REPLACING)
         commands = [("backup", "verify"), ("backup", "create", "--verify"), ("restore", "--latest", "--yes")]
         life.command(*life.draws.choice(commands[: 2 if life.has_purged else 3]))
     life.command("backup", "list")
-    site.look_closely()
+    site.program.run("status", "--all", as_viewer=True)
     life.has_purged = True  # a restore needs a new base backup, as after a gap
 
 
