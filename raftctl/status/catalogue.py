@@ -901,7 +901,8 @@ class IssueCode(enum.StrEnum):
     BACKUP_OUTDATED = Entry(
         "backup-outdated",
         meaning="the newest base backup no longer fits the cluster: MySQL was upgraded to another series, no working "
-        "data member has the keys of its encrypted data, or a rebuild may have spread rows which are in no binary log",
+        "data member has the keys of its encrypted data, it has only the rows of InnoDB, or a rebuild may have spread "
+        "rows which are in no binary log",
         topics=(Topic.BACKUP,),
         advice="a new base backup follows by itself",
         urgency=Urgency.FORGOTTEN,
@@ -919,8 +920,8 @@ class IssueCode(enum.StrEnum):
     )
     VERIFICATION_SKIPPED = Entry(
         "verification-skipped",
-        meaning="a scheduled trial restore could not run or finish, for example without room or memory. It is tried "
-        "again with each base backup",
+        meaning="a scheduled trial restore could not run or finish, for example without room or memory, or the "
+        "base backup lacks the rows of a table. It is tried again with each base backup",
         topics=(Topic.BACKUP,),
         advice="remove the cause, and run `raftctl backup create`, which then verifies too",
         begun="the backups could not be verified",

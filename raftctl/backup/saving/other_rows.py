@@ -26,7 +26,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.observe.files import server_files
+from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.other_engines import tables
 from raftctl.mysql.other_engines.donor import Donor
 from raftctl.mysql.other_engines.stage import Ask, Stage
@@ -69,8 +69,9 @@ class Fresh(NamedTuple):
 def asking(connect: Connect) -> Iterator[Ask]:
     """Yield a way to the files of a server on this host. Its lock ends with the `with` block."""
     with connect() as conn:
-        files = server_files(conn, timeout=conn.timeout)
-    assert files is not None
+        datadir, owner = variables.read(conn, "datadir"), conn.server_user()
+    assert owner is not None
+    files = ServerFiles(datadir=datadir, binlog_index="", system_tablespace="", owner=owner)  # a copy has no binary log
     with contextlib.closing(Donor(connect, files)) as donor:
         yield donor.answer
 

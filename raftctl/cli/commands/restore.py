@@ -188,7 +188,9 @@ def _beside(
         warn(text)
     plan = replace(plan, route=built.route, caveats=(*plan.caveats, *built.notes, *built.unreadable))
     _say_how_to_use(options, places, place, plan, directory, _table_of(places, place, plan, target))
-    if built.unreadable:
+    if built.unreadable and target.accepts_differences:
+        warn(str(UnreadableTables(built.route, built.unreadable)))
+    elif built.unreadable:
         partly = UnreadableTables(built.route, built.unreadable)
         partly.add_note(f"the server in {directory} runs, and has the other tables")
         raise partly

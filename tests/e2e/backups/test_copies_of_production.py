@@ -11,6 +11,7 @@ from tests.support.stage import CALM, start_stage
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
 
+ENGINES = ("MyISAM", "CSV", "ARCHIVE")
 IDS = "SELECT id FROM app.t"
 FILL = "CREATE DATABASE IF NOT EXISTS app", "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (1)"
 EVENT = "CREATE EVENT app.{} ON SCHEDULE EVERY 1 SECOND DO DO SLEEP(0)"
@@ -24,6 +25,8 @@ def cluster_in(directory, *settings):
 def test_cluster_of_another_name_gets_the_data_and_has_its_own_backups(mysqld_factory, tmp_path):
     with BackedUp(start_members(mysqld_factory, "db1")[0], tmp_path) as production:
         production.sql(FILL[0], EVENT.format("in_base"))
+        production.sql(*(f"CREATE TABLE app.{one} (id INT NOT NULL) ENGINE = {one}" for one in ENGINES))
+        production.sql(*(f"INSERT INTO app.{one} VALUES (5)" for one in ENGINES))
         production.back_up()
         production.sql(EVENT.format("in_archive"))
         production.sql(*FILL, "XA START 'open'", "INSERT INTO app.t VALUES (7)", "XA END 'open'", "XA PREPARE 'open'")
@@ -36,6 +39,7 @@ def test_cluster_of_another_name_gets_the_data_and_has_its_own_backups(mysqld_fa
         done = answer(staging, "restore", "--from", "orders", "--latest", "--yes")
         assert any("app.in_archive, app.in_base" in text for text in done["warnings"])
         assert any("'open'" in text for text in done["warnings"])
+        assert {query(staging.sandbox, "db1", f"TABLE app.{one}") for one in ENGINES} == {"5"}
         write(staging, "XA ROLLBACK 'open'", "INSERT INTO app.t VALUES (2)")
         staging.wait(lambda now: now.backup.last_backup not in (None, own), "a base backup", timeout=240)
         wait_idle(staging)
