@@ -130,6 +130,22 @@ def test_a_former_primary_keeps_the_backlog_and_applies_it_when_it_returns(stage
     wait_until(lambda: not Path(kept.path).exists(), what="its copy is gone")
 
 
+@pytest.mark.only_engine("semi-sync")
+def test_a_restarted_primary_applies_its_backlog_and_then_follows_again(stage: Stage, move: Move) -> None:
+    stage.raftctl("pause", "--yes").check_returncode()
+    with root_session(stage, move.primary) as conn:
+        conn.execute("BEGIN")
+        conn.execute(f"SELECT * FROM {move.table} FOR UPDATE")
+        move.fall_behind(conflict=False)
+        move.source.sql("FLUSH BINARY LOGS", "DO SLEEP(2)")
+        stage.sandbox.kill(move.primary, Target.MYSQLD)
+    move.source.sql("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY", f"INSERT INTO {move.table} VALUES (-1, 'later')")
+    stage.wait(lambda now: now.sources[0].state != "following", "the restart is noticed")
+    assert wait_followed(stage, move.source) == move.primary
+    assert move.is_applied()
+    stage.raftctl("resume", "--yes").check_returncode()
+
+
 def test_a_source_without_authorities_is_pinned_and_goes_on(stage: Stage, move: Move) -> None:
     """The log has such a source if it was added before raftctl pinned them."""
     cluster, now = stage.cluster, stage.status()
