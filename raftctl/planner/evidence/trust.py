@@ -48,6 +48,7 @@ def _doubts(report: MemberReport) -> list[Distrust]:
     fitness, seen, name = report.fitness, report.observation, report.member
     filters, delay = (seen.by_hand.filters, seen.by_hand.delay_seconds) if seen else ((), 0)
     lacks, no_target = _lacks(fitness), Reason.NO_TARGET
+    is_filtered = fitness.only_filtered and not fitness.emptied
     # A group's founder may have errant transactions: those of a second group can be the newest writes.
     no_primary = _CHOICES | Use.FAILOVER
     table = (
@@ -56,9 +57,9 @@ def _doubts(report: MemberReport) -> list[Distrust]:
         (report.errant, "errant", no_primary, Reason.ERRANT_TRANSACTIONS, "has errant transactions {}"),
         # To promote damaged data is better than to lose a write that no other member has.
         (report.damage, "damaged", _CHOICES | Use.FOUNDING, Reason.DAMAGED_DATA, "has damaged data, says InnoDB: {}"),
-        (not fitness.only_filtered and lacks, "rows-missing", _ALL, no_target, "{}"),
+        (not is_filtered and lacks, "rows-missing", _ALL, no_target, "{}"),
         # The DBA has decided that these rows are not protected, so they hold up no failover.
-        (fitness.only_filtered and lacks, "rows-filtered", _CHOICES, no_target, "{}"),
+        (is_filtered and lacks, "rows-filtered", _CHOICES, no_target, "{}"),
         # A failover compares the transactions themselves (rule R16).
         (report.lost, "lost", _CHOICES, Reason.MISSING_TRANSACTIONS, "has lost transactions that it had: {}"),
         # Readers may want such a replica, but a copy of it is not a copy of the primary.

@@ -223,6 +223,12 @@ def test_a_failover_with_an_accepted_loss_does_not_claim_that_nothing_is_lost() 
     assert events_after(history, 10, {})[0].text.endswith("may be lost: a person has accepted that.")
 
 
+def test_a_new_primary_that_lacks_rows_is_told_with_its_tables() -> None:
+    elected = entry(12, Event.GROUP_ELECTED, before="db1", after="db2")
+    (told,) = events_after([replace(elected, why="db2 lacks shop.legacy", detail={"lacks_rows": True})], 10, {})
+    assert ("No acknowledged write was lost" in told.text, "shop.legacy" in told.text) == (False, True)
+
+
 def test_an_election_in_a_group_is_a_failover_unless_it_was_asked_for() -> None:
     (alone,) = events_after([entry(12, Event.GROUP_ELECTED, before="db1", after="db2")], 10, {5: 6.0})
     (asked,) = events_after([SWITCHOVER[0], entry(12, Event.GROUP_ELECTED, 300, after="db2", epoch=6)], 10, {5: 6.0})

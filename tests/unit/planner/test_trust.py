@@ -33,7 +33,7 @@ EMPTIED = Fitness(missing_rows="lacks the rows of shop.legacy", emptied=("shop.l
 ONLY_TEXT = Fitness(missing_rows="lacks the rows of shop.legacy")  # skipped GTIDs, or a controller without the fields
 ONLY_TABLES = Fitness(emptied=("shop.legacy",))
 FILTERED = Fitness(missing_rows="lacks what a filter dropped", only_filtered=True)
-LACKING = [EMPTIED, ONLY_TEXT, ONLY_TABLES]
+LACKING = [EMPTIED, ONLY_TEXT, ONLY_TABLES, replace(EMPTIED, only_filtered=True)]
 WELL = a_report("db2", state=STEADY)
 STOPPED = a_channel(receiver="OFF")
 
