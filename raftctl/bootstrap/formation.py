@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Final
 
@@ -218,6 +218,11 @@ def wait_for_zones(api: ApiClient, members: Mapping[str, Member], *, timeout: fl
     if is_zoned(state) and (late := wait_for_durability(api, state, timeout=timeout)):
         hint = "the controllers go on with it: see `raftctl status`"
         raise RaftctlError(f"durability: zone is not in force after {timeout:g} s", causes=[late], hint=hint)
+
+
+def lacking_rows(members: Iterable[str]) -> set[tuple[IssueCode, str | None]]:
+    """Return the issues that an upgrade tolerates even if they are new: it finds them, and is needed to cure them."""
+    return {(IssueCode.ROWS_MISSING, name) for name in members}
 
 
 def wait_until_healthy(

@@ -268,11 +268,11 @@ def _seeds(
 
 
 def _check_engines(name: str, server: ServerFacts) -> None:
-    """Refuse non-InnoDB tables: CLONE does not copy their rows, so a failover would lose them."""
-    if server.tables is not None and server.tables.not_innodb:
+    """Refuse the tables that a copy would not bring, so that a failover would lose their rows."""
+    if server.tables is not None and server.tables.uncopyable:
         raise _refused(
             PrimaryRefusal.NOT_INNODB,
-            f"{name} has tables that do not use InnoDB: {', '.join(server.tables.not_innodb)}. "
+            f"{name} has tables that bootstrap cannot copy: {', '.join(server.tables.uncopyable)}. "
             "The other members would get them without their rows",
             "ALTER TABLE ... ENGINE=InnoDB",
         )

@@ -48,7 +48,7 @@ def change_in_turn(
     silent = [name for name in pending if any(i.member == name and i.code in _SILENT for i in before.issues)]
     # On a host that is not to be changed, these problems may come from an earlier run with the same release.
     suspect = () if _is_unsettled(before) else _WITHOUT_MYSQLD
-    tolerated = {
+    tolerated = formation.lacking_rows(members) | {
         (i.code, i.member)
         for i in before.issues
         if i.code not in _SILENT and (i.member in pending or i.code not in suspect)

@@ -67,6 +67,7 @@ from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
 from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Runner, Step, operation, plan_of
+from raftctl.status.model import IssueCode
 from raftctl.waiting import ANSWER_SECONDS, Deadline, Patience
 
 TIMEOUT_SECONDS = Patience(120.0)
@@ -364,7 +365,7 @@ class _Bootstrap:
         if first is None:
             changes += self._replacement.describe(state) if self._replacement else []
             yield Step(partial(self._update, plans, state, new=new), plan=changes)
-            yield Step(self._wait_until_healthy, _WAITING)
+            yield Step(partial(self._wait_until_healthy, tolerated=formation.lacking_rows(self._members)), _WAITING)
         else:
             in_use = is_in_use(facts, first)
             changes += _describe_adoption(cluster, first, servers[first.name] if in_use else None)
@@ -386,13 +387,23 @@ class _Bootstrap:
         yield from adoption.steps()
         yield Step(wait, _WAITING)
 
-    def _wait_until_healthy(self) -> None:
-        api = api_of(self._cluster)
-        wait = partial(formation.wait_until_healthy, api, self._members, timeout=self._timeout, progress=self._progress)
+    def _wait_until_healthy(self, *, tolerated: Collection[tuple[IssueCode, str | None]] = ()) -> None:
+        api, passed = api_of(self._cluster), {(IssueCode.PAUSED, None), *tolerated}
+        wait = partial(
+            formation.wait_until_healthy,
+            api,
+            self._members,
+            timeout=self._timeout,
+            progress=self._progress,
+            tolerated=passed,
+        )
         if (status := wait()).durability.mode == ZONE_DURABILITY:
             formation.wait_for_zones(api, self._members, timeout=self._timeout)
             status = wait()  # a replica leaves the sync set for a moment to become passive
         self._report.primary = status.primary or ""
+        for issue in status.issues:
+            if (issue.code, issue.member) in tolerated:
+                self._report.warnings.append(warning(issue.member or "", "data", issue.text, "see `raftctl status`"))
         if self._cluster.settings.mysqld:
             wait_for_reports(api, self._members, 0)
             self._report.warnings += variable_checks.check_members(formation.read_status(api, self._members))

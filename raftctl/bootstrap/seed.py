@@ -16,8 +16,10 @@ from raftctl.bootstrap.primary import accepts_writes
 from raftctl.client.mysql_login import log_in, own_endpoint
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.controller.watchers.data import emptied
 from raftctl.controller.watchers.data.errant import SEARCH_SECONDS, proof_mark
 from raftctl.errors import HostError, MySQLError, RaftctlError, RefusedError
+from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -34,6 +36,7 @@ from raftctl.mysql.connection.watching import watched, work_done
 from raftctl.mysql.erasing import Clearance, OnlyCopy, clear
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.server_facts import ServerFacts
+from raftctl.mysql.other_engines.recipient import IDEMPOTENT
 from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication import replica as replication
 from raftctl.mysql.replication.clone import (
@@ -42,12 +45,13 @@ from raftctl.mysql.replication.clone import (
     CloneProgress,
     clone_from,
     clone_progress,
+    last_clone,
     limit_bandwidth,
 )
 from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
 from raftctl.mysql.replication.replica import Source, stop_replica
 from raftctl.reports.observation import ReceiverState
-from raftctl.waiting import ANSWER_SECONDS, WATCHED_SECONDS, Deadline, Patience
+from raftctl.waiting import ANSWER_SECONDS, WATCHED_SECONDS, Deadline, Patience, wait_until
 
 CLONE_SECONDS: Final = Patience(3600.0)  # MySQL shows no progress while it deletes the old data and syncs the new
 RESTART_SECONDS: Final = Patience(600.0)
@@ -157,12 +161,15 @@ def seed(
     bandwidth: int,
     progress: Callable[[str], None],
 ) -> None:
-    """Replace the host's data with a copy of `donor`'s. Raises RaftctlError."""
+    """Replace the host's data with a copy of `donor`'s. Raises RaftctlError.
+
+    The host's controller will fetch the rows of the tables outside InnoDB."""
     endpoint, source = own_endpoint(host, secrets), trusted_source(host, donor, secrets)
     with log_in(endpoint) as conn:
         stop_replica(conn, timeout=ANSWER_SECONDS)
         if bandwidth:
             limit_bandwidth(conn, min(bandwidth, BANDWIDTH_MAX))
+        reach(host).write_file(_emptied_file(host), to_stored(emptied.Record(before=last_clone(conn))), mode=0o600)
         with watched(conn, f"the CLONE to {host.name}", CLONE_SECONDS, partial(_report, host.name, endpoint, progress)):
             after = clone_from(conn, source, clearance, timeout=WATCHED_SECONDS)
     if after is AfterClone.MUST_BE_STARTED:
@@ -179,6 +186,20 @@ def seed(
         raise RaftctlError(f"{host.name}: CLONE from {donor.name} {last.state.lower()}", causes=[last.error], hint=hint)
     with log_in(endpoint) as conn:  # it has started with sync_relay_log = 1, and could not catch up with a busy donor
         existing_setup.set_variables(conn, {"sync_relay_log": str(UNSYNCED_EVENTS)})
+        if not wait_until(partial(_is_surveyed, host, conn), timeout=RESTART_SECONDS):
+            raise RaftctlError(f"{host.name}: its controller has not looked at the copy", hint=hint)
+
+
+def _emptied_file(host: InventoryHost) -> str:
+    return f"{HostLayout(host.directory).state}/{emptied.FILE.name}"
+
+
+def _is_surveyed(host: InventoryHost, conn: Connection) -> bool:
+    """Whether the host's controller has prepared the tables that the CLONE has left empty for the applier."""
+    path = _emptied_file(host)
+    record = from_stored(reach(host).read_file(path) or b"", emptied.Record, name=path)
+    is_needed = record.emptied is not None and bool(record.emptied.tables)
+    return record.before is None and (not is_needed or variables.read(conn, "replica_exec_mode") == IDEMPOTENT)
 
 
 def _result(endpoint: Endpoint) -> CloneProgress | str:

@@ -24,6 +24,8 @@ from raftctl.cluster.names import ADMIN_USER, is_address
 from raftctl.cluster.settings.timers import with_times
 from raftctl.cluster.state import Member, Settings
 from raftctl.controller import kept_files
+from raftctl.controller.watchers.data import emptied
+from raftctl.controller.watchers.health import fitness
 from raftctl.errors import RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
@@ -318,7 +320,8 @@ def _remove_controller(host: InventoryHost, timeout: float) -> None:
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
     # What raftctl has kept may be the only copy of some rows (rule R15). The marks are about mysqld's data.
-    names = (*kept_files.WITH_ROWS, kept_files.WRITTEN, clone_mark.FILE, relaxed_mark.FILE.name)
+    marks = (kept_files.WRITTEN, clone_mark.FILE, relaxed_mark.FILE.name, emptied.FILE.name, fitness.FILE.name)
+    names = (*kept_files.WITH_ROWS, *marks)
     kept = [word for name in names for word in ("!", "-name", name)]
     everything_else = ["-mindepth", "1", "-maxdepth", "1", *kept]
     machine.run(["find", layout.state, *everything_else, "-exec", "rm", "-rf", "{}", "+"], timeout=timeout)

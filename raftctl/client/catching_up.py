@@ -8,7 +8,7 @@ from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.reports.facts import MySQLState
-from raftctl.status.model import ClusterStatus, MySQLRow
+from raftctl.status.model import ClusterStatus, IssueCode, MySQLRow
 from raftctl.waiting import Deadline
 
 _LONG_SECONDS: Final = 5.0
@@ -22,6 +22,7 @@ class CatchUp:
     def __init__(self, deadline: Deadline) -> None:
         self._deadline = deadline
         self._executed: dict[str, tuple[str | None, Deadline]] = {}
+        self._fetched: dict[str, str] = {}
         self._jobs = Counter[str]()  # a backlog grows during a long job, so it is measured anew afterwards
 
     def note(self, status: ClusterStatus, names: Collection[str | None]) -> None:
@@ -29,6 +30,15 @@ class CatchUp:
         for row in status.members:
             if row.mysql is not None and (row.name in names or None in names):
                 self._note(row.name, row.mysql)
+                if row.mysql.state == MySQLState.REPLICA:
+                    self._note_rows(row.name, status)
+
+    def _note_rows(self, name: str, status: ClusterStatus) -> None:
+        """A member that replicates and is still being rebuilt fetches its tables outside InnoDB."""
+        for issue in status.issues:
+            if (issue.code, issue.member) == (IssueCode.REBUILDING, name) and issue.text != self._fetched.get(name):
+                self._fetched[name] = issue.text
+                self._deadline.renew()
 
     def _note(self, name: str, mysql: MySQLRow) -> None:
         if name not in self._executed or self._executed[name][0] != mysql.gtid_executed:

@@ -58,11 +58,13 @@ class RemoveRequest(_Body, frozen=True):
 class RebuildRequest(_Body, frozen=True):
     """POST /v1/members/rebuild. `from_primary`: do not copy a replica of the member's zone.
 
-    `cancel`: withdraw the rebuild instead."""
+    `cancel`: withdraw the rebuild instead.
+    `accept_data_loss`: also if only this member has all rows of a table outside InnoDB."""
 
     name: str
     from_primary: bool = False
     cancel: bool = False
+    accept_data_loss: bool = False
 
 
 class RejoinRequest(_Body, frozen=True):

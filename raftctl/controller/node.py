@@ -50,6 +50,7 @@ from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
 from raftctl.controller.watchers.sources.history import SourceHistoryWatch
@@ -246,6 +247,7 @@ class Node:
             held_by=self.questions.held_by,
             events_of=self.questions.events_of,
             password_of=self.questions.password_of,
+            table_files_of=self.questions.table_files_of,
             ask_leader=self.requests.ask,
             report_now=self._mysqld_changed,
             reports=self.leader.book.all_latest,
@@ -261,6 +263,7 @@ class Node:
         self.questions.events = reconciler.watcher(ScheduledEventsWatch).answer
         self.questions.transactions = reconciler.drain.open_transactions
         self.questions.password = reconciler.watcher(SourceWatch).password_for
+        self.questions.files = reconciler.watcher(TableDonorWatch).answer
         self.questions.holdings = reconciler.holdings
         self.questions.clone_mismatch = reconciler.clone_mismatch
         self._bandwidth = CloneBandwidth(context, lambda: reconciler.last_probe)

@@ -32,6 +32,7 @@ from raftctl.mysql.connection.client import Argument, Connection, connect, tempo
 from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, ReadOnly
 from raftctl.mysql.connection.session_settings import WAIT_SECONDS
 from raftctl.mysql.connection.sessions import WATCHER, kill
+from raftctl.mysql.other_engines.applier_pause import applier_paused
 from raftctl.waiting import retry
 
 _QUEUE_SECONDS: Final = 1.0  # the applier waits during each step, so none may take long
@@ -69,7 +70,7 @@ class WriteGate:
 
     def execute(self, sql: str, args: Sequence[Argument] = (), *, timeout: float | None = None) -> int:
         """Like `Connection.execute`. Raises LockWaitTimeout if a backup or a long statement is in the way."""
-        with self._turn(), ThreadPoolExecutor(4, thread_name_prefix="gate") as threads:
+        with self._turn(), applier_paused(self.holder), ThreadPoolExecutor(4, thread_name_prefix="gate") as threads:
             self.holder.execute("LOCK INSTANCE FOR BACKUP")
             started: list[Future[int]] = []
 
@@ -96,9 +97,9 @@ class WriteGate:
     def for_plugins(self) -> Iterator[None]:
         """Let `conn` alone write in the `with` block, and only to mysql.plugin. Raises LockWaitTimeout as `execute`."""
         self._await_no_other(_BACKUP, "a backup")
-        self.spare.execute("LOCK TABLES mysql.plugin READ")
         ended_if_idle = temporarily(self.conn, "SET SESSION wait_timeout = %s", (IDLE_SECONDS,), (WAIT_SECONDS,))
-        with ended_if_idle, ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
+        with applier_paused(self.holder), ended_if_idle, ThreadPoolExecutor(3, thread_name_prefix="gate") as threads:
+            self.spare.execute("LOCK TABLES mysql.plugin READ")
             locking = threads.submit(self.conn.execute, "LOCK TABLES mysql.plugin WRITE")
             try:
                 self._await(self.conn, _FOR_TABLE_LOCK, locking)

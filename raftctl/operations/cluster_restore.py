@@ -75,7 +75,7 @@ SETTLE_SECONDS: Final = 30.0  # for a failover or a restart that is under way
 _PASSING: Final = (
     *(IssueCode.MEMBER_UNREACHABLE, IssueCode.CHANGE_UNDER_WAY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.ACKS_SHORT),
     *(IssueCode.NOT_IN_SYNC_SET, IssueCode.NOT_ACKNOWLEDGING, IssueCode.DURABILITY_LOWERED),
-    IssueCode.WRITES_IN_ONE_ZONE,
+    *(IssueCode.WRITES_IN_ONE_ZONE, IssueCode.REBUILDING),
 )
 
 

@@ -14,7 +14,7 @@ import msgspec
 from raftctl.bootstrap import undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
-from raftctl.bootstrap.checks.preflight import check_cluster, check_server, server_of
+from raftctl.bootstrap.checks.preflight import check_cluster, server_of
 from raftctl.bootstrap.checks.reachability import check_family_of_newcomer
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip, rebound
 from raftctl.bootstrap.cluster_plan import plan_servers
@@ -40,14 +40,14 @@ from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, admin_secre
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
 from raftctl.cluster.versions import require_known
-from raftctl.errors import MySQLError, RaftctlError, RefusedError
+from raftctl.errors import MySQLError, RefusedError
 from raftctl.hosts.reach import located, own_place, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.errors import ServerGone
 from raftctl.mysql.fencing import set_super_read_only
-from raftctl.mysql.observe.server_facts import ServerFacts, mysql_facts
+from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.equal import SESSION_DEFAULTS
 from raftctl.mysql.requirements.row import Others
@@ -94,7 +94,7 @@ def addition(request: MemberRequest, progress: Progress, *, erases: bool) -> tup
     else:
         steps = [Step(add, plan=plan_with(mysql=newcomer.host.member.mysql))]  # the check has found the port
     steps.append(Step(lambda: newcomer.set_up(request.state(), progress), plan=changes))
-    return steps, [*newcomer.findings, *copy_warnings(cluster, request.before.primary or "")], resumes
+    return steps, list(newcomer.findings), resumes
 
 
 def _observations(request: MemberRequest) -> dict[str, MySQLObservation]:
@@ -259,19 +259,6 @@ def _change_server(server: ServerChange) -> None:
 def _put_back(server: ServerChange, error: BaseException) -> None:
     for line in undo.put_back((), server, (), may_be_formed=False):
         error.add_note(line)
-
-
-def copy_warnings(cluster: ClusterInventory, donor: str) -> list[Finding]:
-    """Warn about non-InnoDB tables on `donor`, because CLONE does not copy their rows.
-
-    Returns nothing if the DBA's account cannot log in."""
-    with contextlib.suppress(RaftctlError):
-        host = cluster.host(donor)
-        with log_in(admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))) as conn:
-            facts = mysql_facts(conn, is_admin=True, own_account=True)
-        findings = check_server(server_of(host, facts, cluster.engine, is_set_up=True), Others(), is_planned=True)
-        return [finding for finding in findings if finding.requirement in ("innodb-tables", "tables-in-group")]
-    return []
 
 
 def foreign_data(mysql: ServerFacts, ours: GTIDSet) -> str:

@@ -193,8 +193,10 @@ def _member_command(
         case RebuildRequest(by=by, name=name, cancel=True):
             unknown = unknown_member(state, name)
             return [unknown] if unknown else request_cancellation(state, view, name, by=by)
-        case RebuildRequest(by=by, name=name, from_primary=from_primary):
-            return membership.request_rebuild(state, view, name, by=by, from_primary=from_primary, is_accepted=True)
+        case RebuildRequest(by=by, name=name, from_primary=from_primary, accept_data_loss=accepts_loss):
+            return membership.request_rebuild(
+                state, view, name, by=by, from_primary=from_primary, is_accepted=True, accepts_loss=accepts_loss
+            )
         case RejoinRequest(by=by, name=name):
             return membership.request_rejoin(state, view, name, by=by)
         case SetRequest(by=by, name=name, role=role, zone=zone, priority=priority, vote=vote):

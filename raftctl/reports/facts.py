@@ -39,7 +39,8 @@ class Violated(msgspec.Struct, frozen=True):
 class Shared(msgspec.Struct, frozen=True):
     """The few facts about a mysqld that the other members compare with their own.
 
-    `uncopied_tables`: some tables that have rows, but do not use InnoDB. CLONE copies them empty.
+    `uncopied_tables`: some tables that have rows, but do not use InnoDB. `uncopied_bytes`: the size of all these rows.
+    `may_be_short`: its data come from a CLONE, and it is not certain that these rows have followed.
     `filters`, each as `option = rule`, is None until all of them are known."""
 
     version: str
@@ -47,6 +48,8 @@ class Shared(msgspec.Struct, frozen=True):
     variables: dict[str, str] = {}
     uncopied_tables: tuple[str, ...] = ()
     read_only_schemas: int = 0
+    uncopied_bytes: int = 0
+    may_be_short: bool = False
 
 
 class Fitness(msgspec.Struct, frozen=True):
@@ -57,6 +60,8 @@ class Fitness(msgspec.Struct, frozen=True):
     `missing_rows`: which rows it lacks although it has their GTIDs (`planner/evidence/trust.py`).
     `only_filtered`: all of these were dropped by a filter that every data member had.
     `emptied`: the tables outside InnoDB whose rows it lacks, because a CLONE has copied them empty.
+    `fetching`: how far it is with getting these rows. "" if it is no use to wait for that.
+    `surplus`: some tables outside InnoDB, if it has rows there that a CLONE has left out on the primary.
     `unprotected`: which writes of this primary no replica gets.
     `violations`: the other rows that it violates. `shared` is None until mysqld has been checked."""
 
@@ -68,6 +73,8 @@ class Fitness(msgspec.Struct, frozen=True):
     unfit_as_data: str = ""
     emptied: tuple[str, ...] = ()
     only_filtered: bool = False
+    fetching: str = ""
+    surplus: tuple[str, ...] = ()
 
 
 class Kept(msgspec.Struct, frozen=True):

@@ -328,7 +328,8 @@ class IssueCode(enum.StrEnum):
     )
     REBUILDING = Entry(
         "rebuilding",
-        meaning="CLONE replaces the member's data. The line shows the progress, and why the last attempt failed",
+        meaning="CLONE replaces the member's data, and the rows of tables outside InnoDB follow. The line shows the "
+        "progress, and why the last attempt failed",
         severity=Severity.INFO,
         topics=(Topic.REPLICATION,),
         advice="wait until all data is copied",
@@ -475,11 +476,11 @@ class IssueCode(enum.StrEnum):
     )
     ROWS_MISSING = Entry(
         "rows-missing",
-        meaning="a rebuild has emptied tables that do not use InnoDB, you have removed a filter that all members had, "
-        "or `SET GLOBAL gtid_purged` has skipped transactions. The member gets no reads. A failover promotes it only "
-        "if you accept the loss; after a removed filter, also as a last resort",
+        meaning="a copy has left out the rows of tables that do not use InnoDB, you have removed a filter that "
+        "all members had, or `SET GLOBAL gtid_purged` has skipped transactions. The member gets no reads. A failover "
+        "promotes it only if you accept the loss; after a removed filter, also as a last resort",
         topics=(Topic.REPLICATION,),
-        manual="convert such tables on the primary, then run `raftctl member rebuild NAME`",
+        manual="run `raftctl member rebuild NAME`; on the primary, first switch over to the member that has the rows",
         urgency=Urgency.URGENT,
     )
     DATA_DAMAGED = Entry(

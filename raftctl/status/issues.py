@@ -10,6 +10,7 @@ from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import commits_leave_zone, is_zoned
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
 from raftctl.planner.evidence.rehearsal import describe_path
+from raftctl.planner.members.rebuilds import fullest
 from raftctl.planner.prediction.estimates import about
 from raftctl.reports.facts import (
     NO_BINARY_LOG,
@@ -313,10 +314,21 @@ def _fitness_issues(facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:
         fitness = one.report.fitness
         if fitness.unfit:
             yield Issue(IssueCode.UNFIT, name, f"neither acknowledges nor is promoted: {fitness.unfit}")
-        if fitness.missing_rows:
+        if fitness.fetching:
+            yield Issue(
+                IssueCode.REBUILDING, name, f"fetches the rows of {', '.join(fitness.emptied)}: {fitness.fetching}"
+            )
+        elif fitness.missing_rows:
             yield Issue(IssueCode.ROWS_MISSING, name, fitness.missing_rows)
         if fitness.unprotected:
             yield Issue(IssueCode.WRITES_UNPROTECTED, name, fitness.unprotected)
+    reports = {name: one.report for name, one in facts.items()}
+    if (holder := fullest(reports)) and (primary := facts[holder].state.primary):
+        text = (
+            f"lacks rows of {', '.join(reports[holder].fitness.surplus)} that {holder} has, because a CLONE has left "
+            f"them out. To get them back, run `raftctl switchover --to {holder}`, and then rebuild {primary}"
+        )
+        yield Issue(IssueCode.ROWS_MISSING, primary, text)
 
 
 def _forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:

@@ -200,20 +200,3 @@ def test_an_async_member_keeps_its_delay(stage: Stage) -> None:
     run(stage, "member", "set", delayed, "role=data")
     healthy(stage)
     stage.verify(writer)
-
-
-def test_a_rebuild_does_not_lose_myisam_rows_silently(stage: Stage) -> None:
-    primary, rebuilt, other = healthy(stage)
-    table = f"{stage.database}.legacy"
-    sql(stage, primary, f"CREATE TABLE {table} (id INT PRIMARY KEY) ENGINE=MyISAM; INSERT INTO {table} VALUES (1)")
-    stage.wait(lambda s: len(noticed(s, "innodb-tables")) == 3, "the table is shown", SECONDS)
-    run(stage, "member", "rebuild", rebuilt)
-    stage.wait(lambda s: codes(s, rebuilt) == {"rows-missing"}, "the loss is shown", SECONDS)
-    assert stage.raftctl("switchover", "--to", rebuilt, "--yes").returncode != 0
-    run(stage, "switchover")
-    assert (stage.status().primary, sql(stage, other, f"SELECT COUNT(*) FROM {table}")) == (other, "1")
-    sql(stage, other, f"ALTER TABLE {table} ENGINE=InnoDB")
-    stage.wait(lambda s: not s.notices and len(s.issues) == 1, "the table is converted", SECONDS)
-    run(stage, "member", "rebuild", rebuilt)
-    healthy(stage)
-    assert sql(stage, rebuilt, f"SELECT COUNT(*) FROM {table}") == "1"

@@ -117,6 +117,7 @@ def add(
             return
     with shown() as progress:  # without the lock: the controllers do the rest, which can take hours
         request.wait(lambda s: name not in s.joining, lambda s: name in s.members, SEEDING_SECONDS, progress)
+        request.wait_for_rows(SEEDING_SECONDS, progress)
     _report(options, request, f"{name} is now a member of {inventory.name}")
 
 
@@ -198,6 +199,10 @@ def rebuild(
         bool, typer.Option("--from-primary", help="Never copy a replica, whose rows may differ too.")
     ] = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Withdraw a rebuild that has erased nothing yet.")] = False,
+    accept_data_loss: Annotated[
+        bool,
+        typer.Option("--accept-data-loss", help="Also if only this member has all rows of a table outside InnoDB."),
+    ] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
 ) -> None:
@@ -210,16 +215,16 @@ def rebuild(
     Example: raftctl member rebuild db3
     """
     from raftctl.cluster.request_bodies import RebuildRequest
-    from raftctl.operations.newcomer import copy_warnings
 
-    if cancel and from_primary:
-        raise UsageError("--from-primary has no meaning with --cancel", hint="leave one of them out")
+    if cancel and (from_primary or accept_data_loss):
+        flag = "--from-primary" if from_primary else "--accept-data-loss"
+        raise UsageError(f"{flag} has no meaning with --cancel", hint="leave one of them out")
     if cancel:
         _cancel_rebuild(options, _request(options, "rebuild", RebuildRequest(name=name, cancel=True)), dry_run, yes)
         return
-    request = _request(options, "rebuild", RebuildRequest(name=name, from_primary=from_primary))
+    body = RebuildRequest(name=name, from_primary=from_primary, accept_data_loss=accept_data_loss)
+    request = _request(options, "rebuild", body)
     name = request.name
-    show_findings(copy_warnings(request.cluster.inventory, request.before.primary or ""))
     if not _approved(options, request, f"Replace all data of {name} in", dry_run=dry_run, yes=yes):
         return
 
@@ -233,6 +238,7 @@ def rebuild(
             text = f"the rebuild of {name} was cancelled before it erased anything"
             raise RefusedError(text, causes=[why], reason="not-achieved", hint="see `raftctl status`")
         request.wait(done, lambda s: s.primary != name, SEEDING_SECONDS, progress)
+        request.wait_for_rows(SEEDING_SECONDS, progress)
     _report(options, request, f"{name} is rebuilt and replicates")
 
 

@@ -32,6 +32,7 @@ from raftctl.controller.coordination.messages import (
     OperationResult,
     PlannedSwitchover,
     SourcePassword,
+    TableFiles,
     no_quorum,
     outcome_unknown,
 )
@@ -39,6 +40,7 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.process.tasks import start_task
 from raftctl.errors import MySQLError
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.reports import table_files
 from raftctl.reports.clients import ClientSession
 from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.reports.scheduled_events import EventList
@@ -143,6 +145,7 @@ class MemberQuestions:
     transactions: Callable[[], Awaitable[list[ClientSession] | None]] | None = None
     switchover: Callable[[str, PlannedSwitchover], Awaitable[tuple[bool, str] | None]] | None = None
     clone_mismatch: Callable[[], Awaitable[str]] | None = None
+    files: Callable[[str, table_files.Question], Awaitable[table_files.Answer]] | None = None
 
     def __post_init__(self) -> None:
         self._calls = Calls[MemberAnswer](self.send)
@@ -182,6 +185,13 @@ class MemberQuestions:
         answer = await self._ask(member, Facts(clone=True), waiting.ANSWER_SECONDS)
         return answer.text if answer.done else ""
 
+    async def table_files_of(self, primary: str, question: table_files.Question) -> table_files.Answer:
+        """Raises MySQLError."""
+        answer = await self._ask(primary, TableFiles(question), 3 * waiting.ANSWER_SECONDS)
+        if answer.files is None:
+            raise MySQLError(f"{primary}: {answer.text}")
+        return answer.files
+
     async def before_switchover(
         self, member: str, planned: PlannedSwitchover, timeout: float
     ) -> tuple[bool, str] | None:
@@ -206,6 +216,8 @@ class MemberQuestions:
                     return MemberAnswer(ask.request_id, done=True, held=await self.holdings(member, for_clone))
                 except MySQLError as error:
                     return MemberAnswer(ask.request_id, done=False, text=str(error))
+            case TableFiles(question):
+                return await self._serve_files(member, ask.request_id, question)
             case SourcePassword(channel):
                 found = self.password(member, channel)
                 return MemberAnswer(ask.request_id, done=bool(found), text=found.reveal() if found else "")
@@ -222,6 +234,14 @@ class MemberQuestions:
                 if events:
                     return MemberAnswer(ask.request_id, done=True, events=self.events())
                 return MemberAnswer(ask.request_id, done=True, facts=self.facts())
+
+    async def _serve_files(self, member: str, request_id: int, question: table_files.Question) -> MemberAnswer:
+        if self.files is None:
+            return MemberAnswer(request_id, done=False, text="a witness has no mysqld")
+        try:
+            return MemberAnswer(request_id, done=True, files=await self.files(member, question))
+        except (MySQLError, OSError) as error:
+            return MemberAnswer(request_id, done=False, text=str(error))
 
 
 @dataclasses.dataclass(kw_only=True)

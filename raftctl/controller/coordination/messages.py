@@ -14,6 +14,7 @@ from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
 from raftctl.migrations.log import edge, previous_release
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.planner.refusal import Refusal
+from raftctl.reports import table_files
 from raftctl.reports.clients import ClientSession
 from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.reports.scheduled_events import EventList
@@ -198,7 +199,13 @@ class SourcePassword(msgspec.Struct, frozen=True, tag="source-password"):
     channel: str
 
 
-MemberQuestion = Holdings | FenceLost | Facts | SourcePassword
+class TableFiles(msgspec.Struct, frozen=True, tag="table-files"):
+    """Ask the primary about the files of its tables outside InnoDB."""
+
+    question: table_files.Question
+
+
+MemberQuestion = Holdings | FenceLost | Facts | SourcePassword | TableFiles
 """All questions that a member may ask another one, which need not be the leader."""
 
 
@@ -208,7 +215,7 @@ class AskMember(msgspec.Struct, frozen=True, tag="ask-member"):
 
 
 class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
-    """The reply to AskMember. A Holdings request fills `held`; a Facts request one of the later fields."""
+    """The reply to AskMember. A Holdings request fills `held`, TableFiles `files`, and Facts one of the others."""
 
     request_id: int
     done: bool
@@ -217,6 +224,7 @@ class MemberAnswer(msgspec.Struct, frozen=True, tag="member-answer"):
     facts: MemberFacts | None = None
     events: EventList | None = None
     transactions: list[ClientSession] | None = None
+    files: table_files.Answer | None = None
 
 
 MemberMessage = ReportMessage | MemberListMessage | LeaseGrant | Ask | LeaderAnswer | AskMember | MemberAnswer

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,16 +12,22 @@ from raftctl.cluster.state import Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.coordination.messages import MemberRequest
+from raftctl.errors import MySQLError
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.raftnode.addresses import AddressBook
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.scheduled_events import EventList
+from raftctl.reports.table_files import Answer, Question
 from raftctl.secret import Secret
 
 
 async def _no_password(_member: str, _channel: str) -> Secret:
     return Secret("")
+
+
+async def _no_files(member: str, _question: Question) -> Answer:
+    raise MySQLError(f"{member} cannot be asked")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,6 +48,7 @@ class MysqldContext:
     events_of: Callable[[str], Awaitable[EventList | None]]  # asks the primary for its scheduled events
     ask_leader: Callable[[MemberRequest], Awaitable[object]]
     password_of: Callable[[str, str], Awaitable[Secret]] = _no_password  # asks a member for that of a source's channel
+    table_files_of: Callable[[str, Question], Coroutine[None, None, Answer]] = _no_files  # asks the primary
     report_now: Callable[[], None] = lambda: None
     reports: Callable[[], Mapping[str, MemberReport]] = dict  # each member's latest
     hears: Callable[[str], bool] = lambda _: False  # whether that member's reports arrive

@@ -54,6 +54,7 @@ class Observer:
     is_busy: Callable[[], bool] = lambda: False
     is_in_a_hurry: Callable[[], bool] = lambda: False
     prepare: Callable[[Connection], None] = lambda _: None  # runs before each look at mysqld
+    excuse: Callable[[MySQLObservation], MySQLObservation] = lambda seen: seen  # hides what `prepare` has set
     clock: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:
@@ -143,7 +144,7 @@ class Observer:
         self._readers = identify(conn, seen.readers, known=self._readers)
         channel = channel and self._with_large_transaction(conn, channel)
         seen = msgspec.structs.replace(seen, group=group, readers=self._readers, channel=channel)
-        return seen if self.with_group() else with_replication_options(conn, seen)
+        return seen if self.with_group() else self.excuse(with_replication_options(conn, seen))
 
     def _with_large_transaction(self, conn: Connection, channel: Channel) -> Channel:
         """A source sends no heartbeat inside a transaction. It is heard for as long as the relay log grows."""

@@ -432,21 +432,29 @@ class Rebuilder:
             if unsaved:
                 self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
             return clear(unsaved, accepted=True)
-        if not unsaved and covered is not None:
+        report = self.context.reports().get(me)
+        surplus = report.fitness.surplus if report and not (covered and executed <= covered) else ()
+        if not unsaved and not surplus and covered is not None:
             return clear(unsaved)
         # After a reset, GTIDs say nothing about the rows.
-        is_precaution = not unsaved and not (self.high_water().lost and executed)
+        is_precaution = not unsaved and not surplus and not (self.high_water().lost and executed)
         why = "the data from before a rebuild. Rows that were written with sql_log_bin = 0 are only here"
-        if unsaved:
+        if surplus:
+            why = f"the data from before a rebuild, with rows of {', '.join(surplus)} that {donor} lacks"
+        elif unsaved:
             why = f"the data from before a rebuild, with {unsaved.count()} transactions that {donor} lacks: {unsaved}"
-        is_missed = bool(unsaved & purged or (unsaved and state.may_lack_writes))  # else nobody acknowledged them
+        is_missed = bool(
+            surplus or unsaved & purged or (unsaved and state.may_lack_writes)
+        )  # else nobody acknowledged them
         is_needed = await self._was_written(alone)
         keep = partial(self.keeper.request, is_precaution=is_precaution, is_missed=is_missed, is_needed=is_needed)
         try:
             await self._act(keep, executed, why)
         except (OSError, MySQLError) as error:
             what = "rows written with sql_log_bin = 0" if is_precaution else "rows whose GTIDs were reset"
-            if unsaved:
+            if surplus:
+                what = f"rows of {', '.join(surplus)}"
+            elif unsaved:
                 what = f"transactions that {donor} lacks ({why_not})"
             self._do_without(what, error, epoch, must_wait=not is_precaution or (is_needed and self._can_wait()))
             return clear(unsaved)

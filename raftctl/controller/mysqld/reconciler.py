@@ -40,9 +40,11 @@ from raftctl.controller.watchers.binlogs.backups import BackupWatch
 from raftctl.controller.watchers.binlogs.expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.binlogs.rotation import BinlogRotationWatch
 from raftctl.controller.watchers.data import high_water
+from raftctl.controller.watchers.data.emptied import EmptiedWatch
 from raftctl.controller.watchers.data.errant import ErrantRepairWatch, ErrantWatch
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.controller.watchers.data.relaxed import RelaxedWatch
+from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.data.unsynced import RelayLogWatch
 from raftctl.controller.watchers.health import pulse
 from raftctl.controller.watchers.health.blocked_applier import BlockedApplierWatch
@@ -64,6 +66,7 @@ from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql.binlog.saved import newest
+from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import LockWaitTimeout, StatementTimeout
 from raftctl.mysql.group.plugin import prove_commit
 from raftctl.mysql.observe.files import ServerFiles
@@ -107,6 +110,8 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     ErrantRepairWatch,
     CorruptionWatch,
     CertificateWatch,
+    EmptiedWatch,
+    TableDonorWatch,
     FitnessWatch,
     ProgressWatch,
     BlockedApplierWatch,
@@ -155,9 +160,8 @@ class MysqldReconciler:
             with_group=lambda: log.state.engine is Engine.GROUP,
             is_busy=lambda: self.watcher(pulse.PulseWatch).is_busy(),
             is_in_a_hurry=lambda: log.state.epoch != self.memory.report.epoch,  # a change of primary awaits the report
-            prepare=lambda conn: self._clone_watch.clean_copy(
-                conn, has_sources=bool(log.state.sources or log.state.followed)
-            ),
+            prepare=self._prepare_look,
+            excuse=lambda seen: self.watcher(EmptiedWatch).tables.excused(seen),  # noqa: PLW0108 (it comes later)
             clock=context.clock,
         )
         self._lag = LagMeter()
@@ -186,7 +190,7 @@ class MysqldReconciler:
             unsynced=self._unsynced,
             relaxed=self._relaxed,
             spare=self._own_sessions,
-            cloning=lambda shown: self._clone_watch.sending(shown or self.watcher(FitnessWatch).last_clone),
+            cloning=self._announce_clone,
             kill=kill,
             source_password=self.watcher(SourceWatch).password,
         )
@@ -209,6 +213,16 @@ class MysqldReconciler:
 
     def watcher(self, kind: type[W]) -> W:
         return cast(W, self.watchers[kind])
+
+    def _announce_clone(self, shown: str) -> None:
+        before = shown or self.watcher(FitnessWatch).last_clone
+        self.watcher(EmptiedWatch).tables.announce(before)
+        self._clone_watch.sending(before)
+
+    def _prepare_look(self, conn: Connection) -> None:
+        state = self._log.state
+        self._clone_watch.clean_copy(conn, has_sources=bool(state.sources or state.followed))
+        self.watcher(EmptiedWatch).tables.prepare(conn)
 
     # --- reports ---------------------------------------------------------------------------------------
 

@@ -82,6 +82,7 @@ _OWNERS: Final = "SELECT ID AS id FROM performance_schema.processlist FORCE INDE
 _IDLE: Final = "COMMAND = 'Sleep' AND USER <> 'system user'"
 # An applier owns a GTID from the beginning of its transaction, whose rest a dead source may never send.
 _BEFORE_COMMIT: Final = "IFNULL(STATE, '') NOT REGEXP 'handler commit|semi-sync'"
+_AFTER_ANOTHER_WORKER: Final = 3030  # ER_REPLICA_WORKER_STOPPED_PREVIOUS_THD_ERROR names no cause
 _NO_CHANNEL: Final = {"source_host": None, "gtid_received": None}
 _NO_WORKER: Final = {"worker_error_code": None, "applying_s": None}
 
@@ -304,7 +305,7 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
 
 def _applier_error(rows: Sequence[Row]) -> tuple[int, str]:
     """Return a worker's error, or else the coordinator's, which has less detail."""
-    for row in rows:
+    for row in sorted(rows, key=lambda row: row["worker_error_code"] == _AFTER_ANOTHER_WORKER):
         if row["worker_error_code"]:
             return row["worker_error_code"], row["worker_error"]
     return rows[0]["coordinator_error_code"] or 0, rows[0]["coordinator_error"] or ""

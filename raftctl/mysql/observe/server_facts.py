@@ -79,6 +79,7 @@ class UserTables(msgspec.Struct, frozen=True):
 
     total: int
     not_innodb: tuple[str, ...] = ()
+    uncopyable: tuple[str, ...] = ()
     without_key: tuple[str, ...] = ()  # without a primary key, and without a unique key that replaces it
 
 
@@ -339,6 +340,7 @@ _USER_TABLES = (
     " AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')"
 )
 _NOT_INNODB = "ENGINE <> 'InnoDB'"
+_UNCOPYABLE = "ENGINE NOT IN ('InnoDB', 'MyISAM', 'CSV', 'ARCHIVE', 'MEMORY', 'BLACKHOLE', 'FEDERATED')"
 _WITHOUT_KEY = """(TABLE_SCHEMA, TABLE_NAME) NOT IN (
   SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.STATISTICS WHERE NON_UNIQUE = 0
   GROUP BY TABLE_SCHEMA, TABLE_NAME, INDEX_NAME HAVING SUM(NULLABLE = 'YES') = 0)"""
@@ -352,7 +354,8 @@ def user_tables(conn: Connection, advances: Callable[[], object] = lambda: None)
         return tuple(row["name"] for row in scan(conn, f"{names} AND {condition} ORDER BY name LIMIT 5", advances))
 
     total = int(scan(conn, f"SELECT COUNT(*) AS n FROM {_USER_TABLES}", advances)[0]["n"])  # noqa: S608
-    return UserTables(total, not_innodb=some(_NOT_INNODB), without_key=some(_WITHOUT_KEY))
+    not_innodb = some(_NOT_INNODB)
+    return UserTables(total, not_innodb, uncopyable=not_innodb and some(_UNCOPYABLE), without_key=some(_WITHOUT_KEY))
 
 
 def _is_unused(conn: Connection) -> bool:

@@ -16,6 +16,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.other_engines import tables
+from raftctl.mysql.other_engines.applier_pause import applier_paused
 from raftctl.reports.table_files import (
     BLOCK_BYTES,
     BLOCKS_AT_ONCE,
@@ -40,7 +41,7 @@ class Donor:
     """Answers one asker, in one thread at a time. `connect` logs in to the server whose `files` these are."""
 
     def __init__(self, connect: Callable[[], Connection], files: ServerFiles) -> None:
-        self._connect, self._files = connect, files
+        self._connect, self.files = connect, files
         self._locking: Connection | None = None
         self._offered: frozenset[str] = frozenset()
 
@@ -73,13 +74,13 @@ class Donor:
             conn.hang_up()
 
     def _names(self) -> list[str]:
-        return tables.FileFinder().names(self._files.datadir)
+        return tables.FileFinder().names(self.files.datadir)
 
     def _stamped(self, conn: Connection, names: list[str]) -> tuple[File, ...]:
         is_mapped = bool(variables.read(conn, "myisam_use_mmap"))  # such writes leave no time
         found, now = [], time.time_ns()
         for name in (name for name in names if name[-4:] in tables.SUFFIXES):
-            stat = Path(self._files.datadir, name).lstat()
+            stat = Path(self.files.datadir, name).lstat()
             is_settled = abs(now - stat.st_ctime_ns) > _SETTLED_NS and not is_mapped
             stamp = f"{stat.st_ino} {stat.st_size} {stat.st_ctime_ns}" if is_settled else ""
             found.append(File(name, stat.st_size, stamp))
@@ -90,7 +91,8 @@ class Donor:
         self.close()
         conn = self._locking = self._connect()
         names, found = self._names(), tables.durable(conn)
-        tables.lock(conn, tables.with_files(found))
+        with self._connect() as other, applier_paused(other):  # a replica gives its files to a backup
+            tables.lock(conn, tables.with_files(found))
         gtids = variables.gtid_executed(conn)
         if self._names() != names:  # an .sdi file is named after the table's id, so this also sees a replaced one
             raise MySQLError("a table outside InnoDB was created or altered just before the lock")
@@ -101,7 +103,7 @@ class Donor:
             raise FileNotFoundError(f"{read.name} was not listed")
         if self._locking is not None:
             self._locking.execute("DO 0")  # see IDLE_SECONDS
-        with untrusted_files.opened(Path(self._files.datadir, read.name), owner=self._files.owner) as descriptor:
+        with untrusted_files.opened(Path(self.files.datadir, read.name), owner=self.files.owner) as descriptor:
             for at in range(BLOCKS_AT_ONCE):
                 data = os.pread(descriptor, BLOCK_BYTES, (read.first + at) * BLOCK_BYTES)
                 if at >= len(read.digests) or digest(data) != read.digests[at]:

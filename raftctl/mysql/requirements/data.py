@@ -34,7 +34,7 @@ def _unsafe_in_group(server: Server) -> str | None:
     "data",
     engine=Engine.SEMI_SYNC,
     violated_if="a table uses another engine, such as MyISAM or MyRocks",
-    why="a crash can damage them, and CLONE does not copy their rows",
+    why="a crash can damage them, and leave other rows in them than the binary log has",
     fix="ALTER TABLE ... ENGINE=InnoDB",
 )
 def _innodb_tables(server: Server, _: Others) -> str | None:
@@ -72,7 +72,7 @@ def _tables_in_group(server: Server, _: Others) -> str | None:
     WARN,
     "settings",
     violated_if="`default_storage_engine` is not InnoDB",
-    why="new tables get an engine whose rows CLONE does not copy",
+    why="new tables get an engine that is not safe in a crash",
     fix="set `default_storage_engine = InnoDB`",
 )
 def _default_engine(server: Server, _: Others) -> str | None:

@@ -216,10 +216,12 @@ class Membership:
         by: str,
         from_primary: bool = False,
         is_accepted: bool = False,
+        accepts_loss: bool = False,
     ) -> BeginRebuild | AcceptRebuild | list[Refusal]:
         """Replace a member's data with a CLONE of the primary's. A new primary may be waiting for just that.
 
-        `is_accepted`: a person asks, which also permits erasing what only this member has (rule R15)."""
+        `is_accepted`: a person asks, which also permits erasing what only this member has (rule R15).
+        `accepts_loss`: even if these are rows that the application has written."""
         if refusal := (not_now if state.is_short_of_replicas() else not_steady)(state) or unknown_member(state, name):
             return [refusal]
         if state.members[name].role is MemberRole.WITNESS:
@@ -229,6 +231,8 @@ class Membership:
             return [
                 Refusal(Reason.ALREADY_PRIMARY, f"{name} is the primary, and only a replica can be rebuilt", name, hint)
             ]
+        if not accepts_loss and (refusal := rebuilds.refuse_last_holder(state, view, name)):
+            return [refusal]
         if is_accepted and name in state.rebuilds and name not in state.accepted_rebuilds:  # it may wait for this
             why = f"{by} has requested the rebuild, also if it erases data that only {name} has"
             return AcceptRebuild(member=name, why=why, by=by)

@@ -5,10 +5,13 @@ cancellation clears no mark: a member that needs a copy for a reason of its own 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from raftctl.cluster.commands import CancelRebuild, CompleteRebuild
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
+from raftctl.reports.facts import MemberReport
 
 
 def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
@@ -21,6 +24,33 @@ def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal 
         "but CLONE copies only within a series"
     )
     return Refusal(Reason.CANNOT_CLONE, text, name, "finish the upgrade of MySQL first")
+
+
+def _surplus_bytes(report: MemberReport) -> int:
+    return report.fitness.shared.uncopied_bytes if report.fitness.surplus and report.fitness.shared else 0
+
+
+def fullest(reports: Mapping[str, MemberReport]) -> str:
+    """Return the member that has the most rows outside InnoDB, if the primary lacks some of them. Else ""."""
+    holders = sorted(name for name, report in reports.items() if report.fitness.surplus)
+    return max(holders, key=lambda name: _surplus_bytes(reports[name]), default="")
+
+
+def refuse_last_holder(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
+    """Refuse to erase the last copy of rows that an earlier CLONE has left out on the primary (rule R15)."""
+    if (report := view.report(state, name)) is None or not report.fitness.surplus:
+        return None
+    others = (view.up(state, one) for one in state.members if one not in (name, state.leaving, *state.rebuilds))
+    if any(other and not other.incomplete and _surplus_bytes(other) >= _surplus_bytes(report) > 0 for other in others):
+        return None
+    text = (
+        f"only {name} has all rows of {', '.join(report.fitness.surplus)}: a CLONE has left them out on {state.primary}"
+    )
+    hint = (
+        f"make {name} the primary, or copy the rows from there. "
+        f"To give them up, run `raftctl member rebuild {name} --accept-data-loss`"
+    )
+    return Refusal(Reason.WOULD_LOSE_WRITES, text, name, hint)
 
 
 def request_cancellation(

@@ -36,6 +36,7 @@ from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import CLUSTER, Shape
 from raftctl.sandbox.up import create_application
 from raftctl.secret import Secret
+from tests.support import other_engines
 from tests.support.program import run_program
 from tests.support.sandboxes import CALM_SETTINGS, mysqld_socket, planned_sandbox, query, wait_for_mysqld
 from tests.support.waiting import wait_until
@@ -162,8 +163,9 @@ def test_an_existing_primary_is_adopted_and_copied_while_an_application_writes(
         execute(sandbox, "db2", "FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
         return query(sandbox, "db2", "SELECT @@gtid_purged")
 
+    other_engines.create(sandbox, "db2")
     wait_until(purge, what="purged binary logs")
-    with writer(app) as acknowledged:
+    with writer(app) as acknowledged, other_engines.writing(sandbox, "db2"):
         wait_until(lambda: len(acknowledged) > 10, what="rows before the adoption")
         with monkeypatch.context() as patch:
             patch.setattr(host_facts, "gather_facts", first_of("db2", acknowledged))
@@ -174,6 +176,8 @@ def test_an_existing_primary_is_adopted_and_copied_while_an_application_writes(
     assert [line for line in report.changed if "data replaced" in line] == ["db3: data replaced by a copy of db2's"]
     for name in ("db2", "db1", "db3"):
         wait_for_rows(sandbox, name, set(acknowledged))
+    written = other_engines.rows(sandbox, "db2")
+    wait_until(lambda: other_engines.rows(sandbox, "db3") == written, what="db3 has the rows outside InnoDB")
     assert query(sandbox, "db2", "SELECT @@super_read_only") == "0"
     assert run(sandbox).changed == []
 

@@ -26,7 +26,6 @@ from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
 from raftctl.status.model import ClusterStatus
 from tests.support.program import run_program
-from tests.support.sandboxes import query
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -136,17 +135,6 @@ def test_switchover_there_and_back(cluster: Stage):
     back = raftctl(cluster, "switchover", "--to", str(before), "--yes")
     assert back.returncode == 0, back.stderr
     cluster.wait_healthy()
-
-
-def test_a_rebuild_warns_of_tables_that_would_be_empty(cluster: Stage):
-    primary = str(cluster.wait_healthy().primary)
-    other = next(name for name in ("db1", "db2", "db3") if name != primary)
-    query(cluster.sandbox, primary, "CREATE DATABASE old")
-    query(cluster.sandbox, primary, "CREATE TABLE old.t (id INT PRIMARY KEY) ENGINE = MyISAM")
-    plan = raftctl(cluster, "member", "rebuild", other, "--dry-run")
-    query(cluster.sandbox, primary, "DROP DATABASE old")
-    assert plan.returncode == 0, plan.stderr
-    assert f"warn: {primary}: data: tables that do not use InnoDB: old.t" in plan.stderr
 
 
 def test_refusals_name_their_reason(cluster: Stage):

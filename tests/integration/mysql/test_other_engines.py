@@ -11,6 +11,7 @@ import pytest
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
+from raftctl.mysql.accounts import changing_accounts
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout
 from raftctl.mysql.erasing import NOTHING, clear
 from raftctl.mysql.observe.files import server_files
@@ -18,6 +19,7 @@ from raftctl.mysql.other_engines import recipient, tables
 from raftctl.mysql.other_engines.donor import Donor
 from raftctl.mysql.other_engines.stage import DIRECTORY, Stage
 from raftctl.mysql.replication.clone import clone_from
+from raftctl.mysql.replication.replica import applier_state
 from raftctl.reports.table_files import BLOCK_BYTES, ListFiles, Lock, Read, Unlock
 from tests.support.mysql_members import DEADLINE_S, executed, follow, start_members
 from tests.support.waiting import wait_until
@@ -135,6 +137,33 @@ def test_they_arrive_exactly_while_an_application_writes_to_them(pair):
     with pair.db2.root() as root:
         assert {row["Msg_text"] for row in root.query(f"CHECK TABLE {', '.join(TABLES)}")} == {"OK"}
     assert not Path(files_of(pair.db2).datadir, DIRECTORY).exists()
+
+
+@pytest.mark.parametrize("lock", ["account", "backup"])
+def test_no_lock_of_raftctl_breaks_a_replica_that_applies_such_writes(pair, lock):
+    pair.carry()
+    stop, own = threading.Event(), Donor(pair.db2.admin, files_of(pair.db2))
+
+    def write(table):
+        with pair.db1.root() as root:
+            while not stop.wait(0.002):
+                root.execute(f"INSERT INTO {table} (v) VALUES (1)")
+
+    with ThreadPoolExecutor(4) as threads, pair.db2.admin() as conn:
+        writing = [threads.submit(write, table) for table in ("t.t", "t.t", "t.keyed", "t.`no këy`")]
+        try:
+            for _ in range(25):
+                with contextlib.suppress(LockWaitTimeout):
+                    if lock == "backup":
+                        own.answer(Unlock(own.answer(Lock()).session))
+                    else:
+                        with changing_accounts(conn) as change:
+                            change.execute("ALTER USER raftctl_read ACCOUNT UNLOCK")
+                assert applier_state(conn) == "ON"
+        finally:
+            stop.set()
+        assert [one.result() for one in writing] == [None] * 4
+    pair.assert_equal()
 
 
 def test_under_the_lock_only_the_changed_blocks_are_sent(pair):

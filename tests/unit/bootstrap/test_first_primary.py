@@ -40,7 +40,7 @@ def server(
     follows: str = "",
     read_only: bool = True,
     tables: int | None = 0,
-    not_innodb: tuple[str, ...] = (),
+    uncopyable: tuple[str, ...] = (),
     unused: bool = False,
     uuid: str = "u",
 ) -> ServerFacts:
@@ -52,7 +52,7 @@ def server(
         plugins=frozenset(),
         gtid_executed=GTIDSet.parse(executed),
         gtid_purged=GTIDSet.parse(purged),
-        tables=None if tables is None else UserTables(tables, not_innodb),
+        tables=None if tables is None else UserTables(tables, uncopyable, uncopyable),
         tls=True,
         channels=(ReplicationChannel("", follows, 3306),) if follows else (),
         unused=unused,
@@ -119,7 +119,7 @@ CHOICES: dict[str, tuple[dict[str, ServerFacts], FirstPrimary]] = {
 
 
 def test_tables_of_any_engine_are_kept_if_nobody_needs_a_copy() -> None:
-    old = server(DATA, tables=3, not_innodb=("app.old",))
+    old = server(DATA, tables=3, uncopyable=("app.old",))
     assert choose(db1=REPLICA, db2=old, db3=REPLICA, ro1=REPLICA).name == "db2"
 
 
@@ -151,9 +151,9 @@ REFUSALS: dict[str, tuple[dict[str, ServerFacts], PrimaryRefusal, str]] = {
         "db2 has 1 transactions that db1 lacks, and db1 accepts writes",
     ),
     "rows that no copy would contain": (
-        {"db2": server(DATA, tables=3, not_innodb=("app.old",))},
+        {"db2": server(DATA, tables=3, uncopyable=("app.old",))},
         PrimaryRefusal.NOT_INNODB,
-        "do not use InnoDB: app.old",
+        "app.old",
     ),
     "tables without GTIDs": ({"db2": server(tables=3)}, PrimaryRefusal.DATA_WITHOUT_GTIDS, "3 tables but no GTID"),
     "a source that is not a member": (

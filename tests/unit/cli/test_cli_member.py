@@ -122,7 +122,6 @@ def add_a_host(orders: FakeCluster, monkeypatch: pytest.MonkeyPatch, mysql: Serv
     monkeypatch.setattr(newcomer, "gather_facts", lambda *_: HostFacts(name="db3", mysql=mysql))
     monkeypatch.setattr(newcomer, "gather_members", lambda *_: {})
     monkeypatch.setattr(newcomer, "check_cluster", lambda *_, **__: [])
-    monkeypatch.setattr(newcomer, "copy_warnings", lambda *_: [])
     return CliRunner().invoke(app, ["-i", str(orders.inventory), "member", "add", "db3", "--dry-run"])
 
 

@@ -16,6 +16,7 @@ import msgspec
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.controller.watchers.data.emptied import EmptiedWatch
 from raftctl.errors import MySQLError
 from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.connection.client import Connection
@@ -28,6 +29,7 @@ from raftctl.mysql.observe.server_facts import (
     binlog_filters,
     filter_texts,
 )
+from raftctl.mysql.other_engines.recipient import Emptied
 from raftctl.mysql.other_engines.tables import FileFinder
 from raftctl.mysql.profile import profile_for
 from raftctl.mysql.requirements.data_record import DataRecord, FilterTracker, skipped_between
@@ -75,6 +77,7 @@ class FitnessWatch(Watcher):
         self._binlog_filters: tuple[tuple[str, str], ...] | None = None  # they change only at a restart
         self._ask_again_at = 0.0
         self._other_engines = FileFinder()
+        self._even_with = ("", 0.0)  # the last primary that had as many rows outside InnoDB, and when
 
     @property
     def last_clone(self) -> str:
@@ -157,6 +160,8 @@ class FitnessWatch(Watcher):
         was, now = earlier.channel, seen.channel
         if was is None or now is None or was.receiver is not ReceiverState.ON or seen.offline_mode:
             return
+        if self._reading and any(self._reading.other_engines.values()):  # see `other_engines/applier_pause.py`
+            return
         me = self._context.me
         if was.applier_running and not now.applier_running and not now.applier_error_code and me not in state.drains:
             is_held = state.paused is not None
@@ -176,14 +181,18 @@ class FitnessWatch(Watcher):
         grave = [one for one in violations if one.name in {*UNFIT, "own-filters"}]
         disabling = grave if may_be_unfit else []
         unlogged = [one for one in self._record.uncommon(self._filters()) if one.startswith("binlog")]
+        fetcher, shared = self._mysqld.watcher(EmptiedWatch), self._share()
+        emptied = (fetcher.lacking or self._record.emptied)[:NAMES_MAX]
         self.fitness = Fitness(
             unfit="; ".join(one.text for one in disabling),
-            missing_rows=self._missing_rows() if me in state.data_members else "",
-            only_filtered=bool(self._record.applied_under_common)
-            and not (self._record.emptied or self._record.skipped),
+            missing_rows=self._missing_rows(emptied) if emptied or me in state.data_members else "",
+            only_filtered=bool(self._record.applied_under_common) and not (emptied or self._record.skipped),
+            emptied=emptied,
+            fetching=fetcher.progress if fetcher.lacking and not fetcher.obstacle else "",
+            surplus=() if emptied else self._surplus(state, shared),
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
-            shared=self._share(),
+            shared=shared,
             unfit_as_data="; ".join(one.text for one in grave) if must_vet and me not in state.data_members else "",
         )
         if self.fitness.unfit and not before.unfit:
@@ -191,15 +200,32 @@ class FitnessWatch(Watcher):
         elif before.unfit and not self.fitness.unfit and may_be_unfit:
             self._context.history.add(Event.FIT_AGAIN, "")
 
-    def _missing_rows(self) -> str:
+    def _missing_rows(self, emptied: tuple[str, ...]) -> str:
         record, rebuild = self._record, f"`raftctl member rebuild {self._context.me}`"
-        if record.emptied:
-            return f"{_emptied(record.emptied)}. Run ALTER TABLE ... ENGINE=InnoDB on the primary, then {rebuild}"
+        if (fetcher := self._mysqld.watcher(EmptiedWatch)).lacking:
+            return f"{_emptied(emptied)}: {fetcher.obstacle or 'it is fetching them'}"
+        if emptied:
+            return f"{_emptied(emptied)}. Run {rebuild}"
         if record.skipped:
             return f"lacks the rows of {record.skipped}, which somebody has added to gtid_purged. Run {rebuild}"
         if removed := record.uncommon(record.applied_under_common):
             return f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run {rebuild}"
         return ""
+
+    def _surplus(self, state: ClusterState, own: Shared | None) -> tuple[str, ...]:
+        """The primary reads its sizes at another moment, so a new difference counts only once it has lasted."""
+        theirs, now = self._shared_by(state.primary), self._context.clock()
+        if own is None or theirs is None or state.primary == self._context.me:
+            return ()
+        if not theirs.may_be_short or own.uncopied_bytes <= theirs.uncopied_bytes:
+            self._even_with = (state.primary, now)
+        primary, at = self._even_with
+        return () if primary == state.primary and now - at <= 2.5 * CHECK_SECONDS else own.uncopied_tables
+
+    def _surveyed(self, clone: str | None) -> Emptied | None:
+        """Return what raftctl knows of this CLONE's empty tables, None if it has not looked in time."""
+        emptied = self._mysqld.watcher(EmptiedWatch).tables.record.emptied
+        return emptied if emptied is not None and emptied.clone == clone else None
 
     def _filter_violations(self, state: ClusterState) -> Iterator[Violated]:
         me, filters = self._context.me, self._filters()
@@ -223,12 +249,15 @@ class FitnessWatch(Watcher):
         reading, seen = self._reading, self._probe.observation
         if reading is None or seen is None:
             return None
+        surveyed = self._surveyed(self._record.clone)
         return Shared(
             version=reading.facts.version,
             filters=tuple(sorted({*seen.by_hand.filters, *reading.filters})) if reading.is_whole else None,
             variables={name: reading.facts.variables.get(name, "") for name in COMPARED},
             uncopied_tables=tuple(table for table, has_rows in reading.other_engines.items() if has_rows)[:NAMES_MAX],
             read_only_schemas=reading.read_only_schemas,
+            uncopied_bytes=sum(reading.other_engines.values()),
+            may_be_short=bool(surveyed.tables or surveyed.is_short if surveyed else self._record.clone),
         )
 
     # --- every few seconds -----------------------------------------------------------------------------
@@ -294,7 +323,7 @@ class FitnessWatch(Watcher):
         if reading.clone == record.clone or (not reading.clone and record.clone is not None):
             return
         emptied: list[str] = []
-        if reading.clone and state.primary != self._context.me:
+        if reading.clone and state.primary != self._context.me and self._surveyed(reading.clone) is None:
             if state.primary not in self._context.reports():
                 return  # wait until the primary has said what a CLONE leaves out
             donor = self._shared_by(state.primary)
@@ -336,7 +365,7 @@ class FitnessWatch(Watcher):
 
 
 def _emptied(tables: tuple[str, ...]) -> str:
-    return f"lacks the rows of {', '.join(tables)}, because CLONE copies only InnoDB's rows"
+    return f"lacks the rows of {', '.join(tables)}, which a CLONE has left empty"
 
 
 def _unprotected(filters: list[str]) -> str:
