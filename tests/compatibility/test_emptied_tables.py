@@ -75,7 +75,7 @@ def test_after_its_failover_the_last_member_with_the_rows_is_not_rebuilt(tmp_pat
         stage.sandbox.kill(holder, Target.MYSQLD, restart=False)
         primary = stage.wait_new_primary(holder).primary
         stage.sandbox.start(holder, Target.MYSQLD)
-        stage.wait(lambda s: holder in s.sync_set, "the old primary follows")
+        stage.wait(lambda s: holder in (s.durability.sync_set or ()), "the old primary follows")
         assert primary in {finding.host for finding in old.upgrade().warnings if not finding.requirement}
 
         refused = rebuild(stage, holder)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from raftctl.controller.watchers.data import emptied
 from raftctl.sandbox.base import Target
+from raftctl.status.model import IssueCode
 from tests.support import other_engines
+from tests.support.advised import follow
 from tests.support.hand_made import sandbox_sql
 from tests.support.stage import CALM, start_stage
 
@@ -21,6 +24,22 @@ def wait_for_copy(stage, member):
     stage.sandbox.start(member, Target.CONTROLLER)
     stage.wait(lambda _: sum(entry.kind == "rebuilt" for entry in stage.history()) > before, "a rebuild", 90)
     stage.wait(lambda s: {issue.code for issue in s.issues} <= {"data-kept"}, "the member is whole", 90)
+
+
+def test_a_primary_that_an_old_copy_has_left_short_gets_them_back(stage):
+    sandbox, holder = stage.sandbox, stage.healthy_primary()
+    sql, short = sandbox_sql(sandbox), next(name for name in sandbox.layout.names if name != holder)
+    other_engines.create(sandbox, holder)
+    run(stage, "member", "rebuild", short)
+    stage.make_primary(short)
+    sql(short, "SET sql_log_bin = 0; TRUNCATE legacy.keyed")
+    stage.stop_controller_for_upgrade(short)
+    (sandbox.directory / short / "state" / emptied.FILE.name).unlink()
+    sandbox.start(short, Target.CONTROLLER)
+    follow(stage, IssueCode.ROWS_MISSING, "switchover --to *", member=short)
+    run(stage, "member", "rebuild", short)
+    assert other_engines.counts(sandbox, short) == {other_engines.ROWS}
+    sql(stage.healthy_primary(), "DROP DATABASE legacy")
 
 
 def test_a_failover_after_each_replica_was_rebuilt_loses_no_row(stage):

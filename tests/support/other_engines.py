@@ -48,7 +48,7 @@ def writing(sandbox, primary):
     def write():
         with root(sandbox, primary) as conn:
             first = conn.scalar("SELECT MAX(id) + 1 FROM legacy.keyed")
-            while not stop.wait(0.05):
+            while not stop.wait(0.3):
                 for name in ENGINES:
                     conn.execute(f"INSERT INTO {name} VALUES (%s, 0.1)", (first + len(done),), timeout=300)
                 for name in ("legacy.keyed", "legacy.sheet"):
