@@ -435,7 +435,7 @@ class ClusterRestore:
         services_of(primary.host).stop(Unit.WATCHDOG, timeout=COMMAND_SECONDS)  # CLONE turns super_read_only off
         primary.give_up_data()
         primary.forget_transactions()
-        installed = self._run(jobs.Install(route=route))
+        installed = self._run(jobs.Install(route=route, disables_events=bool(self._target.cluster)))
         if installed.server_uuid == self._seen[self.primary].server_uuid:
             raise HostError(f"{self.primary} has kept its server UUID", hint=f"see `raftctl logs {self.primary}`")
         events, stopped = installed.events.all_disabled() if self._target.cluster else (installed.events.known, [])

@@ -24,7 +24,7 @@ from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
 from raftctl.backup.programs import require_room
 from raftctl.backup.restoring import restore
-from raftctl.backup.restoring.event_statuses import Events, events_at
+from raftctl.backup.restoring.event_statuses import Events, disable_all, events_at
 from raftctl.backup.restoring.restore_point import Plan
 from raftctl.backup.restoring.side_server import installed_version
 from raftctl.backup.saving.archiver import Archiver
@@ -315,9 +315,12 @@ class Installed(msgspec.Struct, frozen=True):
 
 
 class Install(Job[Installed], frozen=True, kw_only=True):
-    """Replace this member's data with the copy. Neither its controller nor its watchdog may be at work."""
+    """Replace this member's data with the copy. Neither its controller nor its watchdog may be at work.
+
+    `disables_events`: the data are another cluster's. The controller would come too late for an event that is due."""
 
     route: Route
+    disables_events: bool = False
 
     def run(self, site: Site, progress: Progress) -> Installed:
         with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
@@ -327,6 +330,8 @@ class Install(Job[Installed], frozen=True, kw_only=True):
                 accounts.drop_earlier_passwords(copy, [ADMIN_USER])
                 accounts.keep_accounts(copy, {}, timeout=copy.timeout)  # the controller makes those of today's members
                 obstacles = tuple(copies.obstacles(copy))
+                if self.disables_events:
+                    disable_all(copy)
                 copies.drop_account(copy)
                 before, process = clone.last_clone(conn), conn.server_pid()
                 clone_mark.save(directory, clone_mark.CloneMark(donor=""))

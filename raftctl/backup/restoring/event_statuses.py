@@ -17,6 +17,7 @@ from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import Route
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.errors import MySQLError
 from raftctl.mysql import scheduled_events as sql
 from raftctl.mysql.binlog.events import EventType, parse_query
 from raftctl.mysql.binlog.reader import has
@@ -80,6 +81,14 @@ def events_at(site: Site, route: Route, time: float, aside: ScratchServer, conn:
     listed = tuple(sorted(found.items()))
     known = EventList(gtids=route.gtids, events=listed, scheduler=known.scheduler, server_uuid="the backup")
     return Events(known, tuple(sorted(map(".".join, undecided))))
+
+
+def disable_all(conn: Connection) -> None:
+    """Disable the events that are enabled in a copy. The controller tries again, and reports, where that fails."""
+    for event in sql.read_events(conn):
+        if event.status is EventStatus.ENABLED:
+            with contextlib.suppress(MySQLError):
+                sql.set_status(conn, event, EventStatus.DISABLED)
 
 
 def _newest_first(site: Site, history: str, gtids: GTIDSet) -> Iterator[EventChange]:
