@@ -59,7 +59,8 @@ def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
 def own_command(cluster: ClusterInventory) -> list[str]:
     """Return how the DBA runs this raftctl for this cluster, from any directory."""
     path = Path(sys.argv[0])
-    program = [str(path.absolute())] if path.name == "raftctl" else [sys.executable, "-P", "-m", "raftctl"]
+    is_program = path.name == "raftctl" and path.is_file() and os.access(path, os.X_OK)
+    program = [str(path.absolute())] if is_program else [sys.executable, "-P", "-m", "raftctl"]
     return [*program, f"--inventory={cluster.path.absolute()}", f"--cluster={cluster.name}"]
 
 
