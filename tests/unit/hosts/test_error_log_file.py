@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 
 import pytest
 
 from raftctl.controller.mysqld_unit.pre_start_protocol import remember
 from raftctl.hosts.local import LocalHost
-from raftctl.hosts.logs import from_error_log
+from raftctl.hosts.logs import JOBS_LOG, from_error_log, parse_file
 from raftctl.mysql.observe.files import ServerFiles
 
 LINE = "2030-01-31T03:14:07.000001Z 0 [ERROR] [MY-000067] [Server] unknown variable 'max_conections={}'.\n"
@@ -41,3 +42,12 @@ def test_a_link_leads_to_nothing_that_mysqld_could_not_read(tmp_path):
     (tmp_path / "error.log").symlink_to(secret)
     (line,) = read(tmp_path, tmp_path / "error.log", owner=os.geteuid() or 65534)
     assert "max_conections" not in line
+
+
+def test_the_full_text_that_a_backup_job_keeps_is_a_line_of_the_logs(tmp_path):
+    job = (
+        f"from raftctl.mysql import full_texts as f; f.keep_in({str(tmp_path / JOBS_LOG)!r}); f.described(1062, 'ann')"
+    )
+    assert subprocess.run([sys.executable, "-c", job], capture_output=True, timeout=60, check=True).stderr == b""
+    (line,) = parse_file((tmp_path / JOBS_LOG).read_text().splitlines(), host="db1", unit="backup", zone=None)
+    assert "ann" in line.text
