@@ -43,6 +43,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.watchers.applications import scheduled_events
+from raftctl.controller.watchers.data import emptied
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError, of_member
 from raftctl.formats import to_stored
 from raftctl.hosts.activity import MysqldActivity
@@ -54,6 +55,7 @@ from raftctl.member_files.forced_log import LogEnd
 from raftctl.member_files.restore_mark import HOLD, RELEASED, RestoreMark, RestorePhase
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.observe.server_facts import ServerFacts
+from raftctl.mysql.other_engines.recipient import Emptied
 from raftctl.mysql.own_options import for_other_host
 from raftctl.mysql.profile import profile_for
 from raftctl.operations import restore_plan as rules
@@ -440,6 +442,7 @@ class ClusterRestore:
             raise HostError(f"{self.primary} has kept its server UUID", hint=f"see `raftctl logs {self.primary}`")
         events, stopped = installed.events.all_disabled() if self._target.cluster else (installed.events.known, [])
         primary.write(scheduled_events.FILE.name, to_json(events))
+        primary.write(emptied.FILE.name, to_stored(emptied.Record(Emptied(installed.clone))))  # it has all the rows
         notes = [*self._mark.notes, *installed.obstacles]
         if names := ", ".join(stopped):
             notes.append(f"these events run in {self._target.cluster}, and are disabled here: {names}")

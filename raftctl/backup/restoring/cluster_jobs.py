@@ -309,9 +309,12 @@ class BeginHistory(Job[None], frozen=True, kw_only=True):
 
 
 class Installed(msgspec.Struct, frozen=True):
+    """`clone`: when the CLONE began."""
+
     server_uuid: str
     events: Events
     obstacles: tuple[str, ...] = ()
+    clone: str = ""
 
 
 class Install(Job[Installed], frozen=True, kw_only=True):
@@ -346,7 +349,7 @@ class Install(Job[Installed], frozen=True, kw_only=True):
                 _add_other_rows(site, aside, self.route, conn, progress)
                 _require_planned(conn, self.route)
                 clone_mark.remove(directory)
-                return Installed(variables.read(conn, "server_uuid"), events, obstacles)
+                return Installed(variables.read(conn, "server_uuid"), events, obstacles, clone.last_clone(conn))
 
 
 def _add_other_rows(site: Site, aside: ScratchServer, route: Route, conn: Connection, progress: Progress) -> None:
