@@ -25,6 +25,7 @@ from raftctl import tls
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
 from raftctl.errors import OR_RECOVER, HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
+from raftctl.migrations.log.filtered_rows import with_only_filtered
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.waiting import Deadline
 
@@ -352,7 +353,7 @@ def decode(body: bytes, kind: type[T]) -> T:
 
     Raises CallError if this version of raftctl cannot read it."""
     try:
-        return without_quotes(from_json(body, kind), body)
+        return with_only_filtered(without_quotes(from_json(body, kind), body), body)
     except msgspec.MsgspecError as error:
         raise CallError(f"cannot read the answer ({error}). The raftctl versions may differ", sent=True) from None
 

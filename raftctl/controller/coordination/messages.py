@@ -12,6 +12,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, ServerCertificate
 from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
 from raftctl.migrations.log import edge, previous_release
+from raftctl.migrations.log.filtered_rows import with_only_filtered
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.planner.refusal import Refusal
 from raftctl.reports import table_files
@@ -236,4 +237,4 @@ def encode(message: MemberMessage) -> bytes:
 
 def decode(body: bytes) -> MemberMessage:
     """Decode a message. Raises msgspec.DecodeError if this version cannot read it."""
-    return without_quotes(unpack(body, MemberMessage), body)
+    return with_only_filtered(without_quotes(unpack(body, MemberMessage), body), body)

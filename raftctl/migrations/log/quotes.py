@@ -6,6 +6,7 @@ rest of that text goes with it."""
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -29,19 +30,20 @@ _NUMBER: Final = re.compile(r"(?:Error_code: (?:MY-)?|\(MySQL error )(\d+)")
 
 def without_quotes(value: T, encoded: bytes) -> T:
     """Return `value` with what today's release would tell. `encoded`: its bytes, which are quicker to search."""
-    cleaned: T = _cleaned(value) if any(sign in encoded for sign in _SIGNS) else value
+    cleaned: T = rewritten(value, str, _text) if any(sign in encoded for sign in _SIGNS) else value
     return cleaned
 
 
-def _cleaned(value: Any) -> Any:
-    if type(value) is str:
-        return _text(value)
+def rewritten(value: Any, kind: type[T], change: Callable[[T], T]) -> Any:
+    """Return `value` with `change` applied to each part of the type `kind`."""
+    if type(value) is kind:
+        return change(value)
     if isinstance(value, msgspec.Struct):
-        fields = {name: _cleaned(getattr(value, name)) for name in value.__struct_fields__}
+        fields = {name: rewritten(getattr(value, name), kind, change) for name in value.__struct_fields__}
         return msgspec.structs.replace(value, **fields)
     if isinstance(value, dict):
-        return {key: _cleaned(one) for key, one in value.items()}
-    return type(value)(map(_cleaned, value)) if type(value) in (list, tuple) else value
+        return {key: rewritten(one, kind, change) for key, one in value.items()}
+    return type(value)(rewritten(one, kind, change) for one in value) if type(value) in (list, tuple) else value
 
 
 def _text(text: str) -> str:
