@@ -69,8 +69,16 @@ def skipped_between(earlier: MySQLObservation, seen: MySQLObservation) -> GTIDSe
     source = seen.channel.source_uuid if seen.channel else ""
     if not source or seen.gtid_purged == earlier.gtid_purged or "log_replica_updates" in seen.restart_pending:
         return GTIDSet()
-    logged = earlier.gtid_executed - seen.gtid_purged
-    return (seen.gtid_purged - earlier.gtid_executed).restrict(source) if logged else GTIDSet()
+    added = (seen.gtid_purged - earlier.gtid_executed).restrict(source)
+    if earlier.gtid_executed - seen.gtid_purged:
+        return added  # an older transaction is still logged
+    # Without one, a purge is ruled out only if the applier cannot have run them. A CLONE or a dump begins with no GTID.
+    before, now = earlier.channel, seen.channel
+    had_empty_log = bool(earlier.gtid_executed) and earlier.gtid_executed == earlier.gtid_purged
+    if not (had_empty_log and before and now and before.source_uuid == source):
+        return GTIDSet()
+    may_be_applied = (before.applier_running or now.applier_running) and added & (earlier.holds | seen.gtid_received)
+    return GTIDSet() if may_be_applied else added
 
 
 class FilterTracker:
