@@ -40,6 +40,7 @@ from raftctl.planner.group.views import (
     is_ready_primary,
     last_of_two,
     name_of,
+    refuse_going_on,
     silent_members,
     unattended_seconds,
 )
@@ -200,8 +201,7 @@ def _lost(state: ClusterState, view: ClusterView, groups: Mapping[str, GroupView
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
     survivor, lost = last_of_two(state, view, groups)
     if lost:
-        refusal = refuse_promotion(state, view.members[survivor].report, Use.FOUNDING, accepts_loss=False)
-        if refusal and refusal.reason is Reason.WOULD_LOSE_WRITES:
+        if refusal := refuse_going_on(state, view, survivor):
             return Verdict(refusals=(refusal,))
         why = f"{lost} is lost, and the group had two members: {survivor} goes on alone"
         cause = Cause.LAST_PRIMARY if _has_all_writes(state, view, survivor) else Cause.LAST_OF_TWO

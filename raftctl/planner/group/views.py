@@ -6,7 +6,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.group.local import view_of
+from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView, lacks_members
@@ -47,7 +49,16 @@ def last_of_two(state: ClusterState, view: ClusterView, groups: Mapping[str, Gro
     blocked = [m for m, group in groups.items() if group.state is not GroupState.OFFLINE]
     survivor = state.primary if state.primary in blocked else next(iter(blocked), "")
     # With XCOM, locking an account does not keep the lost member out.
-    return survivor, _other_of_two(state, view, groups[survivor]) if survivor and not state.xcom_addresses else ""
+    lost = _other_of_two(state, view, groups[survivor]) if survivor and not state.xcom_addresses else ""
+    # The survivor cannot see that the other mysqld has restarted. That one may have the rows that it lacks (rule R25).
+    is_needed = lost in groups and refuse_going_on(state, view, survivor) is not None
+    return survivor, "" if is_needed else lost
+
+
+def refuse_going_on(state: ClusterState, view: ClusterView, survivor: str) -> Refusal | None:
+    """Refuse to let the last of two go on alone if it lacks rows, unless a person accepts that (rule R25)."""
+    refusal = refuse_promotion(state, view.members[survivor].report, Use.FOUNDING, accepts_loss=False)
+    return refusal if refusal and refusal.reason is Reason.WOULD_LOSE_WRITES else None
 
 
 def _other_of_two(state: ClusterState, view: ClusterView, group: GroupView) -> str:
