@@ -123,7 +123,9 @@ class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
     is_expelled: bool = False  # another member reports a later view without this one, which may not know that yet
     is_vouched_for: bool = False  # a majority of its group reports the same view
     was_cut_off: bool = False  # a short time ago it had no majority. If it was expelled then, it may not know that yet
-    is_poor_successor: bool = False  # it is slow, its rows are in doubt, or too few could get its binary log (R17)
+    is_back: bool = False  # it sees a majority of the very group in which this controller has seen it without one
+    is_poor_successor: bool = False  # it is slow, or too few could get its binary log (R17)
+    has_rows_in_doubt: bool = False  # rule R25
 
 
 class LocalContext(msgspec.Struct, frozen=True, kw_only=True):

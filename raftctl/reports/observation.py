@@ -224,7 +224,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     offline_mode: bool
     gtid_owned: GTIDSet
     gtid_executed: GTIDSet
-    gtid_purged: GTIDSet  # in a peer's report with semi-sync, only the harmless ones (`reporting._for_peers`)
+    gtid_purged: GTIDSet  # in a peer's report with semi-sync, mostly just the harmless ones (`reporting._for_peers`)
     gtid_received: GTIDSet  # RECEIVED_TRANSACTION_SET of the channel
     channel: Channel | None  # None if no source is configured
     semi_sync: SemiSync

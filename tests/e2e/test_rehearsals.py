@@ -56,7 +56,7 @@ def test_a_member_that_would_refuse_writes_is_named_and_passed_over(either):
     either.wait(lambda s: codes(s, first) & {"path-fails", "unfit"}, "a warning")
     if is_group:
         weight = "SELECT @@group_replication_member_weight"
-        wait_until(lambda: sql(either, first, weight) == ((0,),), what="the lowest weight", timeout=30)
+        wait_until(lambda: sql(either, first, weight) == ((1,),), what="a low weight", timeout=30)
 
     either.sandbox.kill(primary, Target.MYSQLD)
 

@@ -52,7 +52,7 @@ def test_a_primary_with_a_slow_disk_hands_over(engine, data, seconds, record_pro
             record_property("handed_over_and_pause_seconds", (time.monotonic() - began, writer.longest_pause))
             stage.wait(lambda s: any(r.name == old and r.mysql.state == "replica" for r in s.members), "it follows")
             if engine == "group":
-                wait_until(lambda: sql(stage, old, FLOW_CONTROL) == (("DISABLED", 0),), what="avoided", timeout=60)
+                wait_until(lambda: sql(stage, old, FLOW_CONTROL) == (("DISABLED", 1),), what="avoided", timeout=60)
         stage.slow_disk(old, 0)
         stage.verify(writer)
         if engine == "group":

@@ -619,7 +619,23 @@ MUTANTS += [
     Mutant("R25: no reads beside a delay", TRUST, '"delayed", Use.COPY', '"delayed", _CHOICES', TRUSTED),
     Mutant("R25: serve wrong rows", "controller/api/role.py", "None or distrust(report, Use.READS)", "None", TRUSTED),
     Mutant("R25: serve without a majority", IN_GROUP, "not view_of(seen).has_majority or ", "", ISOLATED),
-    Mutant("R25: serve after an expulsion", IN_GROUP, "not (may_open or is_in_doubt)", "not may_open", ISOLATED),
+    Mutant(
+        "R25: serve after an expulsion",
+        IN_GROUP,
+        "not (may_open or _may_be_expelled(context))",
+        "not may_open",
+        ISOLATED,
+    ),
+    Mutant(
+        "R25: open a second group unconfirmed",
+        IN_GROUP,
+        "context.group.is_back and ",
+        "group.has_majority and ",
+        ISOLATED,
+    ),
+    Mutant("R25: elect a member in doubt", IN_GROUP, "return WEIGHT_IN_DOUBT", "return WEIGHT_AVOIDED", ISOLATED),
+    Mutant("R25: wait for a member that is back", "planner/group/views.py", '"" if is_needed else ', "", ISOLATED),
+    Mutant("R25: fetch so often that no lease ends", FETCH, "self._count - 1", "0", TRUSTED),
     Mutant("R25: fetch from a member that receives", FETCH, " and report.fenced_epoch == state.epoch", "", TRUSTED),
     Mutant(
         "R25: fetch from the old primary", FETCH, "(state.previous_primary, *state.passive)", "state.passive", TRUSTED

@@ -15,6 +15,7 @@ from raftctl.controller.coordination.cluster_clock import ClusterClock
 from raftctl.controller.coordination.known_members import KnownMembers
 from raftctl.controller.coordination.leader import Leader
 from raftctl.controller.process.tasks import wait_for
+from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.primary.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.reports.facts import MemberReport, MySQLFacts
@@ -144,9 +145,12 @@ class Reporter:
 def _for_peers(report: MemberReport) -> MemberReport:
     """Leave out the part of `gtid_purged` that no peer needs. On an old server it is half of the report.
 
-    With semi-sync, peers only ask which harmless transactions are purged (`planner.local.errant_repair.missing`)."""
+    With semi-sync, peers only ask which harmless transactions are purged (`planner.local.errant_repair.missing`),
+    and whether a fenced member that cannot be promoted can send its last writes (`planner.semi_sync.last_writes`)."""
     mysql, seen = report.mysql, report.observation
     if mysql is None or seen is None or seen.group is not None or not seen.gtid_purged:
+        return report
+    if report.fenced_epoch and distrust(report, Use.FAILOVER):
         return report
     seen = msgspec.structs.replace(seen, gtid_purged=seen.gtid_purged & mysql.harmless)
     return msgspec.structs.replace(report, mysql=msgspec.structs.replace(mysql, observation=seen))

@@ -13,7 +13,7 @@ from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import founds_alone, members_needed
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
-from raftctl.planner.group.settings import single_primary_mode, wrong_settings
+from raftctl.planner.group.settings import WEIGHT_AVOIDED, WEIGHT_IN_DOUBT, single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import has_stalled
 from raftctl.planner.plans import Closure, Data, LocalContext, LocalPlan
@@ -61,6 +61,8 @@ def _may_have_old_rows(state: ClusterState, me: str, seen: MySQLObservation, con
     """Whether the group may commit without this data member. Only MySQL's views count (rule R14)."""
     if not _is_in_group_by_role(state, me) or _is_to_stay_out(state, me):
         return False
+    if not context.authority.is_confirmed and seen.channel is not None and not view_of(seen).members:
+        return False  # `state` may be a snapshot from before this member became async
     if state.phase is Phase.PROMOTING and (state.primary == me or state.epoch == 1):
         return False  # it has all transactions, or the cluster's first group is only beginning
     return not view_of(seen).has_majority or context.group.is_expelled
@@ -123,7 +125,8 @@ def _foreign(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     group = view_of(seen)
     if not context.authority.is_confirmed:
-        return LocalPlan(note="waits for the controllers' quorum")
+        opens = (do.DisableOfflineMode(),) if seen.offline_mode and _may_serve_again(state, me, seen, context) else ()
+        return LocalPlan(opens, note="waits for the controllers' quorum")
     if plan := _leave_or_wait(state, me, seen, context):
         return plan
     steps_down = state.steps_down(me) and group.is_primary
@@ -148,6 +151,25 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan(actions, note=_because("catches up with the group", context))
     note = _too_few(state, group) if is_short and group.is_primary else ""
     return LocalPlan(actions + _keep_online_member(state, me, seen, context), note=note)
+
+
+def _may_serve_again(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:
+    """Whether to undo RefuseClients although `state` may be old, because the partition has ended (rule R14).
+
+    Only a confirmed log tells whether another group is the cluster's, or whether the policy `strict` holds."""
+    group = view_of(seen)
+    if not (context.group.is_back and group.state is GroupState.ONLINE) or _may_be_expelled(context):
+        return False
+    if me in state.locked or context.data is not Data.WHOLE:
+        return False
+    if group.is_primary:
+        return not (seen.read_only or seen.super_read_only) and present_members(group) >= members_needed(state)
+    return seen.is_read_only
+
+
+def _may_be_expelled(context: LocalContext) -> bool:
+    """After a network failure, an expelled member sees a whole group for some seconds."""
+    return context.group.is_expelled or (context.group.was_cut_off and not context.group.is_vouched_for)
 
 
 def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
@@ -219,15 +241,12 @@ def _keep_online_member(
     # A member can join only if the others log in there. No rehearsal sees the password that MySQL has stored for that.
     if not context.password_in_use or (checks and len(group.members) < len(state.sync_set)):
         actions += (do.UseGroupAccount(),)
-    is_avoided = (context.disk_stalled or context.group.is_poor_successor) and not group.is_primary
-    if wrong := wrong_settings(state, me, group, is_avoided=is_avoided):
+    if wrong := wrong_settings(state, me, group, weight=_lowered_weight(group, context)):
         actions += (do.ChangeGroupSettings(wrong),)
     actions += _change_mode(state, me, group)
     # MySQL may be about to make a new primary writable. In a group that is too small, clients must not be there then.
     may_open = group.is_primary and lacks_members(state, group) and context.group.closure is Closure.NONE
-    # After a network failure, an expelled member sees a whole group for some seconds.
-    is_in_doubt = context.group.is_expelled or (context.group.was_cut_off and not context.group.is_vouched_for)
-    if seen.offline_mode and not (may_open or is_in_doubt):
+    if seen.offline_mode and not (may_open or _may_be_expelled(context)):
         actions += (do.DisableOfflineMode(),)
     is_secondary = state.phase is Phase.STEADY and state.primary != me and not group.is_primary
     if is_secondary and not (seen.super_read_only or context.was_super_read_only):
@@ -235,6 +254,15 @@ def _keep_online_member(
         # election, MySQL makes it read-only, and a SET of ours that times out would leave two writable primaries.
         actions += (do.KeepSettings(("super_read_only = 0",), changed=("super_read_only",)),)
     return actions + keep_next_start(seen)
+
+
+def _lowered_weight(group: GroupView, context: LocalContext) -> int | None:
+    """Return the weight of a member that MySQL should not elect, None for any other."""
+    if group.is_primary:
+        return None  # with a stalled disk it must be killed, and a SET statement could delay that
+    if context.group.has_rows_in_doubt:
+        return WEIGHT_IN_DOUBT
+    return WEIGHT_AVOIDED if context.disk_stalled or context.group.is_poor_successor else None
 
 
 def _change_mode(state: ClusterState, me: str, group: GroupView) -> tuple[do.Action, ...]:

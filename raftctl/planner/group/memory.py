@@ -85,6 +85,7 @@ class GroupMemory:
         self._applier = FailingApplier()
         self._writes = HeldWrites()
         self._cut_off_at = float("-inf")
+        self._cut_off_from: int | None = None  # the origin of that group
 
     def mysqld_starts(self) -> None:
         self._group, self._is_starting = None, True
@@ -111,7 +112,7 @@ class GroupMemory:
         if group.state is not GroupState.ONLINE:
             self._cut_off_at = float("-inf")
         elif not group.has_majority:
-            self._cut_off_at = now
+            self._cut_off_at, self._cut_off_from = now, group.origin
         is_changing = (state.phase is Phase.SWITCHOVER and not context.is_draining) or is_closing(seen)
         remembered = msgspec.structs.replace(
             context.group,
@@ -120,6 +121,7 @@ class GroupMemory:
             may_rebuild=self._applier.rebuilds.is_due(now),
             closure=Closure.HELD if self._writes.is_held else context.group.closure,
             was_cut_off=now - self._cut_off_at < EXPELLED_SECONDS,
+            is_back=group.has_majority and group.origin == self._cut_off_from,
             switchover_seconds=self._switchover.note(is_changing, now),
             plugin_hangs=self._plugin_hangs.seconds(now) >= self._longer(PLUGIN_SECONDS),
         )

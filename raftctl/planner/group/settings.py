@@ -14,6 +14,8 @@ from raftctl.reports.group_view import GroupView
 AUTHORITIES: Final = "raftctl-all-members.pem"  # the CA file with which a member verifies the other members
 WEIGHT: Final = 50  # MySQL's default
 WEIGHT_MAX: Final = 100
+WEIGHT_AVOIDED: Final = 1  # of a member that is drained, slow or stalled, but has all rows
+WEIGHT_IN_DOUBT: Final = 0  # only of a member whose rows are in doubt (rule R25)
 QUEUE_MAX: Final = 500_000  # all members keep the write sets of a queue's transactions in memory
 CAUGHT_UP_QUEUE: Final = 1000
 
@@ -23,11 +25,11 @@ def member_weight(state: ClusterState, name: str) -> int:
 
     Where zones make a difference between the primary's successors, the weight is the place in `zones.rank`."""
     if name in state.drains:
-        return 0
+        return WEIGHT_AVOIDED
     ranks = {m: rank(state, m) for m in state.data_members}
     if len({(outside, far) for m, (outside, _, far) in ranks.items() if m != state.last_primary}) > 1:
         return WEIGHT + sum(other > rank(state, name) for other in set(ranks.values()))
-    return min(max(WEIGHT + state.members[name].priority, 1 if state.drains else 0), WEIGHT_MAX)
+    return min(max(WEIGHT + state.members[name].priority, WEIGHT_AVOIDED + bool(state.drains)), WEIGHT_MAX)
 
 
 def online_settings(state: ClusterState, me: str) -> dict[str, str]:
@@ -68,14 +70,15 @@ def single_primary_mode(state: ClusterState) -> str:
     return "ON" if state.settings.group_single_primary_mode else "OFF"
 
 
-def wrong_settings(state: ClusterState, me: str, group: GroupView, *, is_avoided: bool) -> tuple[tuple[str, str], ...]:
+def wrong_settings(
+    state: ClusterState, me: str, group: GroupView, *, weight: int | None
+) -> tuple[tuple[str, str], ...]:
     """Return the group settings that are wrong on this server, with their right values.
 
-    With `is_avoided`, the right `member_weight` is 0: MySQL should not elect a stalled, slow or unreachable member.
-    Pass False for a primary. A primary with a stalled disk must be killed, and a SET statement could delay that."""
+    `weight`, if given, replaces the member's usual one."""
     wanted = online_settings(state, me)
-    if is_avoided:
-        wanted["member_weight"] = "0"
+    if weight is not None:
+        wanted["member_weight"] = str(weight)
     return tuple((name, value) for name, value in wanted.items() if group.settings.get(name, value) != value)
 
 

@@ -200,6 +200,7 @@ class Memory:
         self._closed = closed_primary()
         self._applier_backoff = ApplierRetryBackoff()
         self._join_backoff = JoinBackoff()
+        self._fetches = last_writes.Attempts()
         self._group = GroupMemory()
         self._relaxation = Relaxation(limits)
         self._following = Following(me)
@@ -409,11 +410,11 @@ class Memory:
     def _last_writes_from(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> str:
-        if seen is None or not (seen.receiver_runs or self._since(do.PointTo, now) >= last_writes.RETRY_SECONDS):
+        if seen is None or not self._fetches.may_fetch(state, now, receiver_runs=seen.receiver_runs):
             return ""
         source = last_writes.source_for(state, self.report, known.heard)
         is_needed = source is not None and not last_writes.writes(source) <= seen.holds
-        return source.member if source and is_needed and last_writes.can_send(source) else ""
+        return source.member if source and is_needed and last_writes.can_send(source, seen.holds) else ""
 
     def _group_context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
@@ -435,10 +436,10 @@ class Memory:
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),
             primary_awaits_members=any(map(backlog_awaits_members, known.heard.values())),
+            has_rows_in_doubt=group is not None and refuse_switchover(self.report) is not None,
             is_poor_successor=group is not None
             and (
                 self.is_slow
-                or refuse_switchover(self.report) is not None
                 or any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me))
             ),
         )
@@ -629,6 +630,8 @@ class Memory:
         self._begun_at[type(action)] = now
         if isinstance(action, do.StartApplier):
             self._applier_backoff.tried(now)
+        if isinstance(action, do.PointTo):
+            self._fetches.begins(now)
         if isinstance(action, do.JoinGroup):
             self._join_backoff.failed(now)
         if isinstance(action, do.EnableWrites):

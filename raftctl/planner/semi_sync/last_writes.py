@@ -9,13 +9,38 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from raftctl.backoff import doubled
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import MemberReport
 
-RETRY_SECONDS: Final = 5.0  # between two attempts the replica is fenced, so that the failover can end in another way
+RETRY_SECONDS: Final = 5.0
+_LEASES: Final = 3  # `failover.lease_is_over` wants the members fenced for fewer leases than this
+
+
+class Attempts:
+    """Between two attempts the replica is fenced, so that the failover can end in another way.
+
+    The pause doubles until the old primary's lease can end in it, even if all other replicas try at other times."""
+
+    def __init__(self) -> None:
+        self._epoch = self._count = 0
+        self._ended_at = float("-inf")
+
+    def begins(self, now: float) -> None:
+        self._count, self._ended_at = self._count + 1, now
+
+    def may_fetch(self, state: ClusterState, now: float, *, receiver_runs: bool) -> bool:
+        """Call this after each probe."""
+        if state.phase is not Phase.FAILOVER or state.epoch != self._epoch:
+            self._epoch, self._count = state.epoch, 0
+        if receiver_runs:
+            self._ended_at = now
+        longest = max(RETRY_SECONDS, _LEASES * state.settings.lease_ttl * len(state.sync_set))
+        pause = doubled(RETRY_SECONDS, self._count - 1, most=longest) if self._count else 0.0
+        return receiver_runs or now - self._ended_at >= pause
 
 
 def source_for(state: ClusterState, own: MemberReport, reports: Mapping[str, MemberReport]) -> MemberReport | None:
@@ -37,9 +62,10 @@ def writes(source: MemberReport) -> GTIDSet:
     return source.holds - source.harmless
 
 
-def can_send(source: MemberReport) -> bool:
-    """A replica sends from its binary log, which has only what it has applied."""
-    return source.observation is not None and writes(source) <= source.observation.gtid_executed
+def can_send(source: MemberReport, held: GTIDSet) -> bool:
+    """Whether the source's binary log has what a replica with `held` lacks: it is applied, and not purged."""
+    seen = source.observation
+    return seen is not None and writes(source) <= seen.gtid_executed and seen.gtid_purged <= held
 
 
 def _is_whole(state: ClusterState, report: MemberReport) -> bool:

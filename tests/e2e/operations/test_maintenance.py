@@ -165,7 +165,7 @@ def test_a_group_elects_another_member(group):
     succeeds(group, "member", "drain", drained)
     assert not gets_reads(group, drained)
     assert f"undrain {drained}" in refusal(group, "member", "drain", other)
-    wait_until(lambda: run(group, drained, "SELECT @@group_replication_member_weight") == 0, what="the weight")
+    wait_until(lambda: run(group, drained, "SELECT @@group_replication_member_weight") == 1, what="the weight")
     with group.writing() as writer:
         group.sandbox.kill(primary, Target.HOST)
         assert group.wait_new_primary(primary).primary == other

@@ -125,7 +125,7 @@ def test_a_planned_stop_may_hand_over_to_a_drained_member() -> None:
 def test_a_group_elects_a_drained_member_last() -> None:
     members = [a_member("db1"), a_member("db2", priority=100), a_member("db3", priority=-100)]
     state = drained(a_state(members=members, engine=Engine.GROUP), "db2")
-    assert [member_weight(state, name) for name in state.members] == [50, 0, 1]
+    assert [member_weight(state, name) for name in state.members] == [50, 1, 2]
 
 
 def stopped(**channel):

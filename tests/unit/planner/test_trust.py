@@ -20,7 +20,7 @@ from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import RequestPlan, plan_request
 from raftctl.planner.semi_sync import last_writes
-from raftctl.planner.semi_sync.failover import choose
+from raftctl.planner.semi_sync.failover import choose, lease_is_over
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ClusterView
@@ -208,6 +208,42 @@ def test_it_is_not_fenced_while_it_fetches_and_stops_when_it_has_all() -> None:
     assert step(channel=a_channel(source="db2"), received="A:1-101") == ((do.StopReceiver(),), False)
     assert step(channel=a_channel(source="db2", receiver="OFF"), executed="A:1-101", received="A:1-101") == ((), True)
     assert chosen(AHEAD, memory.report).target == "db3"
+
+
+@pytest.mark.parametrize("election_timeout", [1.0, 10.0])
+@pytest.mark.parametrize("attempt_seconds", [1, 60])
+def test_a_fetch_that_keeps_failing_lets_the_old_lease_end(election_timeout: float, attempt_seconds: int) -> None:
+    state = replace(FAILOVER, settings=replace(FAILOVER.settings, election_timeout=election_timeout))
+    memory, known = Memory("db3", 0.0), Circumstances(confirmed=True, reports={"db2": AHEAD})
+    attempts, fenced_seconds, is_over = [-1000], 0, []
+    for now in range(1500):
+        is_trying = now - attempts[-1] <= attempt_seconds
+        channel = a_channel(source="db2", receiver="CONNECTING" if is_trying else "OFF")
+        seen = a_replica(server_uuid=UUIDS["C"], server_id=3, channel=channel)
+        for action in memory.observed(state, ProbeResult(1, seen), known, now).actions:
+            memory.begins(action, now)
+            memory.done(action, state.epoch, now)
+            attempts += [now] * isinstance(action, do.PointTo)
+        fenced_seconds = fenced_seconds + 1 if memory.report.fenced_epoch == state.epoch else 0
+        view = a_view(state, reports=[AHEAD, memory.report], missing=["db1"])
+        waited = {"db2": now, "db3": fenced_seconds}
+        members = {m: replace(one, fenced_seconds=waited.get(m, 0)) for m, one in view.members.items()}
+        is_over.append(fenced_seconds > 0 and lease_is_over(state, replace(view, members=members, version_seconds=now)))
+    assert (
+        sum(is_over[attempts[-2] + attempt_seconds : attempts[-1]])
+        > (attempts[-1] - attempts[-2] - attempt_seconds) / 2
+    )
+    assert attempts[-1] > 1000, "it never gives up"
+
+
+@pytest.mark.parametrize(("purged", "fetches"), [("A:1-100", True), ("A:1-101", False)])
+def test_nothing_is_fetched_from_a_replica_that_has_purged_it(purged: str, fetches: bool) -> None:
+    ahead = replace(AHEAD.mysql, observation=replace(AHEAD.observation, gtid_purged=gtids(purged)))
+    memory, known = Memory("db3", 0.0), Circumstances(confirmed=True, reports={"db2": replace(AHEAD, mysql=ahead)})
+    probe = ProbeResult(1, a_replica(server_uuid=UUIDS["C"], server_id=3, channel=STOPPED))
+    memory.observed(FAILOVER, probe, known, 100.0)
+    memory.done(do.StopReceiver(), FAILOVER.epoch, 100.0)
+    assert (do.PointTo("db2") in memory.observed(FAILOVER, probe, known, 101.0).actions) is fetches
 
 
 @pytest.mark.parametrize(

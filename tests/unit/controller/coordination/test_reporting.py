@@ -15,7 +15,7 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.planner.local import errant_repair
 from raftctl.planner.primary.lease import Lease
 from raftctl.raftnode.raft_node import RaftNode
-from raftctl.reports.facts import MemberReport
+from raftctl.reports.facts import Fitness, MemberReport
 from raftctl.reports.group_view import GroupView
 from raftctl.reports.observation import MySQLObservation
 from tests.support.builders.planner_builders import a_replica, a_report, a_state, gtids
@@ -152,6 +152,11 @@ def test_of_the_purged_transactions_peers_get_only_the_harmless_ones_which_they_
     assert received.observation.gtid_purged == gtids("B:2")
     for report in (whole, received):
         assert errant_repair.missing(STATE, "db2", REPLICA, {"db1": report}) == gtids("B:2")
+
+
+def test_peers_get_all_purged_transactions_of_a_member_whose_last_writes_they_may_fetch() -> None:
+    source = msgspec.structs.replace(with_purged(a_replica()), fenced_epoch=2, fitness=Fitness(emptied=("shop.t",)))
+    assert as_received(source).observation == source.observation
 
 
 def test_in_a_mysql_group_peers_get_all_purged_transactions() -> None:

@@ -304,8 +304,8 @@ def test_a_members_settings_follow_the_log() -> None:
 
 def test_a_member_whose_disk_is_full_is_not_to_be_elected() -> None:
     """It could not apply what it has received. A primary is replaced in another way."""
-    usual, last = {"member_weight": "50"}, {"member_weight": "0"}
-    lowered, restored = (do.ChangeGroupSettings((("member_weight", weight),)) for weight in ("0", "50"))
+    usual, last = {"member_weight": "50"}, {"member_weight": "1"}
+    lowered, restored = (do.ChangeGroupSettings((("member_weight", weight),)) for weight in ("1", "50"))
     assert actions(settings=usual, is_primary=False, disk_stalled=True) == (lowered,)
     assert actions(settings=last, is_primary=False, disk_stalled=True) == ()
     assert actions(settings=last, is_primary=False) == (restored,)
