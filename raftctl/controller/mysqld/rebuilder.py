@@ -23,7 +23,7 @@ from raftctl.cluster.commands import CancelRebuild
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import needed_reporters
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.controller.coordination.messages import request_for
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.executor import ActionExecutor
@@ -53,6 +53,7 @@ from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.members.donors import near_donor, neighbours
 from raftctl.planner.members.rebuilds import may_cancel_itself
+from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import MySQLState
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 
@@ -301,7 +302,7 @@ class Rebuilder:
         """Start a CLONE. Return False if a retry is not due yet, or the start cannot be recorded on disk."""
         now = self.context.clock()
         is_new = (action.donor, action.why) != (self.clone_watch.donor, self.clone_watch.why)
-        is_due = self.clone_watch.pauses.is_due(now, writes_wait=self.context.log.state.is_short_of_replicas())
+        is_due = self.clone_watch.pauses.is_due(now, writes_wait=self._writes_wait())
         if not is_due and not is_new:  # new requests do not wait
             return False
         try:
@@ -336,13 +337,13 @@ class Rebuilder:
             if goes_on := isinstance(error, StatementTimeout) and self.clone_watch.outlives_its_session():
                 return
             failure = f"CLONE from {self.clone_watch.donor}: {error}"
-            writes_wait = self.context.log.state.is_short_of_replicas()
+            writes_wait = self._writes_wait()
             self.clone_watch.lost(failure, self.context.clock(), is_queued=is_donor_busy(error))
             self.clone_watch.failed(self.context.clock(), is_queued=is_donor_busy(error), writes_wait=writes_wait)
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):
-                    if removal := await self._act(self.keeper.clone_needs_room, writes_wait):
+                    if removal := await self._act(self.keeper.clone_needs_room, not self._can_wait()):
                         failure += f". Free some space, or move the kept data to another disk, and run here: {removal}"
             if isinstance(error, NotVerified):
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
@@ -483,8 +484,18 @@ class Rebuilder:
 
     def _can_wait(self) -> bool:
         """Whether no write waits for this rebuild. A MySQL group that has a donor also takes writes."""
-        state = self.context.log.state
-        return not (state.engine.traits.uses_channel and state.is_short_of_replicas())
+        return not (self.context.log.state.engine.traits.uses_channel and self._writes_wait())
+
+    def _writes_wait(self) -> bool:
+        """A dead replica stays in the sync set while nobody can take its place. Only the primary's commits show that.
+
+        They count once that replica has had time for a reboot, and only if this member could acknowledge them."""
+        context, state = self.context, self.context.log.state
+        report = context.reports().get(state.primary)
+        hang = report is not None and report.mysql is not None and report.mysql.commits_wait_seconds >= GONE_SECONDS
+        me = state.members.get(context.me)
+        could_help = me is not None and me.role is MemberRole.DATA
+        return state.is_short_of_replicas() or (hang and could_help and context.hears(state.primary))
 
     async def _save(self, alone: GTIDSet, donor: str, epoch: int) -> tuple[GTIDSet, str]:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""

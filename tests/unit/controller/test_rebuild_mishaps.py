@@ -15,9 +15,10 @@ from types import SimpleNamespace
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from raftctl.cluster.events import Event
-from raftctl.cluster.state import Engine
+from raftctl.cluster.state import Engine, MemberRole
 from raftctl.controller import kept_files
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
@@ -42,6 +43,7 @@ from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.primary.lease import Lease
+from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
@@ -145,6 +147,33 @@ async def test_a_backlog_that_cannot_be_kept_is_erased_only_if_writes_wait(rebui
     rebuilder.context.log.state, rebuilder.keep_backlogs = a_state(sync_set=sync_set), mock.AsyncMock(side_effect=FULL)
     await attempt(rebuilder)
     assert rebuilder.executor.cloned == erases
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_heard", "role", "erases"),
+    [
+        (GONE_SECONDS, True, MemberRole.DATA, True),
+        (GONE_SECONDS - 1, True, MemberRole.DATA, False),
+        (GONE_SECONDS, False, MemberRole.DATA, False),
+        (GONE_SECONDS, True, MemberRole.ASYNC, False),
+    ],
+)
+@pytest.mark.parametrize("lacks_room", ["the copy", "the CLONE"])
+async def test_writes_also_wait_if_the_other_replica_is_dead(rebuilder, lacks_room, seconds, is_heard, role, erases):
+    state, context = a_state(sync_set=("db1", "db3")), rebuilder.context
+    context.log.state = replace(state, members=state.members | {"db2": replace(state.members["db2"], role=role)})
+    report = a_report("db1", state=state)
+    report = replace(report, mysql=replace(report.mysql, commits_wait_seconds=seconds))
+    context.reports, context.hears = lambda: {"db1": report}, lambda _: is_heard
+    if lacks_room == "the copy":
+        rebuilder.keeper.covered, rebuilder.keeper.request = lambda _: None, failing(FULL)
+        rebuilder.keeper.was_written = lambda: True
+        await attempt(rebuilder)
+        assert rebuilder.executor.cloned == erases
+    else:
+        rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
+        await attempt(rebuilder)
+        rebuilder.keeper.clone_needs_room.assert_called_once_with(erases)
 
 
 async def test_a_server_whose_applier_cannot_be_stopped_is_restarted(rebuilder):
