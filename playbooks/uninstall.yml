@@ -76,6 +76,29 @@
         quiet: true
       run_once: true
 
+    # Without skip_replica_start, such a channel starts with mysqld. On a replica, it then writes errant transactions.
+    - name: Look for the channels of outside sources
+      ansible.builtin.command:
+        argv: "{{ mysql_command + ['--execute=SELECT CHANNEL_NAME FROM performance_schema.replication_connection_configuration'] }}"
+        stdin: "{{ mysql_login }}"
+      no_log: "{{ 'password' in mysql_login }}"
+      register: channels
+      changed_when: false
+      check_mode: false
+      when: has_mysql
+
+    - name: Check that no server is left with the channel of a source
+      ansible.builtin.assert:
+        that: of_sources | length == 0
+        fail_msg: >-
+          {{ inventory_hostname }} has the channel {{ of_sources | join(', ') }} of an outside source, which would start by itself
+          without raftctl. First run `raftctl source remove NAME`, which applies or keeps what the channel has received. If
+          raftctl does not work on this host any more, copy the channel's relay logs, and run STOP REPLICA FOR CHANNEL
+          '{{ of_sources | first | default('') }}'; RESET REPLICA ALL FOR CHANNEL '{{ of_sources | first | default('') }}' there
+        quiet: true
+      vars:
+        of_sources: "{{ channels.stdout_lines | default([]) | select('match', 'raftctl_source_') | list }}"
+
     # Such a server may look healthy, and only this file says that it lacks rows.
     - name: Look for the mark of incomplete data
       ansible.builtin.stat:

@@ -328,9 +328,9 @@ class ServerChange:
             if self._persisted_read_only():
                 steps.append(f"remove what raftctl has left in {self.plan.option_file}, and any !include of that file")
         if self.is_redirected:
-            steps.append("CHANGE REPLICATION SOURCE TO your own account")
+            steps.append("CHANGE REPLICATION SOURCE TO your own account FOR CHANNEL ''")
         if self.before.has_source:
-            steps.append(f"START REPLICA, if {primary} is still the primary")
+            steps.append(f"START REPLICA FOR CHANNEL '', if {primary} is still the primary")
         return steps
 
     def _persisted_read_only(self) -> list[str]:

@@ -96,7 +96,7 @@ def _failed_applier(evidence: Evidence, name: str, seen: MySQLObservation, error
     everyone = {member: evidence.observation(member) for member in sorted(evidence.members)}
     alike = [member for member, one in everyone.items() if one and (its := _failure(one)) and its.gtid == gtid]
     skip = f"SET gtid_next = '{gtid}'; BEGIN; COMMIT; SET gtid_next = 'AUTOMATIC'"
-    start = "" if seen.channel is None else "; START REPLICA SQL_THREAD"
+    start = "" if seen.channel is None else "; START REPLICA SQL_THREAD FOR CHANNEL ''"
     text = f"MySQL {seen.version} fails on a statement; {error}"
     return Issue(code, name, text, Case.STATEMENT_FAILS, sql_on(alike, skip + start))
 

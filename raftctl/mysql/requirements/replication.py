@@ -56,8 +56,8 @@ def _other_channels(server: Server, _: Others) -> str | None:
     "data",
     violated_if="a data member's channel has a `SOURCE_DELAY`",
     why="it could take over only after that delay, so its controller removes the delay",
-    fix="run STOP REPLICA SQL_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0; START REPLICA. "
-    "Or give it `raftctl_role: async`, which keeps a delay",
+    fix="run STOP REPLICA SQL_THREAD FOR CHANNEL ''; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0 FOR CHANNEL ''; "
+    "START REPLICA FOR CHANNEL ''. Or give it `raftctl_role: async`, which keeps a delay",
 )
 def _delayed_replica(server: Server, _: Others) -> str | None:
     delay = max((channel.delay_seconds for channel in server.facts.channels if not channel.name), default=0)
@@ -71,7 +71,7 @@ def _delayed_replica(server: Server, _: Others) -> str | None:
     violated_if="before bootstrap, a replica has `master_info_repository` or `relay_log_info_repository` = FILE",
     why="a restart does not convert the files of parallel workers, and a failed bootstrap could not restore the source",
     fix="run STOP REPLICA; SET GLOBAL master_info_repository = 'TABLE', relay_log_info_repository = 'TABLE'; "
-    "START REPLICA. Remove both options from the option file",
+    "START REPLICA FOR CHANNEL '' and for each channel of your own. Remove both options from the option file",
 )
 def _state_in_files(server: Server, _: Others) -> str | None:
     names = [name for name in ("master_info_repository", "relay_log_info_repository") if server.value(name) == "FILE"]

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.server_config import member_settings, render
@@ -104,6 +105,16 @@ def test_it_refuses_if_no_server_would_accept_writes(tmp_path: Path) -> None:
     assert done.returncode != 0
     assert "no server accepts writes" in done.stdout
     assert "Stop both units" not in done.stdout
+
+
+@pytest.mark.parametrize(("channel", "is_refused"), [(f"{SOURCE_CHANNEL_PREFIX}old_0123abcd", True), ("own", False)])
+def test_it_refuses_while_a_server_has_the_channel_of_a_source(tmp_path: Path, channel: str, is_refused: bool) -> None:
+    mysql = tmp_path / "following"
+    mysql.write_text(f'#!/bin/sh\ncat > /dev/null\ncase "$*" in *CHANNEL*) echo; echo {channel};; *) echo 0;; esac\n')
+    mysql.chmod(0o755)
+    done = play(tmp_path, read_only=0, mysql_command=[str(mysql)])
+    assert (done.returncode != 0, "Stop both units" not in done.stdout) == (is_refused, is_refused), done.stdout
+    assert ("raftctl source remove" in done.stdout) == is_refused
 
 
 def test_a_person_can_choose_the_server_that_accepts_writes(tmp_path: Path) -> None:
