@@ -57,6 +57,7 @@
     backup_mysqld_options: []                # further options for the mysqld on the copy
     backup_raftctl: [/opt/raftctl/raftctl]   # on the host
     emptied: "{{ completed.stdout_lines | default([]) }}"
+    ending: "{{ '.incomplete' if emptied else '' }}.tar.gz"  # an archive only ever displaces older ones with its own ending
     copy_socket: "{{ backup_work }}/copy.sock"
     to_copy: ["--no-defaults", "--host=localhost", "--socket={{ copy_socket }}", "--user={{ mysql_admin }}"]
     to_member: "{{ [backup_programs.mysql] + mysql_command[1:] + ['--raw'] }}"
@@ -268,7 +269,7 @@
         - name: Pack the copy under a temporary name
           ansible.builtin.command:
             argv: "{{ into_archive + backup_as_owner + ['tar', '-C', backup_work + '/data', '-cz'] + left_out + ['.'] }}"
-            creates: "{{ backup_archives }}/{{ backup_name }}.tar.gz"
+            creates: "{{ backup_archives }}/{{ backup_name }}{{ ending }}"
           vars:
             into_archive: [sh, -c, 'set -C; umask 077; exec "$@" > "$0"', "{{ backup_archives }}/{{ backup_name }}.part"]
             left_out: [--exclude=./mysqld.my, --exclude=./component_keyring_*.cnf]
@@ -276,8 +277,8 @@
 
         - name: Rename the complete archive
           ansible.builtin.command:
-            argv: [mv, "{{ backup_archives }}/{{ backup_name }}.part", "{{ backup_archives }}/{{ backup_name }}.tar.gz"]
-            creates: "{{ backup_archives }}/{{ backup_name }}.tar.gz"
+            argv: [mv, "{{ backup_archives }}/{{ backup_name }}.part", "{{ backup_archives }}/{{ backup_name }}{{ ending }}"]
+            creates: "{{ backup_archives }}/{{ backup_name }}{{ ending }}"
       always:
         # A failed backup must not fill the disk. The directory stays then: it has the log of the separate mysqld.
         - name: Remove an incomplete archive
@@ -296,17 +297,10 @@
         argv: "{{ backup_as_owner + ['rm', '-r', backup_work] }}"
       changed_when: true
 
-    - name: Check that the archive has all rows, before any old one is deleted
-      ansible.builtin.assert:
-        that: emptied | length == 0
-        fail_msg: >-
-          {{ backup_archives }}/{{ backup_name }}.tar.gz is stored, but lacks the rows of {{ emptied | join(', ') }}. Convert
-          these tables to InnoDB. {{ completed.stderr | default('') }}
-
     - name: Find the archives
       ansible.builtin.find:
         paths: "{{ backup_archives }}"
-        patterns: "{{ inventory_hostname[:200] }}-????????T??????Z.tar.gz"  # other hosts may share the directory
+        patterns: "{{ inventory_hostname[:200] }}-????????T??????Z{{ ending }}"  # other hosts may share the directory
       register: archives
 
     - name: Delete old archives
@@ -317,6 +311,13 @@
       loop_control:
         label: "{{ item.path | basename }}"
 
+    - name: Check that the archive has all rows
+      ansible.builtin.assert:
+        that: emptied | length == 0
+        fail_msg: >-
+          {{ backup_archives }}/{{ backup_name }}{{ ending }} is stored, but lacks the rows of {{ emptied | join(', ') }}. Convert
+          these tables to InnoDB. {{ completed.stderr | default('') }}
+
     - name: Show the result
       ansible.builtin.debug:
-        msg: "{{ backup_archives }}/{{ backup_name }}.tar.gz holds {{ executed.stdout | replace('\n', '') }}"
+        msg: "{{ backup_archives }}/{{ backup_name }}{{ ending }} holds {{ executed.stdout | replace('\n', '') }}"

@@ -81,7 +81,7 @@ def running(command: list[str], home: Path, password: str = "") -> Iterator[Conn
         process.wait()
 
 
-def back_up(home: Path, installed: dict[str, str]) -> subprocess.CompletedProcess[str]:
+def back_up(home: Path, installed: dict[str, str], **more: object) -> subprocess.CompletedProcess[str]:
     (home / "controller.yaml").write_text(json.dumps({"mysql": {"socket": f"{home}/my.sock"}}))
     (home / "hosts.yaml").write_text(json.dumps({"all": {"hosts": {MEMBER: LOCAL | {"raftctl_dir": str(home)}}}}))
     status = {"members": [{"name": MEMBER, "role": "data", "mysql": {"state": "replica", "lag_seconds": 0}}]}
@@ -95,7 +95,7 @@ def back_up(home: Path, installed: dict[str, str]) -> subprocess.CompletedProces
         "backup_raftctl": [sys.executable, "-c", f"import sys; {COMPLETE}", f"{home}/my.sock"],
     }
     command = [str(Path(sys.executable).with_name("ansible-playbook")), "-v", "-i", f"{home}/hosts.yaml"]
-    command += [str(PLAYBOOKS / "backup.yml"), "-e", json.dumps(variables)]
+    command += [str(PLAYBOOKS / "backup.yml"), "-e", json.dumps(variables | more)]
     environment = os.environ | {"RAFTCTL_MYSQL_PASSWORD": PASSWORD}
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
 
@@ -144,6 +144,25 @@ def test_an_unusual_server_is_backed_up_and_restored(distribution: MySQLDistribu
     assert told["needs_keyring"] is True
     with running([*mysqld, f"--datadir={home}/restored", *told["mysqld_options"]], home, PASSWORD) as conn:
         assert conn.scalar("SELECT n FROM shop.orders") == 7
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the archives belong to root")
+def test_an_incomplete_archive_displaces_only_incomplete_ones(distribution: MySQLDistribution, home: Path) -> None:
+    installed = programs(distribution, home)
+    member = [installed["mysqld"], "--no-defaults", f"--user={USER}", f"--datadir={home}/data"]
+    member += ["--secure-file-priv=NULL"]
+    subprocess.run([*member, "--initialize-insecure"], check=True, timeout=180)
+    (home / "archives").mkdir()
+    older = [home / "archives" / f"{MEMBER}-20260101T000000Z{kind}.tar.gz" for kind in ("", ".incomplete")]
+    for path in older:
+        path.touch()
+    with running([*member, "--plugin-load-add=mysql_clone.so"], home) as conn:
+        conn.execute("CREATE DATABASE shop")
+        conn.execute("CREATE TABLE shop.legacy (n INT) ENGINE = MyISAM")
+        conn.execute("ALTER USER root@localhost IDENTIFIED BY %s", [PASSWORD])
+        done = back_up(home, installed, backup_keep=1, backup_raftctl=["sh", "-c", "echo shop.legacy"])
+    assert (done.returncode != 0, [path.exists() for path in older]) == (True, [True, False]), done.stdout[-4000:]
+    assert len(list(home.glob("archives/*.incomplete.tar.gz"))) == 1
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the archives belong to root")
