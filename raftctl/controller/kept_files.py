@@ -41,8 +41,9 @@ _PATHS_AT_ONCE: Final = 500  # a command line has a limit, and a server may have
 class KeptCopy(msgspec.Struct, frozen=True):
     """The record of a copy. `until`: when it may be deleted, in Unix seconds; 0 means never.
 
-    `is_needed`: somebody has written to the member, so the copy does not give way to a disk that is getting full.
-    `backlog`: the transactions for which a source's relay log is kept. It goes when this member has executed them."""
+    `is_needed`: it has a backlog, or somebody has written to the member. So it stays on a disk that is getting full.
+    `backlog`: the transactions for which a source's relay log is kept. It goes when this member has executed them,
+    or when a later copy has them and stays as long."""
 
     path: str
     bytes: int
@@ -155,7 +156,11 @@ def recorded(directory: Path) -> list[KeptCopy]:
 
 def backlog_in(directory: Path) -> GTIDSet:
     """Return the sources' transactions that the kept relay logs have."""
-    kept = (copy for copy in recorded(directory) if copy.backlog and Path(copy.path).exists())
+    return backlog_of(recorded(directory))
+
+
+def backlog_of(copies: Iterable[KeptCopy]) -> GTIDSet:
+    kept = (copy for copy in copies if copy.backlog and Path(copy.path).exists())
     return GTIDSet.union_of(GTIDSet.parse(copy.backlog) for copy in kept)
 
 

@@ -8,7 +8,7 @@
     files that a CLONE has replaced    deleting them                 data_directory.py        part of that CLONE
     tables that a CLONE has emptied    renaming files over them      other_engines/stage.py   part of that CLONE
     the relay log                      RESET REPLICA; a new source   replica.py, bootstrap/   applied, kept or elsewhere
-    a source's relay log               RESET REPLICA                 sources/channel.py       applied or kept
+    a source's relay log               RESET REPLICA                 sources/channel.py       applied, kept or elsewhere
     an unfinished copy of a source     DROP DATABASE                 sources/copy_load.py     accepted
     the end of the binary log          truncating the file           unacknowledged.py        kept
     an installation's GTIDs            RESET BINARY LOGS AND GTIDS   bootstrap/formation.py   accepted

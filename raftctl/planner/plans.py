@@ -160,8 +160,9 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     outside_acks: int = 0  # the acknowledgements that a commit needs besides `state.source_acks`, because of outsiders
     outsiders_in_the_way: tuple[int, ...] = ()  # commits wait for these sessions, although enough members have them
     answering_sources: frozenset[str] = frozenset()  # the channels whose source could send all that is missing
-    unchecked_sources: frozenset[str] = frozenset()  # those of them whose history is being checked
+    unchecked_sources: frozenset[str] = frozenset()  # those whose history or backlog is being checked
     kept_backlog: GTIDSet = GTIDSet()  # the sources' transactions that are in kept copies of their relay logs
+    spare_backlog: GTIDSet = GTIDSet()  # those that the primary fetches again, instead of applying its relay log
 
     # As a replica
     suitability: Suitability = Suitability.FIT

@@ -577,12 +577,28 @@ MUTANTS += [
     Mutant(
         "R15: drop a removed source's backlog",
         FOLLOWING,
-        "return _is_spent(channel, seen, context)",
+        "return channel.received <= seen.gtid_executed | context.kept_backlog",
         "return True",
         SOURCES,
     ),
     Mutant(
         "R15: drop a former primary's backlog", FOLLOWING, " and channel.received <= seen.gtid_executed", "", SOURCES
+    ),
+    Mutant("R15: drop a followed backlog for its copy", FOLLOWING, ".spare_backlog", ".kept_backlog", SOURCES),
+    Mutant("R22: apply a spare backlog", FOLLOWING, "found.applies and not is_spent", "found.applies", SOURCES),
+    Mutant(
+        "R15: drop an overtaken backlog without a copy",
+        "controller/watchers/sources/backlog.py",
+        "(is_doubted and is_kept)",
+        "is_doubted",
+        "tests/unit/controller/test_backlog_watch.py",
+    ),
+    Mutant(
+        "R15: replace a backlog's lasting copy by one that expires",
+        "controller/watchers/data/kept_data.py",
+        "0 < copy.until <= one.until",
+        "copy.until <= one.until",
+        "tests/unit/controller/test_kept_files.py",
     ),
     Mutant("R22: connect without the pin", FOLLOWING, "answers = may_connect and ", "answers = ", SOURCES),
     Mutant(
@@ -1611,6 +1627,13 @@ MUTANTS += [
         "controller/mysqld/rebuilder.py",
         " or (is_needed and self._can_wait())",
         "",
+        "tests/unit/controller/test_rebuild_mishaps.py",
+    ),
+    Mutant(
+        "R15: erase a needed copy while another replica reboots",
+        "controller/mysqld/rebuilder.py",
+        "commits_wait_seconds >= GONE_SECONDS",
+        "commits_wait_seconds > 0",
         "tests/unit/controller/test_rebuild_mishaps.py",
     ),
     Mutant(

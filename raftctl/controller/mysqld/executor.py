@@ -100,6 +100,7 @@ class ActionExecutor:
         cloning: Callable[[str], None],
         kill: Callable[[], None],
         source_password: Callable[[str], Secret | None] = lambda _: None,
+        spare_backlog: Callable[[], GTIDSet] = GTIDSet,
     ) -> None:
         self._context = context
         self._authorities = authorities
@@ -107,6 +108,7 @@ class ActionExecutor:
         self._cloning = cloning
         self._kill_mysqld = kill
         self._source_password = source_password
+        self._spare_backlog = spare_backlog
         self._conn: Connection | None = None
         self._may_have_pool = False
         self._locking_epoch = 0
@@ -263,8 +265,9 @@ class ActionExecutor:
             case do.EndChannels(keep):
                 end_channels(conn, seconds=APPLY_SLICE_SECONDS, keep=keep)
             case do.ForgetChannels(names):
+                elsewhere = kept_files.backlog_in(self._context.directory) | self._spare_backlog()
                 for name in names:
-                    source_channel.forget(conn, name, kept_files.backlog_in(self._context.directory))
+                    source_channel.forget(conn, name, elsewhere)
             case do.RecordCopy(gtids):
                 source_channel.record_copy(conn, gtids)
 

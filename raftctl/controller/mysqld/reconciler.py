@@ -193,6 +193,7 @@ class MysqldReconciler:
             cloning=self._announce_clone,
             kill=kill,
             source_password=self.watcher(SourceWatch).password,
+            spare_backlog=lambda: self.watcher(BacklogWatch).spare,
         )
         self._rebuilder = Rebuilder(
             errant=lambda: self.watcher(ErrantWatch).known,

@@ -154,9 +154,10 @@ def backlog(conn: Connection, channel: str) -> GTIDSet:
     return received - gtid_executed(conn)
 
 
-def forget(conn: Connection, channel: str, kept: GTIDSet) -> None:
-    """Remove a channel whose threads have ended, with its relay log. Raises OnlyCopy unless its backlog is `kept`."""
-    erase(conn, clear(backlog(conn, channel), elsewhere=kept), "RESET REPLICA ALL FOR CHANNEL %s", (channel,))
+def forget(conn: Connection, channel: str, elsewhere: GTIDSet) -> None:
+    """Remove a channel that has ended, with its relay log. Raises OnlyCopy unless its backlog is `elsewhere`."""
+    clearance = clear(backlog(conn, channel), elsewhere=elsewhere)
+    erase(conn, clearance, "RESET REPLICA ALL FOR CHANNEL %s", (channel,))
 
 
 def record_copy(conn: Connection, gtids: GTIDSet) -> None:

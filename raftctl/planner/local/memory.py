@@ -130,6 +130,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     answering_sources: frozenset[str] = frozenset()
     unchecked_sources: frozenset[str] = frozenset()
     kept_backlog: GTIDSet = GTIDSet()
+    spare_backlog: GTIDSet = GTIDSet()
 
     @property
     def heard(self) -> dict[str, MemberReport]:
@@ -377,6 +378,7 @@ class Memory:
             answering_sources=known.answering_sources,
             unchecked_sources=known.unchecked_sources,
             kept_backlog=known.kept_backlog,
+            spare_backlog=known.spare_backlog,
             held_up=self._lock_wait or self._applier.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,

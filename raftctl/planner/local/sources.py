@@ -2,7 +2,8 @@
 
 A source's applier is a writer that super_read_only does not stop. So it starts last, as an opening action, and ends
 first. Its transactions keep their GTIDs: what a failover cuts comes again, and nothing is applied twice.
-A channel goes only when its backlog, which it has received and not applied, is executed or kept (rule R15)."""
+A channel goes only when its backlog, which it has received and not applied, is executed, kept or at the source
+(rule R15)."""
 
 from __future__ import annotations
 
@@ -98,7 +99,7 @@ class Following:
     ) -> bool:
         """A former primary leaves even a kept backlog in its channel, and applies it if it gets the role back."""
         if source_with(state, channel.name) is None:
-            return _is_spent(channel, seen, context)
+            return channel.received <= seen.gtid_executed | context.kept_backlog
         return state.primary != self._me and channel.received <= seen.gtid_executed
 
 
@@ -109,8 +110,8 @@ def _lacks_pin(state: ClusterState, channel: SourceChannel) -> bool:
 
 
 def _is_spent(channel: SourceChannel, seen: MySQLObservation, context: LocalContext) -> bool:
-    """Whether its relay log may go."""
-    return channel.received <= seen.gtid_executed | context.kept_backlog
+    """Whether a followed channel has nothing to apply. A kept copy does not count: only a person can apply that."""
+    return channel.received <= seen.gtid_executed | context.spare_backlog
 
 
 def _start(name: str, found: SourceChannel | None, *, answers: bool, is_spent: bool) -> Iterator[do.Action]:
@@ -123,7 +124,7 @@ def _start(name: str, found: SourceChannel | None, *, answers: bool, is_spent: b
         if found is not None and not found.runs and is_spent:
             yield do.ForgetChannels((name,))
         yield do.FollowSource(name)
-    elif found is not None and not found.applies:
+    elif found is not None and not found.applies and not is_spent:
         yield do.FollowSource(name, receives=False)
 
 

@@ -99,6 +99,40 @@ async def test_a_sources_backlog_is_kept_until_it_is_applied(tmp_path, executed,
     assert (path.exists(), keeper.backlog) == (stays, gtids("C:5-9" if stays else ""))
 
 
+@pytest.mark.parametrize(
+    ("older_until", "newer_until", "newer", "stays"),
+    [
+        (0, 0, "C:5-12", False),
+        (0, 0, "C:5-9", False),
+        (1 << 33, 0, "C:5-12", False),
+        (1 << 33, 1 << 34, "C:5-12", False),
+        (0, 1 << 34, "C:5-12", True),
+        (0, 0, "C:6-12", True),
+    ],
+)
+async def test_a_backlogs_copy_gives_way_to_a_later_one_that_stays_as_long(
+    tmp_path, older_until, newer_until, newer, stays
+):
+    for name, until, backlog in (("1", older_until, "C:5-9"), ("2", newer_until, newer)):
+        (path := tmp_path / "kept" / name).mkdir(parents=True)
+        kept_files.record(tmp_path, KeptCopy(str(path), 1, name, until, is_needed=True, backlog=str(gtids(backlog))))
+    keeper = a_keeper(tmp_path, ClusterClock())
+    keeper._mysqld = SimpleNamespace(last_probe=SimpleNamespace(observation=None))
+    await keeper.check()
+    assert [one.why for one in keeper.kept] == ["1"] * stays + ["2"]
+
+
+async def test_a_backlogs_copy_outlasts_a_full_disk_although_the_source_has_answered(tmp_path, monkeypatch):
+    (log := tmp_path / "relay.1").touch()
+    keeper, logs = a_keeper(tmp_path, ClusterClock()), SimpleNamespace(listed_files=lambda: [log], owner=os.geteuid())
+    keeper._mysqld = SimpleNamespace(last_probe=SimpleNamespace(observation=None))
+    keeper.keep_backlog(logs, "old", gtids("C:5-9"), "a test", is_precaution=True)
+    monkeypatch.setattr(kept_files, "is_crowded", lambda *_: True)
+    await keeper.check()
+    keeper.clone_needs_room(False)
+    assert kept_files.backlog_in(tmp_path) == gtids("C:5-9")
+
+
 async def test_no_copy_expires_before_the_clock_was_compared(tmp_path, monkeypatch):
     monkeypatch.setattr(kept_files, "is_crowded", lambda *_: False)
     (path := tmp_path / "kept" / "old").mkdir(parents=True)

@@ -160,7 +160,8 @@ NO_DATA = {
 }
 # These pass the gate without a comparison of GTIDs.
 UNPROVEN = {
-    "`member rebuild` has named the loss, or an earlier CLONE has erased the data": (
+    "`member rebuild` has named the loss, or an earlier CLONE has erased the data. Or there is no room for a copy, and "
+    "it is only a precaution, or writes wait for the rebuild: then a backlog and unlogged rows go too": (
         "controller/mysqld/rebuilder.py: _clear",
     ),
     "the confirmed plan of a restore names the loss": (

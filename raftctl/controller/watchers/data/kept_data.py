@@ -174,9 +174,12 @@ class KeptDataWatch(Watcher):
     def keep_backlog(
         self, logs: relay_log.RelayLogs, channel: str, backlog: GTIDSet, why: str, *, is_precaution: bool
     ) -> None:
-        """Copy the relay log of a source's `channel`. Raises OSError."""
+        """Copy the relay log of a source's `channel`. Raises OSError.
+
+        Even a precaution is needed: the source that answers now may be gone when the disk gets full."""
         until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
-        copy = KeptCopy(self._place(f"{channel}-relay-log"), 0, why, until, not is_precaution, backlog=str(backlog))
+        place = self._place(f"{channel}-relay-log")
+        copy = KeptCopy(place, 0, why, until, is_missed=not is_precaution, is_needed=True, backlog=str(backlog))
         self._keep_logs(logs.listed_files(), logs.owner, copy)
 
     def _place(self, what: str) -> str:
@@ -210,12 +213,12 @@ class KeptDataWatch(Watcher):
         return f"{_copies(request.copy)}: {self.copied_bytes >> 20} MiB are done"
 
     def _review(self) -> tuple[Kept, ...]:
-        kept = []
-        for copy in kept_files.recorded(self._directory):
+        kept, copies = [], kept_files.recorded(self._directory)
+        for at, copy in enumerate(copies):
             path = Path(copy.path)
             if not path.exists():
                 kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
-            elif not self._is_removed(copy):
+            elif not self._is_removed(copy, copies[at + 1 :]):
                 until = utc(1000 * copy.until) if copy.until else None
                 kept.append(Kept(copy.path, copy.bytes, copy.why, _removal(path), until, copy.is_missed))
         saved = self._directory / pre_start_protocol.SAVED
@@ -223,12 +226,13 @@ class KeptDataWatch(Watcher):
             kept.append(Kept(str(saved), size, "transactions that raftctl has removed", _removal(saved)))
         return tuple(kept)
 
-    def _is_removed(self, copy: KeptCopy) -> bool:
+    def _is_removed(self, copy: KeptCopy, later: Sequence[KeptCopy]) -> bool:
         """Delete the copy if the gate allows that."""
         with contextlib.suppress(erasing.OnlyCopy):
             if copy.backlog:
-                clearance = erasing.clear(GTIDSet.parse(copy.backlog), elsewhere=self._applied())
-                self._remove(copy, clearance, "its transactions are applied")
+                lasting = kept_files.backlog_of(one for one in later if not one.until or 0 < copy.until <= one.until)
+                clearance = erasing.clear(GTIDSet.parse(copy.backlog), elsewhere=self._applied() | lasting)
+                self._remove(copy, clearance, "its transactions are applied, or in a later copy")
                 return True
         now = self._now() if self._knows_time else 0
         is_spare = not copy.is_needed and kept_files.is_crowded(Path(copy.path), copy.bytes)

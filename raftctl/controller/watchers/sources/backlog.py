@@ -2,7 +2,11 @@
 
 Only an open primary can apply it. On any other member the channel stays, stopped, until the cluster has executed the
 backlog. So a change of primary waits for nothing, and a member that gets the role back goes on applying. The relay log
-is copied once the source cannot send it again, and before the channel has to go."""
+is copied once the source cannot send it again, and before the channel has to go.
+
+The primary fetches a backlog again in two cases. Its applier has failed, perhaps on a damaged relay log. Or another
+primary has overtaken it by following the source meanwhile: if the source has lost transactions and reused their GTIDs,
+the old relay log belongs to another history than the cluster's."""
 
 from __future__ import annotations
 
@@ -12,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.gtid import GTIDSet
@@ -23,33 +28,52 @@ from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.controller.watchers.sources.passwords import TROUBLE_SECONDS, SourceWatch
 from raftctl.errors import MySQLError
+from raftctl.member_files.state_file import StateFile
 from raftctl.mysql.replication import relay_log
 from raftctl.mysql.sources.survey import survey
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.reports.facts import Kept
-from raftctl.reports.observation import SourceChannel
+from raftctl.reports.observation import MySQLObservation, SourceChannel
+from raftctl.reports.sources import SourceFacts
 from raftctl.secret import Secret
 
 _CALL_SECONDS: Final = 10.0
 
 
+class _Left(msgspec.Struct, frozen=True):
+    """The backlog with which each channel has stopped. What is executed of it since then has come another way."""
+
+    by_channel: dict[str, str] = {}
+
+
+FILE: Final = StateFile("source-backlogs.json", _Left)
+
+
 class BacklogWatch(Watcher):
-    """`uncopied` lists the backlogs that stay in mysqld's own relay log, because their copy has failed."""
+    """`uncopied` lists the backlogs that stay in mysqld's own relay log, because their copy has failed.
+
+    `spare` has the transactions that this primary fetches again. In `WATCHERS`, this follows `SourceHistoryWatch`."""
 
     what = "keeping the backlogs of the sources"
 
     def set_up(self) -> None:
         self._logins: dict[str, tuple[OutsideSource, Secret]] = {}  # as long as the channel is here
-        self._ended: set[str] = set()
+        self._ended: dict[str, bool] = {}  # the stopped channels with a backlog, and whether this member follows them
+        self._left = self._saved = FILE.load(self._context.directory) or _Left()
+        self._judged: set[str] = set()  # the primary's channels whose backlog is known to be spare, or to be applied
         self._copying = asyncio.Lock()
         self.uncopied: tuple[Kept, ...] = ()
+        self.spare = GTIDSet()
 
     def add_facts(self, known: Circumstances, probe: ProbeResult) -> Circumstances:
-        has_channels = probe.observation is not None and probe.observation.sources
-        return replace(known, kept_backlog=self._keeper.backlog) if has_channels else known
+        if (seen := probe.observation) is None or not seen.sources:
+            return known
+        unchecked = known.unchecked_sources | (self._overtaken(seen) - self._judged)
+        return replace(known, kept_backlog=self._keeper.backlog, spare_backlog=self.spare, unchecked_sources=unchecked)
 
     def decided(self) -> None:
-        if (seen := self._mysqld.last_probe.observation) is None or not (seen.sources or self._logins or self._ended):
+        seen = self._mysqld.last_probe.observation
+        if seen is None or not (seen.sources or self._logins or self._ended or self._left.by_channel):
             return
         here = {channel.name for channel in seen.sources}
         self._logins = {name: login for name, login in self._logins.items() if name in here}
@@ -57,31 +81,52 @@ class BacklogWatch(Watcher):
             source = source_with(self._context.log.state, name)
             if source and (password := self._mysqld.watcher(SourceWatch).password(name)):
                 self._logins[name] = source, password
-        if (ended := {channel.name for channel, _ in self._backlogs() if not channel.runs}) != self._ended:
+        stopped = {channel.name: backlog for channel, backlog in _backlogs(seen) if not channel.runs}
+        before = self._left.by_channel
+        self._left = _Left({name: before.get(name) or str(backlog) for name, backlog in stopped.items()})
+        ended = {name: self._is_own(name) for name in stopped}
+        if ended != self._ended or stopped.keys() != before.keys():
             self._ended = ended
             self.poke()
 
     async def check(self) -> None:
-        self.pause_seconds, uncopied = TROUBLE_SECONDS if self._ended else None, []
-        state = self._context.log.state
-        for channel, backlog in self._backlogs() if self._mysqld.confirmed else ():
-            is_followed = source_with(state, channel.name) is not None
-            is_own = is_followed and state.primary == self._context.me
-            if channel.runs or (is_own and not channel.applier_error):
+        self.pause_seconds = TROUBLE_SECONDS if self._ended else None
+        if (left := self._left) != self._saved and await self._save(FILE, left):
+            self._saved = left
+        seen = self._mysqld.last_probe.observation if self._mysqld.confirmed else None
+        uncopied, spare, judged, overtaken = [], GTIDSet(), set(), self._overtaken(seen)
+        for channel, backlog in _backlogs(seen):
+            name, is_own = channel.name, self._is_own(channel.name)
+            is_overtaken, is_kept = is_own and name in overtaken, backlog <= self._keeper.backlog
+            if channel.runs or (not (channel.applier_error or is_overtaken) if is_own else is_kept):
                 continue
-            is_delivered = await self._is_delivered(channel.name, backlog)
-            if is_delivered and is_followed and not is_own:
+            facts = await self._survey(name)
+            is_delivered = self._is_delivered(name, backlog, facts)
+            if is_delivered and not is_own and source_with(self._context.log.state, name):
                 continue
             try:
-                await self._keep(channel.name, backlog, is_delivered=is_delivered)
+                await self._keep(name, backlog, is_delivered=is_delivered)
+                is_kept = True
             except (OSError, MySQLError) as error:
-                uncopied.append(self._in_place(channel.name, backlog, error))
+                if not (is_own and is_delivered):
+                    uncopied.append(self._in_place(name, backlog, error))
+            # A source that has purged the backlog had it, so it is part of the history, and only this relay log has it.
+            is_doubted = is_overtaken and bool(facts.executed) and not backlog & facts.purged
+            if is_own and (is_delivered or (is_doubted and is_kept)):
+                spare |= backlog
+            if is_own and (backlog <= spare or not is_doubted):
+                judged.add(name)
         self.uncopied = tuple(uncopied)
+        if (spare, judged) != (self.spare, self._judged):
+            self.spare, self._judged = spare, judged
+            self._mysqld.poke()
 
     async def before_clone(self) -> None:
         """Copy every backlog. Raises OSError or MySQLError if that fails for one that its source cannot send again."""
-        for channel, backlog in self._backlogs():
-            is_delivered = await self._is_delivered(channel.name, backlog)
+        for channel, backlog in _backlogs(self._mysqld.last_probe.observation):
+            if backlog <= self._keeper.backlog:
+                continue
+            is_delivered = self._is_delivered(channel.name, backlog, await self._survey(channel.name))
             try:
                 await self._keep(channel.name, backlog, is_delivered=is_delivered)
             except (OSError, MySQLError):
@@ -92,21 +137,31 @@ class BacklogWatch(Watcher):
     def _keeper(self) -> KeptDataWatch:
         return self._mysqld.watcher(KeptDataWatch)
 
-    def _backlogs(self) -> list[tuple[SourceChannel, GTIDSet]]:
-        """Return the channels with a backlog that no copy has."""
-        seen = self._mysqld.last_probe.observation
-        found = [(one, one.received - seen.gtid_executed) for one in seen.sources] if seen else []
-        return [(channel, backlog) for channel, backlog in found if not backlog <= self._keeper.backlog]
+    def _is_own(self, channel: str) -> bool:
+        state = self._context.log.state
+        return state.primary == self._context.me and source_with(state, channel) is not None
 
-    async def _is_delivered(self, channel: str, backlog: GTIDSet) -> bool:
-        """Whether the source answers now, and has all of `backlog` in its binary logs."""
-        if channel not in self._logins or findings_of(self._context.log.state, channel).changed:
-            return False
+    def _overtaken(self, seen: MySQLObservation | None) -> set[str]:
+        """Return the stopped channels of whose backlog another primary has applied a part."""
+        left = self._left.by_channel
+        stopped = ((one.name, backlog) for one, backlog in _backlogs(seen) if not one.runs and one.name in left)
+        return {name for name, backlog in stopped if GTIDSet.parse(left[name]) - backlog}
+
+    async def _survey(self, channel: str) -> SourceFacts:
+        """The GTID sets are empty if the source does not answer."""
+        if channel not in self._logins:
+            return SourceFacts()
         source, password = self._logins[channel]
-        facts = await in_own_thread(partial(survey, source.login, password, (), in_full=False))
-        return backlog <= facts.executed - facts.purged
+        return await in_own_thread(partial(survey, source.login, password, (), in_full=False))
+
+    def _is_delivered(self, channel: str, backlog: GTIDSet, facts: SourceFacts) -> bool:
+        """Whether the source has all of `backlog` in its binary logs, and may still be followed."""
+        return backlog <= facts.executed - facts.purged and not findings_of(self._context.log.state, channel).changed
 
     async def _keep(self, channel: str, backlog: GTIDSet, *, is_delivered: bool) -> None:
+        if backlog <= self._keeper.backlog:
+            return
+
         def copy() -> None:
             if not backlog <= kept_files.backlog_in(self._context.directory):
                 with Session(self._context, _CALL_SECONDS, _CALL_SECONDS).another() as conn:
@@ -122,6 +177,10 @@ class BacklogWatch(Watcher):
         why = f"{_what(backlog)}. raftctl moves it to a copy when it can: {error}"
         reset = f"RESET REPLICA ALL FOR CHANNEL '{channel}'"
         return Kept(str(place), 0, why, shlex.join(["mysql", "-e", reset]), is_missed=True)
+
+
+def _backlogs(seen: MySQLObservation | None) -> list[tuple[SourceChannel, GTIDSet]]:
+    return [(one, backlog) for one in seen.sources if (backlog := one.received - seen.gtid_executed)] if seen else []
 
 
 def _what(backlog: GTIDSet) -> str:

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import OutsideSource
-from raftctl.controller import kept_files
 from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.controller.watchers.sources.backlog import BacklogWatch
 from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
 from raftctl.controller.watchers.sources.passwords import TROUBLE_SECONDS, SourceWatch
 from raftctl.errors import MySQLError
@@ -120,9 +120,7 @@ class SourceHistoryWatch(Watcher):
             connect_to_source(source.login, password, timeout=CALL_SECONDS) as there,
         ):
             ours, has = history.last_received(here, source.channel), gtid_executed(here)
-            if ours is None and (
-                left := backlog(here, source.channel) - kept_files.backlog_in(self._context.directory)
-            ):
+            if ours is None and (left := backlog(here, source.channel) - self._mysqld.watcher(BacklogWatch).spare):
                 # Only the binary log can tell what they are, and the relay log may be torn behind them.
                 raise MySQLError(f"it first applies {left.count()} transactions from before the restart of mysqld")
             uuid, server_id, logged = read(there, "server_uuid"), read(there, "server_id"), history.logged(there)

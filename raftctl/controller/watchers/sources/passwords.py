@@ -52,6 +52,7 @@ class SourceWatch(Watcher):
         self._offered: dict[str, Secret] = {}  # for a source that the log does not have yet
         self._uuids: set[str] = set()
         self._situation: object = None
+        self._primary = ""
         self.errors: dict[str, str] = {}
 
     def password(self, channel: str) -> Secret | None:
@@ -69,10 +70,14 @@ class SourceWatch(Watcher):
     def decided(self) -> None:
         seen = self._report.observation
         failing = [one.name for one in seen.sources if one.receiver_error] if seen else []
-        situation = self._mysqld.confirmed, _channels(self._context.log.state), failing
+        state = self._context.log.state
+        situation = self._mysqld.confirmed, _channels(state), failing, state.primary
         if situation != self._situation:
-            self._situation = situation
-            self.errors = {name: error for name, error in self.errors.items() if error or name not in failing}
+            # Only the primary asks whether the source has purged what is missing, so a replica's success proves less.
+            is_promoted = self._primary != state.primary == self._context.me
+            self._situation, self._primary = situation, state.primary
+            doubted = self.errors.keys() if is_promoted else failing
+            self.errors = {name: error for name, error in self.errors.items() if error or name not in doubted}
             self.poke()
 
     async def try_source(self, source: OutsideSource, password: Secret) -> SourceFacts:

@@ -120,17 +120,24 @@ def test_a_former_primary_acknowledges_only_after_its_receiver_has_ended() -> No
 
 def test_the_primary_keeps_and_applies_the_relay_log_of_a_silent_source() -> None:
     seen, forget = a_source(sources=(ENDED,)), do.ForgetChannels((OLD.channel,))
-    assert actions(STEADY, seen, answering_sources=frozenset()) == (replace(FOLLOW, receives=False),)
+    assert actions(STEADY, a_source(sources=(BEHIND,)), answering_sources=frozenset()) == (APPLY,)
     assert forget not in actions(STEADY, replace(seen, **CLOSED))
     assert actions(STEADY, seen) == (forget, FOLLOW)
 
 
 BEHIND, FORGET = replace(ENDED, received=gtids("C:1-9")), do.ForgetChannels((OLD.channel,))
+APPLY = replace(FOLLOW, receives=False)
 
 
-@pytest.mark.parametrize(("kept", "expected"), [("C:1-8", (FOLLOW,)), ("C:1-9", (FORGET, FOLLOW))])
-def test_the_primary_applies_a_backlog_instead_of_fetching_it_again(kept, expected) -> None:
-    assert actions(STEADY, a_source(sources=(BEHIND,)), kept_backlog=gtids(kept)) == expected
+@pytest.mark.parametrize(("spare", "expected"), [("C:1-8", (FOLLOW,)), ("C:1-9", (FORGET, FOLLOW))])
+def test_the_primary_applies_even_a_kept_backlog_unless_it_is_spare(spare, expected) -> None:
+    seen = a_source(sources=(BEHIND,))
+    assert actions(STEADY, seen, kept_backlog=BEHIND.received, spare_backlog=gtids(spare)) == expected
+
+
+def test_a_spare_backlog_is_neither_applied_nor_dropped_until_the_source_can_be_followed() -> None:
+    seen = a_source(sources=(BEHIND,))
+    assert actions(STEADY, seen, spare_backlog=BEHIND.received, answering_sources=frozenset()) == ()
 
 
 @pytest.mark.parametrize(("kept", "expected"), [("C:1-8", ()), ("C:1-9", (FORGET,))])
@@ -164,6 +171,11 @@ def test_only_the_first_authority_of_a_source_is_pinned() -> None:
 )
 def test_a_channel_from_before_the_pin_applies_its_backlog_and_never_connects_again(channel, expected) -> None:
     assert actions(applied(STEADY, PIN), a_source(sources=(replace(channel, verifies=False),))) == expected
+
+
+def test_a_channel_from_before_the_pin_rests_while_its_source_is_down() -> None:
+    seen = a_source(sources=(replace(ENDED, verifies=False),))
+    assert actions(applied(STEADY, PIN), seen, answering_sources=frozenset()) == ()
 
 
 def test_a_source_that_is_not_pinned_yet_is_followed() -> None:
