@@ -15,7 +15,7 @@ from tests.support.stage import can_have_namespaces
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(1800)]
 
-STEPS = ("other_engines", "errant", "conflict", "remove_and_add", "crash", "restore")
+STEPS = ("other_engines", "errant", "conflict", "remove_and_add", "purged_logs", "crash", "restore")
 
 
 @pytest.mark.netns

@@ -156,15 +156,17 @@ def conflict(life: Life) -> None:
 
 
 def purged_logs(life: Life) -> None:
-    """A replica is off while the others purge their binary logs."""
+    """A replica is off while the others purge their archived binary logs."""
     member = life.a_replica()
     with _meanwhile(life, replaced=member):
         life.host("stop", member)
         try:
             soon(life.site.write, EVENT_SECONDS)
-            for other in life.site.members:
-                if other != member:
-                    _purge(life, other)
+            with life.application.resting:
+                life.command("backup", "find", "--last=1", "--timeout=1m")  # it waits for the archive
+                for other in life.site.members:
+                    if other != member:
+                        _purge(life, other)
         finally:
             life.host("start", member)
 
