@@ -21,6 +21,7 @@ ALLOWED = {
     "controller/mysqld/group_actions.py": "MySQL names a group by the time of its bootstrap; older ones are not judged",
     "controller/credentials.py": "certificates expire by the wall clock; it only warns",
     "controller/watchers/replication/server_certificates.py": "the same for mysqld's certificate",
+    "mysql/other_engines/donor.py": "compares it with a file's time; a wrong clock only has the file read again",
     "controller/notifications/receivers.py": "dates the test message",
 }
 WALL_CLOCK = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("date", "today")}
