@@ -39,7 +39,8 @@ class Violated(msgspec.Struct, frozen=True):
 class Shared(msgspec.Struct, frozen=True):
     """The few facts about a mysqld that the other members compare with their own.
 
-    `uncopied_tables`: some tables that have rows, but do not use InnoDB. `uncopied_bytes`: the size of all these rows.
+    `uncopied_tables`: some tables that have rows, but do not use InnoDB.
+    `table_sizes`: the bytes of such tables' rows (`mysql/other_engines/sizes.py`), None if it does not tell.
     `may_be_short`: its data come from a CLONE, and it is not certain that these rows have followed.
     `filters`, each as `option = rule`, is None until all of them are known."""
 
@@ -48,7 +49,7 @@ class Shared(msgspec.Struct, frozen=True):
     variables: dict[str, str] = {}
     uncopied_tables: tuple[str, ...] = ()
     read_only_schemas: int = 0
-    uncopied_bytes: int = 0
+    table_sizes: dict[str, int] | None = None
     may_be_short: bool = False
 
 
@@ -61,6 +62,7 @@ class Fitness(msgspec.Struct, frozen=True):
     `only_filtered`: all of these were dropped by a filter that every data member had.
     `emptied`: the tables outside InnoDB whose rows it lacks, because a CLONE has copied them empty.
     `fetching`: how far it is with getting these rows. "" if it is no use to wait for that.
+    `forgives`: its applier skips changes of the rows that it lacks, so its binary log lacks these changes too.
     `surplus`: some tables outside InnoDB, if it has rows there that a CLONE has left out on the primary.
     `unprotected`: which writes of this primary no replica gets.
     `violations`: the other rows that it violates. `shared` is None until mysqld has been checked."""
@@ -74,6 +76,7 @@ class Fitness(msgspec.Struct, frozen=True):
     emptied: tuple[str, ...] = ()
     only_filtered: bool = False
     fetching: str = ""
+    forgives: bool = False
     surplus: tuple[str, ...] = ()
 
 

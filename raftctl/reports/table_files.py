@@ -61,10 +61,12 @@ Question = ListFiles | Lock | Read | Unlock
 class Answer(msgspec.Struct, frozen=True):
     """ListFiles gets `files`, and the `gtids` that the donor has executed. Lock also gets `tables` and a `session`.
 
+    `broken`: the tables that the donor cannot open. They are not locked, and their files are not listed.
     Read gets the number of a `block` and its `data`, which are None if all blocks before that one are equal."""
 
     files: tuple[File, ...] = ()
     tables: tuple[Table, ...] = ()
+    broken: tuple[Table, ...] = ()
     session: int = 0
     gtids: GTIDSet = GTIDSet()
     block: int = 0

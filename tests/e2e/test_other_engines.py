@@ -36,7 +36,8 @@ def test_a_primary_that_an_old_copy_has_left_short_gets_them_back(stage):
     stage.stop_controller_for_upgrade(short)
     (sandbox.directory / short / "state" / emptied.FILE.name).unlink()
     sandbox.start(short, Target.CONTROLLER)
-    follow(stage, IssueCode.ROWS_MISSING, "switchover --to *", member=short)
+    follow(stage, IssueCode.ROWS_MISSING, "switchover --to *", member=short, until=lambda s: s.primary != short)
+    stage.wait(lambda s: (IssueCode.ROWS_MISSING, short) in {(i.code, i.member) for i in s.issues}, "it stays named")
     run(stage, "member", "rebuild", short)
     assert other_engines.counts(sandbox, short) == {other_engines.ROWS}
     sql(stage.healthy_primary(), "DROP DATABASE legacy")
@@ -53,6 +54,10 @@ def test_a_failover_after_each_replica_was_rebuilt_loses_no_row(stage):
         stage.wait_healthy()
     stage.wait_equal(primary)
     written = other_engines.rows(sandbox, primary)
+    with other_engines.root(sandbox, second) as conn:
+        logged = conn.query("SHOW BINLOG EVENTS")
+        changes = sum(event["Event_type"] in ("Write_rows", "Update_rows") for event in logged)
+        assert changes == sum(event["Event_type"] == "Gtid" for event in logged), "it has no GTID without its change"
     for name in (first, second):
         assert other_engines.rows(sandbox, name) == written
         with other_engines.root(sandbox, name) as conn:
@@ -60,6 +65,22 @@ def test_a_failover_after_each_replica_was_rebuilt_loses_no_row(stage):
     assert not {"unfit", "tables-emptied"} & {entry.kind for entry in stage.history()}
     sandbox.kill(primary, Target.MYSQLD, restart=False)
     assert other_engines.rows(sandbox, stage.wait_new_primary(primary).primary) == written
+
+
+def test_a_delayed_replica_gets_them_and_keeps_its_delay(distribution):
+    with start_stage(settings=CALM) as stage:
+        sandbox, primary = stage.sandbox, stage.healthy_primary()
+        delayed = next(name for name in sandbox.layout.names if name != primary)
+        other_engines.create(sandbox, primary)
+        run(stage, "member", "set", delayed, "role=async")
+        run(stage, "pause")
+        sandbox_sql(sandbox)(delayed, "STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600; START REPLICA")
+        run(stage, "resume")
+        with other_engines.writing(sandbox, primary):
+            run(stage, "member", "rebuild", delayed)
+        assert min(other_engines.counts(sandbox, delayed)) > other_engines.ROWS
+        with other_engines.root(sandbox, delayed) as conn:
+            assert conn.query("SHOW REPLICA STATUS")[0]["SQL_Delay"] == 3600
 
 
 def test_an_automatic_rebuild_for_which_writes_wait_brings_them(distribution):

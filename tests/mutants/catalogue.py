@@ -1644,6 +1644,27 @@ MUTANTS += [
         "tests/unit/operations/test_newcomer.py",
     ),
     Mutant(
+        "R15: rebuild the last member that has a table's rows",
+        "planner/members/membership.py",
+        "if not accepts_loss and (refusal :=",
+        "if False and (refusal :=",
+        "tests/unit/planner/test_trust.py",
+    ),
+    Mutant(
+        "R25: fetch the last writes from a replica that skips rows",
+        "planner/semi_sync/last_writes.py",
+        "if report.fitness.forgives:",
+        "if False:",
+        "tests/unit/planner/test_trust.py",
+    ),
+    Mutant(
+        "R25: call a table whole that became InnoDB before its rows came",
+        "mysql/other_engines/recipient.py",
+        "if gone and newest_in_innodb >",
+        "if False and newest_in_innodb >",
+        "tests/unit/mysql/test_table_sizes.py",
+    ),
+    Mutant(
         "R19: remember a founding that the backups do not name",
         "migrations/log/seeding.py",
         "replace(state, founded_ms=0) if is_forgotten else state",

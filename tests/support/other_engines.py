@@ -7,6 +7,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.connection.errors import ReadOnly
 from raftctl.secret import Secret
 from tests.support.hand_made import sandbox_sql
 from tests.support.sandboxes import mysqld_socket
@@ -49,10 +50,11 @@ def writing(sandbox, primary):
         with root(sandbox, primary) as conn:
             first = conn.scalar("SELECT MAX(id) + 1 FROM legacy.keyed")
             while not stop.wait(0.3):
-                for name in ENGINES:
-                    conn.execute(f"INSERT INTO {name} VALUES (%s, 0.1)", (first + len(done),), timeout=300)
-                for name in ("legacy.keyed", "legacy.sheet"):
-                    conn.execute(f"UPDATE {name} SET v = v + 1 WHERE id = %s", (len(done) % ROWS,), timeout=300)
+                with contextlib.suppress(ReadOnly):  # an adoption pauses the writes
+                    for name in ENGINES:
+                        conn.execute(f"INSERT INTO {name} VALUES (%s, 0.1)", (first + len(done),), timeout=300)
+                    for name in ("legacy.keyed", "legacy.sheet"):
+                        conn.execute(f"UPDATE {name} SET v = v + 1 WHERE id = %s", (len(done) % ROWS,), timeout=300)
                 done.append(1)
 
     def goes_on():

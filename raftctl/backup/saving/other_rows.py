@@ -40,7 +40,7 @@ Connect = Callable[[], Connection]
 
 LOCK_SECONDS: Final = 600.0  # for a moment in which no long statement uses one of these tables
 _PART_BYTES: Final = 256 << 20
-_BROKEN_TABLE: Final = frozenset({29, 130, 144, 145, 1016, 1017, 1034, 1194, 1195})  # its file is missing or crashed
+_RETRY_SECONDS: Final = 2.0
 
 
 class Overtaken(RefusedError):
@@ -96,30 +96,29 @@ def carry(
         if own != locked.tables or any(lacking.is_touched(*part) for part in parts):
             _catch_up(connect, aside, options, parts, lacking=lacking, goal=locked.gtids, progress=progress)
         stage.install(locked, clear(NOTHING))  # it replaces only files of the copy
-    return [str(table) for table in locked.tables if table.engine not in {*tables.WITH_FILES, tables.MERGE}]
+    foreign = [table for table in locked.tables if table.engine not in {*tables.WITH_FILES, tables.MERGE}]
+    return [str(table) for table in (*locked.broken, *foreign)]
 
 
 def _copy_files(stage: Stage, ask: Ask, aside: ScratchServer, prepare: Callable[[], None]) -> Answer | None:
-    """Return the state under the lock. None if waiting cannot help: the other tables still need their backup."""
+    """Return the state under the lock. None if there is none to be had: the other tables still need their backup."""
     deadline, has_room = Deadline(LOCK_SECONDS), False
-    for _ in deadline.tries(0.2):
+    for _ in deadline.tries(_RETRY_SECONDS):
         try:
             prepare()
             listed = ask(ListFiles())
             require_room(aside.directory, 0 if has_room else sum(file.size for file in listed.files))
             has_room = True
-            stage.update(listed, ask)
-            stage.update(locked := ask(Lock()), ask)
+            seconds = stage.approach(ask)
+            stage.update(locked := ask(Lock()), ask, seconds=seconds)
             ask(Unlock(locked.session))
-        except (MySQLError, FileNotFoundError, UnexpectedFile) as error:
-            if isinstance(error, AccessDenied | UnexpectedFile) or getattr(error, "code", 0) in _BROKEN_TABLE:
-                logger.warning("cannot copy the tables outside InnoDB: %s", error)
-                return None
-            cause = error
+        except (MySQLError, FileNotFoundError, TimeoutError, UnexpectedFile) as error:
+            logger.warning("cannot copy the tables outside InnoDB: %s", error)
+            if isinstance(error, AccessDenied | UnexpectedFile):
+                break
         else:
             return locked
-    text, hint = "cannot lock the tables outside InnoDB", "end the statements that use them for long"
-    raise RefusedError(text, reason="stalled", causes=[cause], hint=hint)
+    return None
 
 
 def _logs_between(

@@ -433,33 +433,32 @@ class Rebuilder:
             if unsaved:
                 self.context.history.add(Event.ERRANT_NOT_SAVED, f"{donor} lacks {unsaved}: {why_not}", epoch=epoch)
             return clear(unsaved, accepted=True)
-        report = self.context.reports().get(me)
-        surplus = report.fitness.surplus if report and not (covered and executed <= covered) else ()
+        surplus = "" if covered and executed <= covered else self._surplus()
         if not unsaved and not surplus and covered is not None:
             return clear(unsaved)
-        # After a reset, GTIDs say nothing about the rows.
-        is_precaution = not unsaved and not surplus and not (self.high_water().lost and executed)
-        why = "the data from before a rebuild. Rows that were written with sql_log_bin = 0 are only here"
+        is_missed = bool(unsaved & purged or (unsaved and state.may_lack_writes))  # else nobody acknowledged them
+        is_precaution, what = False, f"transactions that {donor} lacks ({why_not})"
+        why = f"the data from before a rebuild, with {unsaved.count()} transactions that {donor} lacks: {unsaved}"
         if surplus:
-            why = f"the data from before a rebuild, with rows of {', '.join(surplus)} that {donor} lacks"
-        elif unsaved:
-            why = f"the data from before a rebuild, with {unsaved.count()} transactions that {donor} lacks: {unsaved}"
-        is_missed = bool(
-            surplus or unsaved & purged or (unsaved and state.may_lack_writes)
-        )  # else nobody acknowledged them
+            is_missed, what = True, f"rows of {surplus} that {donor} lacks"
+            why = f"the data from before a rebuild, with {what}"
+        elif not unsaved:
+            is_precaution = not (self.high_water().lost and executed)  # after a reset, GTIDs say nothing about the rows
+            what = "rows written with sql_log_bin = 0" if is_precaution else "rows whose GTIDs were reset"
+            why = "the data from before a rebuild. Rows that were written with sql_log_bin = 0 are only here"
         is_needed = await self._was_written(alone)
         keep = partial(self.keeper.request, is_precaution=is_precaution, is_missed=is_missed, is_needed=is_needed)
         try:
             await self._act(keep, executed, why)
         except (OSError, MySQLError) as error:
-            what = "rows written with sql_log_bin = 0" if is_precaution else "rows whose GTIDs were reset"
-            if surplus:
-                what = f"rows of {', '.join(surplus)}"
-            elif unsaved:
-                what = f"transactions that {donor} lacks ({why_not})"
             self._do_without(what, error, epoch, must_wait=not is_precaution or (is_needed and self._can_wait()))
             return clear(unsaved)
         return None  # the pre-start check tells the history when the copy is complete
+
+    def _surplus(self) -> str:
+        """Name the tables outside InnoDB of which this member has rows that the primary lacks."""
+        report = self.context.reports().get(self.context.me)
+        return ", ".join(report.fitness.surplus) if report else ""
 
     def _do_without(self, what: str, error: Exception, epoch: int, *, must_wait: bool) -> None:
         """A copy of `what` has failed. Raise OnlyCopy if the rebuild `must_wait` for it, else tell the history."""

@@ -17,6 +17,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.other_engines import tables
 from raftctl.mysql.other_engines.applier_pause import applier_paused
+from raftctl.mysql.other_engines.missing_files import may_belong
 from raftctl.reports.table_files import (
     BLOCK_BYTES,
     BLOCKS_AT_ONCE,
@@ -26,6 +27,7 @@ from raftctl.reports.table_files import (
     Lock,
     Question,
     Read,
+    Table,
     Unlock,
 )
 
@@ -91,12 +93,21 @@ class Donor:
         self.close()
         conn = self._locking = self._connect()
         names, found = self._names(), tables.durable(conn)
+        wanted, broken = tables.with_files(found), tuple[Table, ...]()
+        tables.require_free(conn, wanted)
         with self._connect() as other, applier_paused(other):  # a replica gives its files to a backup
-            tables.lock(conn, tables.with_files(found))
+            try:
+                tables.lock(conn, wanted)
+            except MySQLError as error:
+                if not tables.is_broken(error):
+                    raise
+                broken = tables.broken(conn, wanted)
+                tables.lock(conn, [table for table in wanted if table not in broken])
         gtids = variables.gtid_executed(conn)
         if self._names() != names:  # an .sdi file is named after the table's id, so this also sees a replaced one
             raise MySQLError("a table outside InnoDB was created or altered just before the lock")
-        return Answer(files=self._stamped(conn, names), tables=found, session=conn.thread_id, gtids=gtids)
+        files = self._stamped(conn, [name for name in names if not any(may_belong(name, one) for one in broken)])
+        return Answer(files=files, tables=found, broken=broken, session=conn.thread_id, gtids=gtids)
 
     def _read(self, read: Read) -> Answer:
         if read.name not in self._offered or read.first < 0:

@@ -27,13 +27,18 @@ def _encoded(name: str, other: Callable[[str], str]) -> str:
     )
 
 
+def may_belong(name: str, table: Table) -> bool:
+    """Whether MySQL may have given this name, relative to the data directory, to a file of the table."""
+    parts = (_encoded(part, lambda _: "@(..|[0-9a-f]{4})") + "(@@@)?" for part in (table.db, table.name))
+    return re.fullmatch("/".join(parts), name[:-4]) is not None
+
+
 def file_name(table: Table, offered: Collection[str]) -> str:
     """Return the name of the table's file, relative to the data directory. "" if only MySQL knows it.
 
     MySQL writes some letters, and Windows's reserved names, in ways of its own. The donor's files, `offered`, tell."""
     suffix, parts = _SUFFIXES[table.engine], (table.db, table.name)
-    pattern = "/".join(_encoded(part, lambda _: "@(..|[0-9a-f]{4})") + "(@@@)?" for part in parts) + re.escape(suffix)
-    if len(found := [name for name in offered if re.fullmatch(pattern, name)]) == 1:
+    if len(found := [name for name in offered if name.endswith(suffix) and may_belong(name, table)]) == 1:
         return found[0]
     return "/".join(_encoded(part, str) for part in parts) + suffix if str(table).isascii() else ""
 

@@ -17,10 +17,11 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.erasing import NOTHING, clear
+from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.other_engines import tables
 from raftctl.mysql.other_engines.stage import Ask, Stage
 from raftctl.mysql.replication.clone import last_clone
@@ -42,6 +43,7 @@ class Emptied(msgspec.Struct, frozen=True):
     `tables`: those that still lack them. `why_for_good`: why only another CLONE can change that, else "".
     `newest_in_innodb`: see `tables.newest_in_innodb`.
     `exec_mode`: the DBA's `replica_exec_mode`, while raftctl has replaced it; else "".
+    `delay_seconds`: its SOURCE_DELAY, while raftctl has lifted it.
     `is_short`: the server goes on without some of these rows, as the primary or as a copy of such a primary."""
 
     clone: str = ""
@@ -49,6 +51,7 @@ class Emptied(msgspec.Struct, frozen=True):
     why_for_good: str = ""
     newest_in_innodb: int = 0
     exec_mode: str = ""
+    delay_seconds: int = 0
     is_short: bool = False
 
 
@@ -70,15 +73,19 @@ def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, 
     Raises MySQLError and OSError. The next attempt sends only what `stage` lacks."""
     with connect() as conn:
         stage.create_missing(tables.durable(conn), ask)
-    stage.update(ask(ListFiles()), ask_slowly)
+        _await(conn, ask(ListFiles()), _CLOSE_SECONDS)
+    seconds = stage.approach(ask_slowly)
     stage.sync()
     with connect() as conn, connect() as other:
         _await(conn, ask(ListFiles()), _CLOSE_SECONDS)
         locked = ask(Lock())
         carried = tables.with_files(locked.tables)
         try:
-            stage.update(locked, ask)
+            if locked.broken:
+                raise MySQLError(f"the primary cannot open {locked.broken[0]}. Run REPAIR TABLE there")
+            stage.update(locked, ask, seconds=seconds)
             _await(conn, locked, _APPLY_SECONDS)
+            tables.require_free(conn, carried)
             tables.lock(conn, carried, idle_seconds=_INSTALL_SECONDS)
             executed = variables.gtid_executed(conn)
             applied = executed - executed.restrict(variables.read(conn, "server_uuid"))
@@ -91,7 +98,17 @@ def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, 
             tables.reopen_after_lock(other, carried)
             stage.install(locked, clear(NOTHING))  # the CLONE's clearance covers them: they have only replicated rows
             conn.execute("UNLOCK TABLES")  # this fails if the lock has not lasted
+        _purge_logs(conn, applied)
         return what_is_left(emptied, locked.tables, tables.newest_in_innodb(conn))
+
+
+def _purge_logs(conn: Connection, at_donor: GTIDSet) -> None:
+    """A change that the applier has skipped is not in this binary log, so no replica or archive may ever read it."""
+    conn.execute("FLUSH LOCAL BINARY LOGS")
+    logs = conn.query("SHOW BINARY LOGS")
+    erase(conn, clear(at_donor, elsewhere=at_donor), "PURGE BINARY LOGS TO %s", (logs[-1]["Log_name"],))
+    if conn.query("SHOW BINARY LOGS")[0]["Log_name"] in {log["Log_name"] for log in logs[:-1]}:
+        raise MySQLError("a reader still uses the binary logs from before the rows arrived")
 
 
 def _await(conn: Connection, donor: Answer, seconds: float) -> None:

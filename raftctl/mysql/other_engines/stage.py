@@ -5,9 +5,9 @@ again, and only the blocks that differ are sent. So the lock is brief, and the d
 
     with Stage(datadir, owner) as stage:
         stage.create_missing(tables, ask)
-        stage.update(ask(ListFiles()), ask)
+        seconds = stage.approach(ask)
         locked = ask(Lock())
-        stage.update(locked, ask)
+        stage.update(locked, ask, seconds=seconds)
         ask(Unlock(locked.session))
         ...  # the server applies what it lacks of `locked.gtids`, and no later write to these tables
         stage.install(locked, clearance)
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterator
@@ -30,11 +31,15 @@ from raftctl.mysql.other_engines.donor import digest
 from raftctl.mysql.other_engines.tables import FileFinder, with_files
 from raftctl.reports.table_files import BLOCK_BYTES, BLOCKS_AT_ONCE, Answer, File, ListFiles, Question, Read, Table
 from raftctl.untrusted_files import UnexpectedFile, owned_directory
+from raftctl.waiting import Deadline
 
 Ask = Callable[[Question], Answer]
 
 DIRECTORY: Final = ".raftctl-tables"  # in the data directory, for a rename. InnoDB does not search hidden directories
 _AS_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_QUICK_SECONDS: Final = 1.0
+_LOCK_SECONDS_MIN: Final = 3.0
+_LONG_SECONDS: Final = 1e7
 _RESERVE_BYTES: Final = 64 << 20
 
 
@@ -80,8 +85,26 @@ class Stage:
         offered = {file.name for file in ask(ListFiles()).files}
         missing_files.create(self._datadir, self._owner, tables, offered, lambda name: ask(Read(name)).data or b"")
 
-    def update(self, listed: Answer, ask: Ask) -> None:
-        """Make the copies equal to the `listed` files. Also raises what `ask` does."""
+    def approach(self, ask: Ask) -> float:
+        """Copy the changing files again and again, as long as that gets quicker. Return how long a lock may last."""
+        before = math.inf
+        while True:
+            watch = Deadline(_LONG_SECONDS)
+            self.update(ask(ListFiles()), ask)
+            took = _LONG_SECONDS - watch.left
+            if took < _QUICK_SECONDS or took > 0.7 * before:
+                return _LOCK_SECONDS_MIN + 2 * min(took, before)
+            before = took
+
+    def update(self, listed: Answer, ask: Ask, *, seconds: float = math.inf) -> None:
+        """Make the copies equal to the `listed` files. Raises TimeoutError after `seconds`, and what `ask` does."""
+        deadline = Deadline(seconds)
+
+        def in_time(question: Question) -> Answer:
+            if deadline.has_passed:
+                raise TimeoutError(f"the tables have changed too much for a lock of {seconds:.0f} s")
+            return ask(question)
+
         for file in listed.files:
             self._copies.setdefault(file.name, _Copy(digest(file.name.encode()).hex()))
         needed = sum(max(file.size - self._copies[file.name].size, 0) for file in listed.files)
@@ -89,7 +112,7 @@ class Stage:
             raise OSError(errno.ENOSPC, f"{self._datadir} lacks the free space for {needed >> 20} MiB and a reserve")
         for file in listed.files:
             if not file.stamp or file.stamp != self._copies[file.name].stamp:
-                self._fetch(file, ask)
+                self._fetch(file, in_time)
 
     def _fetch(self, file: File, ask: Ask) -> None:
         copy, block = self._copies[file.name], 0
@@ -128,7 +151,7 @@ class Stage:
         """Durably replace the server's files by the copies of the `locked` ones. mysqld must not use them meanwhile."""
         own = set(FileFinder().names(str(self._datadir)))
         names = [file.name for file in locked.files if file.name in own]  # the donor may have stray files
-        if len({name[:-4] for name in names}) < len(with_files(locked.tables)):
+        if len({name[:-4] for name in names}) < len(with_files(locked.tables)) - len(locked.broken):
             raise FileNotFoundError(f"{self._datadir} lacks the files of some of the donor's tables")
         self.sync()
         for name in names:

@@ -24,6 +24,7 @@ IDLE_SECONDS: Final = 5  # mysqld then ends a session that holds the lock, whate
 
 _ROWS_SUFFIXES: Final = frozenset({".MYD", ".CSV", ".ARZ"})
 _EMPTY_ARCHIVE_BYTES_MAX: Final = 100
+_BROKEN: Final = frozenset({29, 130, 144, 145, 1016, 1017, 1034, 1194, 1195})
 _DEFINITION: Final = re.compile(r"(.+)_\d+\.sdi")
 _LOG_TABLE: Final = re.compile(r"mysql/(general|slow)_log(_\d+)?\.\w+")
 _TABLES: Final = """
@@ -36,8 +37,8 @@ _MAY_LOCK: Final = """SELECT COUNT(DISTINCT PRIVILEGE_TYPE) = 2 FROM information
 WHERE PRIVILEGE_TYPE IN ('SELECT', 'LOCK TABLES') AND REPLACE(GRANTEE, '''', '') = CURRENT_USER()"""
 _LONG_IN_USE: Final = """SELECT DISTINCT OBJECT_SCHEMA AS db, OBJECT_NAME AS name FROM performance_schema.metadata_locks
 JOIN performance_schema.threads ON THREAD_ID = OWNER_THREAD_ID
-WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'GRANTED' AND PROCESSLIST_TIME >= 2 AND RIGHT(NAME, 14) = 'one_connection'
-  AND (PROCESSLIST_COMMAND <> 'Sleep' OR LOCK_TYPE <> 'SHARED_READ')"""
+WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'GRANTED' AND PROCESSLIST_TIME >= 2
+  AND NAME NOT LIKE 'thread/sql/replica%' AND (PROCESSLIST_COMMAND <> 'Sleep' OR LOCK_TYPE <> 'SHARED_READ')"""
 
 
 def durable(conn: Connection) -> tuple[Table, ...]:
@@ -60,16 +61,40 @@ def _listed(tables: Collection[Table]) -> str:
     return ", ".join(f"{quoted(table.db)}.{quoted(table.name)}" for table in tables)
 
 
-def lock(conn: Connection, tables: Collection[Table], *, idle_seconds: int = IDLE_SECONDS) -> None:
-    """Write the tables to their files, and hold back their writers until `conn` ends or is idle for `idle_seconds`.
+def require_free(conn: Connection, tables: Collection[Table]) -> None:
+    """Once a flush has begun, even readers wait for each earlier statement on the table, also after a timeout.
 
-    It waits for others for a second at most. Once a flush has begun, even readers wait for each earlier statement on
-    the table, also after a timeout. So it does not begin beside a long one."""
-    if not tables:
-        return
+    So raise LockWaitTimeout if there is a long one."""
     in_use = {(row["db"], row["name"]) for row in conn.query(_LONG_IN_USE)}
     if busy := next((table for table in tables if (table.db, table.name) in in_use), None):
         raise LockWaitTimeout(f"a long statement or a lock holds {busy}")
+
+
+def is_broken(error: MySQLError) -> bool:
+    return error.code in _BROKEN
+
+
+def broken(conn: Connection, tables: Collection[Table]) -> tuple[Table, ...]:
+    """Return those that mysqld cannot open, because a file is crashed or missing."""
+
+    def opens(table: Table) -> bool:
+        try:
+            conn.query(f"SELECT 1 FROM {_listed([table])} LIMIT 0")  # noqa: S608 (quoted)
+        except MySQLError as error:
+            if not is_broken(error):
+                raise
+            return False
+        return True
+
+    return tuple(table for table in tables if not opens(table))
+
+
+def lock(conn: Connection, tables: Collection[Table], *, idle_seconds: int = IDLE_SECONDS) -> None:
+    """Write the tables to their files, and hold back their writers until `conn` ends or is idle for `idle_seconds`.
+
+    It waits for others for a second at most. Call `require_free` first."""
+    if not tables:
+        return
     conn.execute("SET SESSION lock_wait_timeout = 1, wait_timeout = %s", (idle_seconds,))
     conn.execute(f"FLUSH TABLES {_listed(tables)} WITH READ LOCK", timeout=conn.timeout + len(tables) / 50)
 
@@ -109,7 +134,7 @@ class FileFinder:
         return sorted(name for _, names in listed.values() for name in names)
 
     def sizes(self, datadir: str) -> dict[str, int]:
-        """Return {table: the bytes of its rows on disk}, with the names of the files. Raises OSError."""
+        """Return {table: the bytes of its rows}, with the names of the files. ARCHIVE has 1 or 0. Raises OSError."""
         names = self.names(datadir)
         sizes = {name[:-4]: _size(Path(datadir, name)) for name in names if name[-4:] in _ROWS_SUFFIXES}
         starts = {stem[: stem.index("/") + 17] for stem in sizes}  # an .sdi file has only the first 16 characters

@@ -211,6 +211,17 @@ def discard_relay_log(conn: Connection, elsewhere: GTIDSet, *, timeout: float) -
     _reset(conn, clear(unapplied(conn), elsewhere=elsewhere), timeout=timeout)
 
 
+def set_delay(conn: Connection, seconds: int, *, timeout: float) -> None:
+    """Change SOURCE_DELAY while the receiver runs, so that the relay log stays (rule R5). Raises NotApplied if not."""
+    conn.execute("STOP REPLICA SQL_THREAD FOR CHANNEL ''", timeout=timeout)
+    try:
+        if receiver_state(conn) == "OFF":
+            raise NotApplied(f"{conn.endpoint}: the receiver has stopped, so MySQL would delete the relay log")
+        erase(conn, clear(NOTHING), "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = %s FOR CHANNEL ''", (seconds,))
+    finally:
+        start_applier(conn, timeout=timeout)
+
+
 def clear_delay(conn: Connection, *, timeout: float) -> None:
     """Set SOURCE_DELAY to 0 and start the applier. The relay log stays (rule R5).
 

@@ -27,6 +27,7 @@ class DataRecord(msgspec.Struct, frozen=True):
     `excused`: its `replica_skip_errors`, if it was the primary with it. That needs a restart, which an adopted primary
         gets only after a switchover. The setting drops no row by itself, and this server's rows were the cluster's.
     `emptied`: the tables that the CLONE has left empty.
+    `smaller`, `larger`: the tables outside InnoDB in which it last had fewer, or more, rows than the primary.
     `peers`: the last known filters of the other data members. A failover needs them while the primary is silent.
     `running_channels`: the named channels that ran at the last probe.
     `skipped`: transactions of a primary that it has only by name (`skipped_between`)."""
@@ -40,6 +41,8 @@ class DataRecord(msgspec.Struct, frozen=True):
     peers: dict[str, tuple[str, ...]] = {}
     running_channels: tuple[str, ...] = ()
     skipped: str = ""
+    smaller: tuple[str, ...] = ()
+    larger: tuple[str, ...] = ()
 
     def uncommon(self, filters: Iterable[str]) -> list[str]:
         """Return those of `filters` that another data member is known to lack."""
@@ -109,7 +112,8 @@ class FilterTracker:
         executed, self._executed, self.in_force = self._executed, seen.gtid_executed, now
         if is_primary:  # its rows are the cluster's now, whatever it lacks
             wrote = record.wrote_filtered or bool(now)
-            return replace(record, applied_under=(), applied_under_common=(), emptied=(), wrote_filtered=wrote)
+            record = replace(record, emptied=(), smaller=(), larger=())
+            return replace(record, applied_under=(), applied_under_common=(), wrote_filtered=wrote)
         if seen.channel is None or (before | now) <= set(record.applied_under):
             return record
         if executed is not None and seen.gtid_executed <= executed:

@@ -27,7 +27,8 @@ def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal 
 
 
 def _surplus_bytes(report: MemberReport) -> int:
-    return report.fitness.shared.uncopied_bytes if report.fitness.surplus and report.fitness.shared else 0
+    sizes = report.fitness.shared.table_sizes if report.fitness.shared else None
+    return sum(sizes.get(table, 0) for table in report.fitness.surplus) if sizes else 0
 
 
 def fullest(reports: Mapping[str, MemberReport]) -> str:
@@ -41,7 +42,8 @@ def refuse_last_holder(state: ClusterState, view: ClusterView, name: str) -> Ref
     if (report := view.report(state, name)) is None or not report.fitness.surplus:
         return None
     others = (view.up(state, one) for one in state.members if one not in (name, state.leaving, *state.rebuilds))
-    if any(other and not other.incomplete and _surplus_bytes(other) >= _surplus_bytes(report) > 0 for other in others):
+    alike = (one for one in others if one and not one.incomplete and one.fitness.surplus == report.fitness.surplus)
+    if any(_surplus_bytes(other) >= _surplus_bytes(report) > 0 for other in alike):
         return None
     text = (
         f"only {name} has all rows of {', '.join(report.fitness.surplus)}: a CLONE has left them out on {state.primary}"

@@ -74,6 +74,8 @@ def _is_whole(state: ClusterState, report: MemberReport) -> bool:
 
 
 def _only_lacks_rows(state: ClusterState, report: MemberReport) -> bool:
-    """What a passive replica alone has, nobody has acknowledged."""
+    """What a passive replica alone has, nobody has acknowledged. One that forgives would send a GTID without rows."""
+    if report.fitness.forgives:
+        return False
     found = distrust(report, Use.FAILOVER)
     return found is not None and found.can_be_accepted and report.member not in (state.previous_primary, *state.passive)

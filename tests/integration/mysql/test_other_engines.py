@@ -247,6 +247,22 @@ def test_an_account_that_may_not_lock_says_so(pair):
         run(pair.db1, "SET sql_log_bin = 0", "GRANT LOCK TABLES ON *.* TO raftctl@localhost")
 
 
+def test_a_table_that_the_donor_cannot_open_holds_back_no_other(pair):
+    run(pair.db1, "SET sql_log_bin = 0", "CREATE TABLE t.bad (id INT) ENGINE=MyISAM", "FLUSH TABLES")
+    Path(files_of(pair.db1).datadir, "t/bad.MYI").write_bytes(b"no index")
+    try:
+        locked = pair.donor.answer(Lock())
+        pair.donor.answer(Unlock(locked.session))
+    finally:
+        run(pair.db1, "SET sql_log_bin = 0", "DROP TABLE t.bad")
+    names = {file.name for file in locked.files}
+    assert ([str(table) for table in locked.broken], "t/keyed.MYD" in names, "t/bad.MYD" in names) == (
+        ["t.bad"],
+        True,
+        False,
+    )
+
+
 def test_a_renamed_table_arrives_and_a_converted_one_stays_named(pair):
     for name in ("t.a", "t.b"):
         run(pair.db1, f"CREATE TABLE {name} (id INT) ENGINE=MyISAM", f"INSERT INTO {name} VALUES (1)")

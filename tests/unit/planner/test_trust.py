@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
-from raftctl.cluster.request_bodies import FailoverRequest
+from raftctl.cluster.request_bodies import FailoverRequest, RebuildRequest
 from raftctl.cluster.state import ClusterState
 from raftctl.controller.api.role import RoleAnswer, is_healthy_replica, replica_verdict
 from raftctl.planner.backup_duties import whole_replicas
@@ -24,7 +24,7 @@ from raftctl.planner.semi_sync.failover import choose, lease_is_over
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.planner.view import ClusterView
-from raftctl.reports.facts import Fitness, MemberReport
+from raftctl.reports.facts import Fitness, MemberReport, Shared
 from raftctl.reports.observation import ReplicationOptions
 from tests.support.builders.leader_views import FAILOVER, STEADY, ask, reasons
 from tests.support.builders.planner_builders import UUIDS, a_channel, a_context, a_replica, a_report, a_view, gtids
@@ -185,6 +185,25 @@ def test_a_whole_member_fetches_only_from_a_fenced_replica_that_only_lacks_rows(
     assert source(fenced("db2", "A:1-101", fitness=EMPTIED, errant="B:1")) is None
     assert source(fenced("db2", fitness=EMPTIED)) is None
     assert source(AHEAD, own=fenced("db3", fitness=EMPTIED)) is None
+
+
+def test_nobody_fetches_from_a_replica_that_skips_the_changes_of_missing_rows() -> None:
+    assert source(replace(AHEAD, fitness=replace(EMPTIED, forgives=True))) is None
+
+
+def holder(name: str, size: int) -> MemberReport:
+    shared = Shared("8.4.2", table_sizes={"shop.legacy": size})
+    return a_report(name, state=STEADY, fitness=Fitness(surplus=("shop.legacy",), shared=shared))
+
+
+@pytest.mark.parametrize(
+    ("other", "accepts", "is_refused"),
+    [(None, False, True), (holder("db3", 600), False, True), (holder("db3", 700), False, False), (None, True, False)],
+)
+def test_the_last_member_with_rows_that_the_primary_lacks_is_not_rebuilt(other, accepts, is_refused) -> None:
+    view = a_view(STEADY, reports=[holder("db2", 700), *filter(None, [other])])
+    planned = plan_request(STEADY, view, RebuildRequest(name="db2", accept_data_loss=accepts))
+    assert (isinstance(planned, list) and [one.reason for one in planned] == [Reason.WOULD_LOSE_WRITES]) == is_refused
 
 
 def test_it_is_not_fenced_while_it_fetches_and_stops_when_it_has_all() -> None:

@@ -181,6 +181,7 @@ UNPROVEN = {
     "MySQL keeps the relay log, because a thread runs or the statement names a position (rules R5, R16)": (
         "mysql/replication/replica.py: clear_delay",
         "mysql/replication/replica.py: point_receiver_to",
+        "mysql/replication/replica.py: set_delay",
     ),
     "the files of tables that a CLONE has emptied": (
         "backup/saving/other_rows.py: carry",

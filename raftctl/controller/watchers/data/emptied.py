@@ -29,6 +29,7 @@ from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.other_engines import missing_files, recipient, tables
 from raftctl.mysql.other_engines.recipient import IDEMPOTENT, Behind, Emptied
 from raftctl.mysql.other_engines.stage import Ask, Stage
+from raftctl.mysql.replication import replica
 from raftctl.reports.observation import MySQLObservation
 from raftctl.reports.table_files import Answer, Question
 from raftctl.waiting import ANSWER_SECONDS
@@ -177,8 +178,14 @@ class EmptiedWatch(Watcher):
         report = self._context.reports().get(primary)
         if report is None or report.knows_version < CLUSTER_VERSION or (shared := report.fitness.shared) is None:
             return
+        if (seen := self._mysqld.last_probe.observation) and (delay := seen.by_hand.delay_seconds):
+            await self._in_thread(self.tables.change, emptied, replace(emptied, delay_seconds=delay))
+            await self._in_thread(self._set_delay, 0)  # it must catch up once
+            return
         try:
             left = await self._in_thread(self._carry, emptied, self._asker(primary, epoch))
+            if left.delay_seconds:
+                await self._in_thread(self._set_delay, left.delay_seconds)
         except Behind:
             self.pause_seconds, self._error = RETRY_SECONDS, ""
             return
@@ -186,7 +193,7 @@ class EmptiedWatch(Watcher):
             self._failing_since = self._failing_since if self._error else self._context.clock()
             self._error, self.pause_seconds = str(error), min(2 * (self.pause_seconds or 0), RETRY_SECONDS_MAX)
             raise
-        await self._in_thread(self.tables.change, emptied, replace(left, is_short=shared.may_be_short))
+        await self._in_thread(self.tables.change, emptied, replace(left, delay_seconds=0, is_short=shared.may_be_short))
         await self._in_thread(self._discard_stage)
         if left.tables:
             names = ", ".join(self.lacking[:5])
@@ -219,6 +226,10 @@ class EmptiedWatch(Watcher):
             assert files is not None
             self._stage = Stage(Path(files.datadir), files.owner)
         return recipient.carry(emptied, self._stage, self._session.another, ask=ask, ask_slowly=ask_slowly)
+
+    def _set_delay(self, seconds: int) -> None:
+        with self._session.another() as conn:
+            replica.set_delay(conn, seconds, timeout=ANSWER_SECONDS)
 
     def _discard_stage(self) -> None:
         stage, self._stage = self._stage, None

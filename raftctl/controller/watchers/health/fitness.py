@@ -29,6 +29,7 @@ from raftctl.mysql.observe.server_facts import (
     binlog_filters,
     filter_texts,
 )
+from raftctl.mysql.other_engines import sizes
 from raftctl.mysql.other_engines.recipient import Emptied
 from raftctl.mysql.other_engines.tables import FileFinder
 from raftctl.mysql.profile import profile_for
@@ -44,6 +45,7 @@ replace = msgspec.structs.replace
 FILE: Final = StateFile("fitness.json", DataRecord, must_be_readable=True)
 CHECK_SECONDS: Final = 5.0
 NAMES_MAX: Final = 5  # tables in one message
+_CURRENT_SECONDS: Final = 2.0
 _HANGING_SECONDS: Final = 60.0
 
 
@@ -77,7 +79,7 @@ class FitnessWatch(Watcher):
         self._binlog_filters: tuple[tuple[str, str], ...] | None = None  # they change only at a restart
         self._ask_again_at = 0.0
         self._other_engines = FileFinder()
-        self._even_with = ("", 0.0)  # the last primary that had as many rows outside InnoDB, and when
+        self._own_shortfall, self._primarys_shortfall = sizes.Shortfall(), sizes.Shortfall()
 
     @property
     def last_clone(self) -> str:
@@ -112,6 +114,7 @@ class FitnessWatch(Watcher):
         self._record = self._tracker.note(self._record, seen, is_primary=is_primary)
         self._note_peers(state)
         self._note_channels(seen)
+        self._note_sizes(state, seen)
         earlier = before.observation if before.session == probe.session else None
         if earlier is not None and state.phase is Phase.STEADY:
             self._note_applier(earlier, seen, state)
@@ -181,24 +184,52 @@ class FitnessWatch(Watcher):
         grave = [one for one in violations if one.name in {*UNFIT, "own-filters"}]
         disabling = grave if may_be_unfit else []
         unlogged = [one for one in self._record.uncommon(self._filters()) if one.startswith("binlog")]
-        fetcher, shared = self._mysqld.watcher(EmptiedWatch), self._share()
-        emptied = (fetcher.lacking or self._record.emptied)[:NAMES_MAX]
-        self.fitness = Fitness(
+        self.fitness = replace(
+            self._rows(is_data=me in state.data_members),
             unfit="; ".join(one.text for one in disabling),
-            missing_rows=self._missing_rows(emptied) if emptied or me in state.data_members else "",
-            only_filtered=bool(self._record.applied_under_common) and not (emptied or self._record.skipped),
-            emptied=emptied,
-            fetching=fetcher.progress if fetcher.lacking and not fetcher.obstacle else "",
-            surplus=() if emptied else self._surplus(state, shared),
             unprotected=_unprotected(unlogged) if is_primary else "",
             violations=tuple(one for one in violations if one not in disabling),
-            shared=shared,
+            shared=self._share(),
             unfit_as_data="; ".join(one.text for one in grave) if must_vet and me not in state.data_members else "",
         )
         if self.fitness.unfit and not before.unfit:
             self._context.history.add(Event.UNFIT, self.fitness.unfit)
         elif before.unfit and not self.fitness.unfit and may_be_unfit:
             self._context.history.add(Event.FIT_AGAIN, "")
+
+    def _rows(self, *, is_data: bool) -> Fitness:
+        """Return the part of the verdict that says which rows this member lacks, or has alone."""
+        fetcher, record = self._mysqld.watcher(EmptiedWatch), self._record
+        emptied = (fetcher.lacking or record.emptied or record.smaller)[:NAMES_MAX]
+        return Fitness(
+            missing_rows=self._missing_rows(emptied) if emptied or is_data else "",
+            only_filtered=bool(record.applied_under_common) and not (emptied or record.skipped),
+            emptied=emptied,
+            fetching=fetcher.progress if fetcher.lacking and not fetcher.obstacle else "",
+            forgives=bool(fetcher.lacking),
+            surplus=() if fetcher.lacking else record.larger,
+        )
+
+    def _note_sizes(self, state: ClusterState, seen: MySQLObservation) -> None:
+        """Compare with the primary, if a CLONE may have left one of the two short. A verdict outlasts the primary."""
+        primary, own, theirs = state.primary, self._share(), self._shared_by(state.primary)
+        if primary == self._context.me or not self._context.hears(primary) or own is None or theirs is None:
+            return
+        if own.table_sizes is None or theirs.table_sizes is None or self._clone_session != self._probe.session:
+            return
+        mysql, now, record = self._report.mysql, self._context.clock(), self._record
+        is_current = mysql is not None and mysql.lag_seconds is not None and mysql.lag_seconds < _CURRENT_SECONDS
+        more = self._primarys_shortfall.note(primary, theirs.table_sizes, own.table_sizes, now)
+        if more is not None and theirs.may_be_short:  # one that lags cannot tell that the primary has as much
+            record = replace(record, larger=tuple(sorted(more if is_current else {*more, *record.larger}))[:NAMES_MAX])
+        elif not theirs.may_be_short:
+            record = replace(record, larger=())
+        flushed = {name: size for name, size in theirs.table_sizes.items() if size > 1}  # see `FileFinder.sizes`
+        fewer = self._own_shortfall.note(primary, own.table_sizes, flushed if is_current else {}, now)
+        is_comparable = own.may_be_short and not self._filters() and not self._mysqld.watcher(EmptiedWatch).lacking
+        if fewer is not None and is_current and is_comparable and seen.is_read_only:
+            record = replace(record, smaller=tuple(sorted(fewer))[:NAMES_MAX])
+        self._record = record
 
     def _missing_rows(self, emptied: tuple[str, ...]) -> str:
         record, rebuild = self._record, f"`raftctl member rebuild {self._context.me}`"
@@ -211,16 +242,6 @@ class FitnessWatch(Watcher):
         if removed := record.uncommon(record.applied_under_common):
             return f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run {rebuild}"
         return ""
-
-    def _surplus(self, state: ClusterState, own: Shared | None) -> tuple[str, ...]:
-        """The primary reads its sizes at another moment, so a new difference counts only once it has lasted."""
-        theirs, now = self._shared_by(state.primary), self._context.clock()
-        if own is None or theirs is None or state.primary == self._context.me:
-            return ()
-        if not theirs.may_be_short or own.uncopied_bytes <= theirs.uncopied_bytes:
-            self._even_with = (state.primary, now)
-        primary, at = self._even_with
-        return () if primary == state.primary and now - at <= 2.5 * CHECK_SECONDS else own.uncopied_tables
 
     def _surveyed(self, clone: str | None) -> Emptied | None:
         """Return what raftctl knows of this CLONE's empty tables, None if it has not looked in time."""
@@ -256,7 +277,7 @@ class FitnessWatch(Watcher):
             variables={name: reading.facts.variables.get(name, "") for name in COMPARED},
             uncopied_tables=tuple(table for table, has_rows in reading.other_engines.items() if has_rows)[:NAMES_MAX],
             read_only_schemas=reading.read_only_schemas,
-            uncopied_bytes=sum(reading.other_engines.values()),
+            table_sizes=sizes.summary(reading.other_engines),
             may_be_short=bool(surveyed.tables or surveyed.is_short if surveyed else self._record.clone),
         )
 
@@ -322,6 +343,8 @@ class FitnessWatch(Watcher):
         record = self._record
         if reading.clone == record.clone or (not reading.clone and record.clone is not None):
             return
+        if reading.clone and self._mysqld.watcher(EmptiedWatch).tables.record.before not in (None, reading.clone):
+            return  # the observer is about to say what this CLONE has left out
         emptied: list[str] = []
         if reading.clone and state.primary != self._context.me and self._surveyed(reading.clone) is None:
             if state.primary not in self._context.reports():
