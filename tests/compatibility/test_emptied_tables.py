@@ -12,7 +12,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900), pytest.mark.usefixtures("distribution")]
 
-TABLES = ("legacy.keyed",)
+TABLES = tuple(other_engines.ENGINES)
 
 
 def lacking(status):
@@ -32,7 +32,7 @@ def emptied_replicas(old):
             timeout=180,
         )
         stage.wait(lambda s, name=name: name in lacking(s), "the loss is on record")
-        assert other_engines.counts(stage.sandbox, name, TABLES) == {0}
+        assert other_engines.counts(stage.sandbox, name, TABLES[:2]) == {0}  # an ARCHIVE table has no file at all
     return primary, replicas
 
 

@@ -217,7 +217,7 @@ class MysqldReconciler:
 
     def _announce_clone(self, shown: str) -> None:
         before = shown or self.watcher(FitnessWatch).last_clone
-        self.watcher(EmptiedWatch).tables.announce(before)
+        self.watcher(EmptiedWatch).before_clone(before)
         self._clone_watch.sending(before)
 
     def _prepare_look(self, conn: Connection) -> None:

@@ -10,7 +10,7 @@ import contextlib
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
@@ -31,7 +31,7 @@ from raftctl.mysql.other_engines.recipient import IDEMPOTENT, Behind, Emptied
 from raftctl.mysql.other_engines.stage import Ask, Stage
 from raftctl.mysql.replication import replica
 from raftctl.reports.observation import MySQLObservation
-from raftctl.reports.table_files import Answer, Question
+from raftctl.reports.table_files import Answer, Question, Table
 from raftctl.waiting import ANSWER_SECONDS
 
 logger = logging.getLogger(__name__)
@@ -103,6 +103,12 @@ class EmptiedTables:
         filters = tuple(one for one in seen.by_hand.filters if one != running_facts.IDEMPOTENT)
         return replace(seen, by_hand=replace(seen.by_hand, filters=filters))
 
+    def create_missing(self, wanted: Collection[Table]) -> None:
+        """Create empty files for those tables that have none. What needs them reports if that has failed."""
+        if files := self._files():
+            with contextlib.suppress(OSError):
+                missing_files.create(Path(files.datadir), files.owner, wanted, (), lambda _: b"")
+
     def _announced(self) -> str | None:
         """Ask the file, because bootstrap announces its CLONE there while this controller runs."""
         with contextlib.suppress(OSError):
@@ -116,10 +122,8 @@ class EmptiedTables:
         except AccessDenied as error:  # `FitnessWatch` then goes by what the primary reports
             logger.warning("cannot look for tables outside InnoDB: %s", error)
             emptied = None
-        if emptied and (files := self._files()):
-            archives = [table for table in emptied.tables if table.engine != tables.MERGE]
-            with contextlib.suppress(OSError):  # `carry` tries again, and reports the error
-                missing_files.create(Path(files.datadir), files.owner, archives, (), lambda _: b"")
+        if emptied:
+            self.create_missing([table for table in emptied.tables if table.engine != tables.MERGE])
         with self._lock:
             self.record = Record(emptied)
             FILE.try_save(self._directory, self.record)
@@ -156,6 +160,12 @@ class EmptiedWatch(Watcher):
     @property
     def progress(self) -> str:
         return self._error or f"{self._fetched_bytes >> 20} MiB have arrived"
+
+    def before_clone(self, before: str) -> None:
+        """A CLONE first drops all tables, and fails at one that an earlier CLONE has left without a file. Blocks."""
+        with contextlib.suppress(MySQLError), self._session.another() as conn:
+            self.tables.create_missing(tables.durable(conn))
+        self.tables.announce(before)
 
     def decided(self) -> None:
         if self.pause_seconds is None and (self.lacking or not self._is_tidy) and self._mysqld.files:
