@@ -34,6 +34,7 @@ from raftctl.planner.source_checks import (
     warnings_about,
     why_gtids_clash,
     why_not_to_add,
+    why_rows_may_stay_away,
     why_rows_stay_away,
     why_unusable,
 )
@@ -236,7 +237,10 @@ class Addition(SourceChange):
         plan = [f"follow {what} of {new.address} on the primary, now {primary}. Accounts are not replicated"]
         steps = [Step(lambda: self._set(new))]
         follow = Step(self._wait_until_followed, "starting the channel", plan=plan)
+        doubts = Findings(unchecked=list(why_rows_may_stay_away(facts)))
         if old is not None and new.loaded is not None:
+            # A new password must not wait for a flag: that server is followed already.
+            self._weigh([], doubts, accepts=accept_differences or new.server_uuid == old.server_uuid)
             return [self._keep_findings(old, new), *steps, follow]
         judge = MoveJudge(self._cluster, primary, login, password)
         if new.loaded is None:
@@ -244,13 +248,14 @@ class Addition(SourceChange):
             copier = SourceCopy(self._cluster, primary, login, password, new.databases, replaces=leftovers)
             found = stack.enter_context(copier).check()
             self.warnings += found.warnings
-            judged = judge.before_copy(new.databases, found.tables, checking)
+            doubts.unchecked += found.unchecked
+            judged = judge.before_copy(new.databases, found.tables, checking).joined(doubts)
             self._weigh(found.problems, judged, accepts=accept_differences)
             lines = [f"drop {', '.join(leftovers)} here, left by the unfinished copy"] if leftovers else []
             lines.append(f"copy {found.tables} tables, about {found.bytes / 1e9:.1f} GB, after a short lock of them")
             compare = Step(self._compare, "comparing the rows", plan=["compare the copy with the source"])
             return [*steps, Step(lambda: self._copy(copier, new), plan=lines), follow, compare]
-        self._weigh([], judge.surroundings(new), accepts=accept_differences)
+        self._weigh([], judge.surroundings(new).joined(doubts), accepts=accept_differences)
         return [*steps, follow]
 
     def _pinned(self, new: OutsideSource, old: OutsideSource | None, password: Secret, primary: str) -> SourceLogin:

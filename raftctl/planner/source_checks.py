@@ -11,6 +11,7 @@ from raftctl.cluster.state import ClusterState, OutsideSource
 from raftctl.reports.sources import SourceFacts
 
 _SERIES: Final = ((5, 7), (8, 0), (8, 4))  # MySQL supports replication from one of these to the next
+_NEVER_FOLLOWED: Final = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
 _NEEDED: Final = {
     "log_bin": ("ON", "Turn the binary log on; on RDS, automated backups do that"),
     "gtid_mode": ("ON", "Only GTIDs tell a new primary where to go on. Set it, and enforce_gtid_consistency, to ON"),
@@ -120,19 +121,40 @@ def _continues(facts: SourceFacts, uuid: str) -> bool:
     return uuid == facts.variables.get("server_uuid") or bool(facts.executed.restrict(uuid))
 
 
+def why_rows_may_stay_away(facts: SourceFacts) -> Iterator[str]:
+    """Say what can keep rows from the cluster without any error. Only `--accept-differences` lets it pass."""
+    if facts.hides_status:
+        yield "the source's filters and its own sources are not checked. Grant its account REPLICATION CLIENT"
+    if facts.upstreams and not _logs_replicated(facts):
+        yield (
+            f"the source's log_replica_updates is OFF, so what it gets from {', '.join(facts.upstreams)} does not "
+            "reach the cluster. Turn it on, or follow that server"
+        )
+    if not facts.databases and (facts.logs_only or set(facts.logs_not) - _NEVER_FOLLOWED):
+        yield (
+            "the source's binlog_do_db or binlog_ignore_db keeps some writes from the cluster. Name the databases "
+            "that it logs with --database"
+        )
+    for name, exists in facts.databases.items():
+        if exists is None:
+            yield f"the source's account sees no database {name!r}. Check the spelling, and grant it SELECT to compare"
+
+
 def warnings_about(facts: SourceFacts) -> Iterator[str]:
     theirs, ours = facts.variables, facts.own_variables
     if any(_series(theirs) < between < _series(ours) for between in _SERIES):
         yield f"MySQL does not promise that {ours['version']} can replicate from {theirs['version']}"
-    if "OFF" in (theirs.get("log_replica_updates"), theirs.get("log_slave_updates")):
-        yield "the source's log_replica_updates is OFF: what it gets as a replica does not reach the cluster"
+    if not (facts.upstreams or _logs_replicated(facts)):
+        yield "the source's log_replica_updates is OFF. Turn it on before you make that server a replica"
     if theirs.get("sync_binlog", "1") != "1":
         yield "the source's sync_binlog is not 1: after a crash of its host, the move may have to begin again"
-    if not facts.databases and (facts.logs_only or facts.logs_not):
-        yield "the source has binlog_do_db or binlog_ignore_db: what it does not log does not reach the cluster"
     for name, exists in facts.databases.items():
-        if not exists:
-            yield f"the source's account sees no database {name!r}. Check the spelling, and grant it SELECT to compare"
+        if exists is False:
+            yield f"the source has no database {name!r}, so the one here gets no rows from it"
+
+
+def _logs_replicated(facts: SourceFacts) -> bool:
+    return "OFF" not in (facts.variables.get("log_replica_updates"), facts.variables.get("log_slave_updates"))
 
 
 def _series(variables: Mapping[str, str]) -> tuple[int, ...]:

@@ -17,6 +17,7 @@ class SourceFacts(msgspec.Struct, frozen=True):
     `upstreams`: the servers that the source replicates from, with their server ids, if its account may see that.
     `databases`, `own_databases`: whether each followed one exists; None if the account may not know.
     `logs_only`, `logs_not`: the source's binlog_do_db and binlog_ignore_db.
+    `hides_status`: its account lacks REPLICATION CLIENT, so these two and `upstreams` are unknown.
     `pinned`: for a new login without authorities, the one that the member has used instead."""
 
     error: str = ""
@@ -31,6 +32,7 @@ class SourceFacts(msgspec.Struct, frozen=True):
     logs_only: tuple[str, ...] = ()
     logs_not: tuple[str, ...] = ()
     pinned: SourceLogin | None = None
+    hides_status: bool = False
 
 
 class SourceRecord(msgspec.Struct, frozen=True):

@@ -1475,6 +1475,13 @@ MUTANTS += [
         "tests/unit/bootstrap/test_existing_group.py",
     ),
     Mutant(
+        'source: follow a replica that logs nothing of its own source',
+        'planner/source_checks.py',
+        'if facts.upstreams and not _logs_replicated(facts):',
+        'if False:',
+        'tests/unit/planner/local/test_sources.py',
+    ),
+    Mutant(
         "logs: follow a link in mysqld's directory as root",
         "hosts/programs/read_error_log.py",
         'become(files["owner"])',

@@ -52,10 +52,13 @@ _ENABLED_EVENTS: Final = (
 
 @dataclasses.dataclass
 class CopyPlan:
-    """`problems` forbid the copy. `bytes`: InnoDB's estimate of rows and indexes; `row_bytes`: without indexes."""
+    """`problems` forbid the copy, and so does what is `unchecked`, unless the DBA accepts differences.
+
+    `bytes`: InnoDB's estimate of rows and indexes; `row_bytes`: without indexes."""
 
     problems: list[str] = dataclasses.field(default_factory=list)
     warnings: list[str] = dataclasses.field(default_factory=list)
+    unchecked: list[str] = dataclasses.field(default_factory=list)
     bytes: int = 0
     tables: int = 0
     row_bytes: int = 0
@@ -117,6 +120,10 @@ class CopyCheck:
         if shown := listed(names):
             self._plan.warnings.append(text.format(shown, *more))
 
+    def _doubt(self, names: Iterable[object], text: str, *more: object) -> None:
+        if shown := listed(names):
+            self._plan.unchecked.append(text.format(shown, *more))
+
     def _privileges(self) -> None:
         source, here = self._source, self._here
         unreadable = {database for database, _ in self._rows(_ROUTINES + "ROUTINE_DEFINITION IS NULL")}
@@ -146,7 +153,7 @@ class CopyCheck:
             )
         large = large_values.search(self._source.conn, self._databases, int(here["max_allowed_packet"]))
         self._refuse(large.found, large_values.FOUND, here["max_allowed_packet"])
-        self._warn(large.possible, large_values.POSSIBLE, here["max_allowed_packet"], there["max_allowed_packet"])
+        self._doubt(large.possible, large_values.POSSIBLE, here["max_allowed_packet"], there["max_allowed_packet"])
         if int(pairs(self._source.conn, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").get("Com_xa_prepare", 0)):
             self._warn(
                 [self._source.user],
@@ -172,7 +179,7 @@ class CopyCheck:
             "{} looks like the work of an online schema change, whose last step would fail the copy. Let it end first",
         )
         unclear = self._rows(_COLUMNS + "DATA_TYPE IN ('enum', 'set') AND INSTR(COLUMN_TYPE, '?')")
-        self._warn(
+        self._doubt(
             (row for row in unclear if TO_READ_LABELS not in self._source.allows(row[0])),
             "MySQL prints a label of {} as '?', and the copy may keep that if few rows use it. Grant {} on the source",
             TO_READ_LABELS,

@@ -67,7 +67,7 @@ def _with_filters(conn: Connection, facts: SourceFacts) -> SourceFacts:
     try:
         (row,) = conn.query(f"SHOW {'BINARY LOG' if conn.scalar('SELECT 0 /*!80200 + 1 */') else 'MASTER'} STATUS")
     except AccessDenied:
-        return facts
+        return replace(facts, hides_status=True)
     only, without = (tuple(filter(None, row[key].split(","))) for key in ("Binlog_Do_DB", "Binlog_Ignore_DB"))
     return replace(facts, logs_only=only, logs_not=without)
 

@@ -78,8 +78,11 @@ def test_a_database_that_would_bring_no_rows_is_refused(move: Move) -> None:
         assert name in move.add(f"{option} {name}", code=1).stderr
     move.source.sql(f"REVOKE {PRIVILEGES} ON *.* FROM {USER}", f"GRANT REPLICATION SLAVE ON *.* TO {USER}")
     move.add("--database shop,crm", code=1)
+    said = move.add("--database shpo", code=1).stderr
+    assert ("sees no database 'shpo'" in said, "REPLICATION CLIENT" in said) == (True, True), said
     assert move.stage.status().sources == ()
-    assert "sees no database 'shpo'" in move.add("--database shpo").stderr
+    assert "sees no database 'shpo'" in move.add("--database shpo --accept-differences").stderr
+    move.add("--database shpo")  # as for a new password
     assert "lacks SELECT" in move.run("checksum --source old", code=1).stderr
     assert "'shpo' does not exist here" in move.cut_over(code=1).stderr
 
@@ -249,7 +252,8 @@ def test_a_copy_that_differs_fails(move: Move) -> None:
     move.source.sql(f"REVOKE CREATE TEMPORARY TABLES ON *.* FROM {USER}")  # the labels then come from the rows
     move.source.sql("CREATE TABLE shop.e (e ENUM('a', '😀'), s SET('😀', '😁'))", "INSERT INTO shop.e VALUES (2, 3)")
     move.source.sql("SET time_zone = '+05:00'", table, "INSERT INTO shop.z (at) VALUES (NOW())")
-    said = move.add(code=1).stderr
+    assert ("shop.e.e" in move.add(code=1).stderr, move.stage.status().sources) == (True, ())
+    said = move.add("--copy shop --accept-differences", code=1).stderr
     assert ("the source in shop.z (" in said, "cause: shop.z (hour), " in said) == (True, True), said
     assert move.here("TABLE shop.e") == "😀 😀,😁"
     move.run("checksum --source old", code=1)

@@ -11,6 +11,7 @@ from raftctl.checksum.report import CauseCode, KeyRange
 from raftctl.hosts.programs import inserts
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.sources import large_values
+from raftctl.mysql.sources.copy_checks import CopyCheck
 from tests.support.outside_source import outside_source
 from tests.support.piped_copy import SIDE, compared, memory_growth, piped
 from tests.unit.bootstrap.test_old_python import OLD
@@ -213,6 +214,15 @@ def test_the_check_reads_only_the_first_rows_and_only_if_the_source_takes_more(s
         assert large_values.search(conn, ["d"], 16 * MIB) == ([], ["d.t.l", "d.t.g"])
         assert large_values.search(conn, ["d"], 2 * MIB) == ([], ["d.t.l", "d.t.m", "d.t.g"])
         assert large_values.search(conn, ["d"], 64 * MIB) == ([], [])
+
+
+def test_a_column_that_was_not_read_to_the_end_is_unchecked(source, target):
+    rows = f"INSERT INTO t (id) SELECT n FROM {numbers(large_values.SAMPLE_ROWS + 1)}"
+    fill(source, "CREATE TABLE t (id INT PRIMARY KEY, l LONGTEXT)", rows)
+    for packet, expected in ((64 * MIB, []), (16 * MIB, [True])):
+        set_packet(target, packet)
+        with connect(source.endpoint, connect_timeout=30, timeout=60) as there, target.root() as here:
+            assert ["d.t.l" in text for text in CopyCheck(there, here, ["d"]).plan(["d"]).unchecked] == expected
 
 
 def test_a_row_that_a_replica_would_not_receive_is_not_loaded(source, target):

@@ -14,7 +14,7 @@ from raftctl.planner.local.proofs import Proofs
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.replica import holdings
-from raftctl.planner.source_checks import why_not_to_add, why_unusable
+from raftctl.planner.source_checks import why_not_to_add, why_rows_may_stay_away, why_unusable
 from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.reports.sources import SourceFacts
 from tests.support.builders.planner_builders import (
@@ -294,3 +294,20 @@ def test_what_an_earlier_filter_has_dropped_needs_a_copy(changes, problems) -> N
 def test_only_a_successor_takes_the_place_of_a_source(executed, problems) -> None:
     facts = SourceFacts(variables=THEIRS, own_variables=OURS, executed=gtids(executed))
     assert len([*why_not_to_add(STEADY, OLD, facts, COPIED)]) == problems
+
+
+@pytest.mark.parametrize(
+    ("variables", "seen", "doubts"),
+    [
+        ({}, {"databases": {"shop": True}, "upstreams": {"up:3306": "7"}, "logs_not": ("tmp",)}, 0),
+        ({"log_slave_updates": "OFF"}, {"logs_not": ("mysql",)}, 0),
+        ({"log_slave_updates": "OFF"}, {"upstreams": {"up:3306": "7"}}, 1),
+        ({"log_replica_updates": "OFF"}, {"upstreams": {"up:3306": "7"}}, 1),
+        ({}, {"hides_status": True}, 1),
+        ({}, {"databases": {"shop": True, "shpo": None}}, 1),
+        ({}, {"logs_only": ("shop",)}, 1),
+        ({}, {"logs_not": ("mysql", "tmp")}, 1),
+    ],
+)
+def test_a_source_that_may_withhold_rows_is_in_doubt(variables, seen, doubts) -> None:
+    assert len([*why_rows_may_stay_away(SourceFacts(variables=THEIRS | variables, **seen))]) == doubts
