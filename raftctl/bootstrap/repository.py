@@ -45,6 +45,7 @@ class BackupSurvey:
         self._wanted = {host.name: one for host in cluster.hosts if (one := settings_for(cluster, host))}
         hosts = [cluster.host(name) for name in self._wanted if name in servers]
         self._moving: set[str] = set()  # the hosts whose work_dir changes only because its default has
+        self._same_work_dir: set[str] = set()
         has_them = list(ask_hosts(hosts, self._has_settings, COMMAND_SECONDS).values())
         # One host may have lost its file, or have got new settings early from `member add`.
         self._is_in_use = is_formed and has_them.count(True) >= max(has_them.count(False), 1)
@@ -57,6 +58,8 @@ class BackupSurvey:
         installed, wanted = installed_settings(host), self._wanted[host.name]
         if installed and host.services and self._cluster.backup and not self._cluster.backup.restic:
             installed = replace(installed, restic=wanted.restic)  # it depends on the operator's PATH
+        if installed and installed.work_dir == wanted.work_dir:
+            self._same_work_dir.add(host.name)
         if installed and default_work_dir_moves(installed.work_dir, wanted.work_dir):
             self._moving.add(host.name)
             installed = replace(installed, work_dir=wanted.work_dir)
@@ -98,7 +101,8 @@ class BackupSurvey:
             else:
                 yield from checks.check_programs(name, found)
                 is_in_use = self._is_in_use and name not in self._moving
-                yield from checks.check_work_dir(name, found, data_bytes, is_in_use=is_in_use)
+                is_new = name not in self._same_work_dir
+                yield from checks.check_work_dir(name, found, data_bytes, is_in_use=is_in_use, is_new=is_new)
 
     def _of_retention(self) -> Iterator[Finding]:
         if wrong := why_keep_is_ambiguous(self._cluster.backup):

@@ -74,8 +74,8 @@ def test_a_directory_that_is_not_shared_is_refused(site):
 
 
 def test_a_server_beside_a_member(site):
-    site.raftctl("restore", "--latest", "--into", "/var/lib/mysql-files/beside", "--on", "db2")
-    client = "mysql --socket=/var/lib/mysql-files/beside/mysqld.sock --batch --skip-column-names"
+    site.raftctl("restore", "--latest", "--into", "/var/tmp/beside", "--on", "db2")
+    client = "mysql --socket=/var/tmp/beside/mysqld.sock --batch --skip-column-names"
     assert site.sh("db2", client, data=f"{ROWS}; SELECT @@super_read_only; SHUTDOWN".encode()).split() == ["1,2", "1"]
 
 

@@ -1482,6 +1482,13 @@ MUTANTS += [
         'tests/unit/planner/local/test_sources.py',
     ),
     Mutant(
+        'backup: take a new work_dir that accounts with FILE can read',
+        'bootstrap/checks/backup_checks.py',
+        '(failure if is_new else warning)',
+        'warning',
+        'tests/integration/backup/test_backup_survey.py',
+    ),
+    Mutant(
         "logs: follow a link in mysqld's directory as root",
         "hosts/programs/read_error_log.py",
         'become(files["owner"])',

@@ -44,8 +44,8 @@ def check_programs(name: str, found: BackupFacts) -> Iterator[Finding]:
         yield failure(name, "tar", "backups need GNU tar", "install the package tar")
 
 
-def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use: bool) -> Iterator[Finding]:
-    """`is_in_use`: a copy that is under way may have taken the room."""
+def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use: bool, is_new: bool) -> Iterator[Finding]:
+    """`is_in_use`: a copy that is under way may have taken the room. `is_new`: the host has had another, or none."""
     if (directory := found.work_dir) is None:
         return
     what = f"backup.work_dir ({found.settings.work_dir})"
@@ -67,7 +67,7 @@ def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use:
         yield warning(name, "work_dir", f"SELinux may forbid mysqld to write to {what}", f"run `{label}`")
     if directory.is_exposed:
         text = f"{what} lies within secure_file_priv, so an account with FILE can read every table during a backup"
-        yield warning(name, "work_dir", text, "set backup.work_dir to a directory outside it")
+        yield (failure if is_new else warning)(name, "work_dir", text, "set backup.work_dir to a directory outside it")
 
 
 def check_repository(cluster: str, facts: Mapping[str, BackupFacts], *, is_in_use: bool) -> Iterator[Finding]:

@@ -169,7 +169,8 @@ def _beside(
     for text in plan.warnings:
         warn(text)
     if places.run(place, IsExposed(directory=directory), lambda *_: None):
-        warn(f"{directory} lies within secure_file_priv: accounts with FILE can read the copy. Prefer /var/tmp")
+        text = f"{directory} lies within secure_file_priv, so every account with FILE could read the copy"
+        raise RefusedError(text, reason="exposed", hint="choose a directory outside it, such as one in /var/tmp")
     lines = views.plan_lines(plan, f"{directory} on {name_of(place)}", before=str(target.before))
     lines.append("start a read-only server there, without network, events and replication; the cluster stays as it is")
     (show_plan if dry_run else say_plan)(lines, options.output)

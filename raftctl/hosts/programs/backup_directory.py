@@ -1,7 +1,7 @@
 """Describe the directory in the first argument as a place for backups.
 
 If the directory does not exist yet, its parent counts. A second argument is a data directory: act as its owner.
-A third is the value of secure_file_priv."""
+A third is the value of secure_file_priv. If that covers the data directory too, a copy exposes nothing more."""
 
 import glob
 import json
@@ -39,7 +39,9 @@ def main() -> None:
         with open("/proc/sys/kernel/random/boot_id") as boot_id:
             answer["own_disk"] = "%s %d" % (boot_id.read().strip(), os.stat(found).st_dev)
     for readable in filter(os.path.isabs, sys.argv[3:]):
-        answer["is_exposed"] = (path + "/").startswith(os.path.join(os.path.realpath(readable), ""))
+        start = os.path.join(os.path.realpath(readable), "")
+        is_data_exposed = (os.path.realpath(sys.argv[2]) + "/").startswith(start)
+        answer["is_exposed"] = (path + "/").startswith(start) and not is_data_exposed
     for datadir in sys.argv[2:3]:
         answer["is_in_datadir"] = (path + "/").startswith(os.path.realpath(datadir) + "/")
         if selinux_type(datadir) == "mysqld_db_t" and selinux_type(path) != "mysqld_db_t":

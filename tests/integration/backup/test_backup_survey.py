@@ -145,12 +145,21 @@ def test_the_backups_of_an_earlier_cluster_are_named_and_not_touched(two):
     assert {path: path.stat().st_mtime_ns for path in two.repository.rglob("*")} == before
 
 
-def test_a_work_dir_that_accounts_can_read_is_a_warning(two):
+def test_a_work_dir_that_accounts_can_read_is_refused_unless_the_host_has_it(two):
     (two.directory / "files").mkdir()
     (two.directory / "link").symlink_to("files")
     two.server.variables["secure_file_priv"] = f"{two.directory}/files/"
-    for name, expected in (("files", {"warn work_dir"}), ("link/new", {"warn work_dir"}), ("files2", set())):
-        assert problems(two.survey(work_dir=two.directory / name).findings("id")) == expected
+    for name, expected in (("files", {"fail work_dir"}), ("link/new", {"fail work_dir"}), ("files2", set())):
+        assert problems(two.survey(work_dir=two.directory / name).for_bootstrap("id")) == expected
+    two.create()
+    two.keys["work_dir"] = two.directory / "files"
+    two.install()
+    assert problems(two.survey().for_bootstrap("id")) == {"warn work_dir"}
+    assert problems(two.survey().for_newcomer("db2", "id")) == {"fail work_dir"}
+    other = two.survey(keep="3d").for_bootstrap("id")
+    assert {one.host: one.severity for one in other if one.severity != "pass"} == {"db1": "warn", "db2": "fail"}
+    two.server.variables["secure_file_priv"] = "/"  # no directory is outside it
+    assert problems(two.survey(work_dir=two.directory / "files2").for_bootstrap("id")) == set()
 
 
 def test_an_upgrade_requires_only_that_the_new_default_work_dir_works(two, monkeypatch):
