@@ -191,10 +191,11 @@
     # A controller that was stopped a little later than the others may have made it read-only.
     - name: Let the primary accept writes
       ansible.builtin.command:
-        argv: "{{ mysql_command + ['--execute=SET GLOBAL ' + semi_sync + 'offline_mode = OFF, read_only = OFF'] }}"
+        argv: "{{ mysql_command + ['--execute=SET GLOBAL ' + semi_sync + 'offline_mode = OFF, read_only = OFF; ' + stay_open] }}"
         stdin: "{{ mysql_login }}"
       vars:  # a primary that you had to name may have no replica left
         semi_sync: "{{ '' if earlier.stat.exists and not named else 'rpl_semi_sync_source_enabled = OFF, ' }}"
+        stay_open: RESET PERSIST IF EXISTS offline_mode  # `member remove` has persisted it
       no_log: "{{ 'password' in mysql_login }}"
       changed_when: stopped is changed
       when: is_primary and (stopped is changed or inventory_hostname == chosen)

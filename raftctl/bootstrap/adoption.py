@@ -95,6 +95,7 @@ class Adoption:
         # One undo for all steps: a safe way back is not the reverse of the way here.
         yield Step(self._install, undo=self._put_back)
         yield Step(self._change_replicas)
+        yield Step(self._primary.admit_replicas)
         yield Step(self._start_controllers)
         yield Step(self._wait_for_controllers, "waiting for the controllers to elect a leader")
         if self.first.group is not None:

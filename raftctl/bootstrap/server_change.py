@@ -147,6 +147,13 @@ class ServerChange:
                 self.replace_plugins(conn)
                 existing_setup.resume_replication(conn, self.before)
 
+    def admit_replicas(self) -> None:
+        """Lift the offline_mode that `member remove` has left, which keeps replicas and a CLONE out too."""
+        if "offline_mode" in self.plan.unpersist and self.before.is_on("offline_mode"):
+            self.is_switched = True
+            with self.connect() as conn:
+                existing_setup.set_variables(conn, {"offline_mode": "OFF"})
+
     def close(self, conn: Connection, *, timeout: float) -> None:
         """Make the server read-only. Afterwards no commit waits."""
         self.is_switched = True

@@ -50,6 +50,11 @@ def set_offline(conn: Connection, *, timeout: float) -> None:
         raise NotVerified(f"{conn.endpoint}: offline_mode is not ON")
 
 
+def stay_offline(conn: Connection, *, timeout: float) -> None:
+    """Like `set_offline`, and it outlasts a restart."""
+    conn.execute("SET PERSIST offline_mode = ON", timeout=timeout)
+
+
 def end_client_sessions(conn: Connection, *, timeout: float) -> int:
     """Kill all current client sessions and return their number.
 

@@ -46,7 +46,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.errors import ServerGone
-from raftctl.mysql.fencing import set_super_read_only
+from raftctl.mysql.fencing import set_super_read_only, stay_offline
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.replication.replica import stop_replica
 from raftctl.mysql.requirements.equal import SESSION_DEFAULTS
@@ -272,11 +272,11 @@ def foreign_data(mysql: ServerFacts, ours: GTIDSet) -> str:
     return ""
 
 
-def retire(cluster: ClusterInventory, name: str) -> None:
-    """Permanently stop raftctl on the host of a removed member.
+def retire(cluster: ClusterInventory, name: str) -> bool:
+    """Permanently stop raftctl on the host of a removed member. Return whether it has closed a mysqld.
 
-    mysqld keeps running, read-only and with replication stopped. Raises RaftctlError, for example if mysqld does not
-    answer. raftctl is stopped even then."""
+    That keeps running, read-only and with replication stopped. Its rows grow old, so it serves no application.
+    Raises RaftctlError, for example if mysqld does not answer. raftctl is stopped even then."""
     host = located(cluster.host(name))  # before its configuration is deleted
     secrets = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))[0].secrets
     own_place(host, secrets.cluster_id)  # a lost host's address may have gone to another cluster
@@ -296,6 +296,11 @@ def retire(cluster: ClusterInventory, name: str) -> None:
             _close_mysqld(host, secrets)
     finally:
         stop_units(host)
+    if host.has_mysql:  # only now: a controller that has not heard of the removal would open it again
+        with contextlib.suppress(ServerGone), log_in(own_endpoint(host, secrets)) as conn:
+            stay_offline(conn, timeout=CALL_SECONDS)
+            return True
+    return False
 
 
 def _close_mysqld(host: InventoryHost, secrets: Secrets) -> None:

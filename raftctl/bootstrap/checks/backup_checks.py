@@ -44,7 +44,9 @@ def check_programs(name: str, found: BackupFacts) -> Iterator[Finding]:
         yield failure(name, "tar", "backups need GNU tar", "install the package tar")
 
 
-def check_work_dir(name: str, found: BackupFacts, data_bytes: int, *, is_in_use: bool, is_new: bool) -> Iterator[Finding]:
+def check_work_dir(
+    name: str, found: BackupFacts, data_bytes: int, *, is_in_use: bool, is_new: bool
+) -> Iterator[Finding]:
     """`is_in_use`: a copy that is under way may have taken the room. `is_new`: the host has had another, or none."""
     if (directory := found.work_dir) is None:
         return

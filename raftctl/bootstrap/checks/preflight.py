@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
@@ -15,6 +16,7 @@ from raftctl.bootstrap.checks.host_facts import FreeSpace, HostFacts, as_found
 from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.checks.updates import check_updates
 from raftctl.bootstrap.install import system
+from raftctl.bootstrap.mysqld_options import FILE_NAME
 from raftctl.bootstrap.primary import find_group
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError
@@ -292,7 +294,14 @@ def _servers(
 ) -> Iterator[Finding]:
     """Judge each mysqld by the table of requirements."""
     servers = [
-        server_of(host, found.mysql, cluster.engine, is_set_up=found.config is not None, options=_options(found))
+        server_of(
+            host,
+            found.mysql,
+            cluster.engine,
+            is_set_up=found.config is not None,
+            options=_options(found),
+            was_removed=_was_removed(found),
+        )
         for host in cluster.hosts
         if (found := facts[host.name]).mysql is not None
     ]
@@ -314,6 +323,11 @@ def _with_shared_defaults(server: Server, shared: Mapping[str, str]) -> Server:
     return dataclasses.replace(server, facts=facts)
 
 
+def _was_removed(found: HostFacts) -> bool:
+    has_own_file = found.startup is not None and FILE_NAME in map(posixpath.basename, found.startup.files)
+    return has_own_file and found.state is not None and "offline_mode" in found.state.persisted
+
+
 def _options(found: HostFacts) -> dict[str, str]:
     """Return what mysqld's option files say now."""
     if found.startup is None or found.mysql is None:
@@ -329,6 +343,7 @@ def server_of(
     engine: Engine,
     *,
     is_set_up: bool,
+    was_removed: bool = False,
     options: Mapping[str, str] | None = None,
 ) -> Server:
     return Server(
@@ -339,6 +354,7 @@ def server_of(
         port=host.mysql_port,
         role=host.role,
         is_set_up=is_set_up,
+        was_removed=was_removed,
         options=options or {},
     )
 

@@ -127,7 +127,8 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     """Remove a member from the cluster.
 
     If it is the primary, another member takes over first. Stops raftctl on its host; MySQL keeps running there,
-    read-only and without replication. If the host is down, run this command again later to stop raftctl there.
+    read-only, without replication, and closed to applications. If the host or its mysqld is down, run this command
+    again when it is back.
 
     Example: raftctl member remove db3
     """
@@ -143,8 +144,11 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     if not is_out:
         _carry_out(request, lambda s: name not in s.members, lambda s: s.leaving == name, REMOVAL_SECONDS)
     try:
-        retire(request.cluster.inventory, name)
         note = f"remove {name} from the inventory, or add it again with `raftctl member add {name}`"
+        if retire(request.cluster.inventory, name):
+            note = f"its mysqld refuses applications until you run SET PERSIST offline_mode = OFF there. Now {note}"
+        elif request.cluster.inventory.host(name).has_mysql:
+            note = f"its mysqld is down, and would serve old rows: if it starts, run this command again. Then {note}"
     except RaftctlError as error:  # safe: other controllers ignore a former member, and its mysqld starts read-only
         note = f"could not stop raftctl on its host: {error}. If the host is down, run this command again later"
     _report(options, request, f"{name} is no longer a member of {request.cluster.name}", note)

@@ -35,6 +35,7 @@ class Server:
     port: int
     role: MemberRole = MemberRole.DATA
     is_set_up: bool = False  # its host has a controller
+    was_removed: bool = False  # `member remove` has closed it
     options: Mapping[str, str] = field(default_factory=dict)  # what its option files say now, if known
 
     def value(self, variable: str, default: str = "") -> str:

@@ -182,7 +182,7 @@ def _thread_handling(server: Server, _: Others) -> str | None:
     fix="run SET GLOBAL offline_mode = OFF, and remove it from the option file",
 )
 def _offline_mode(server: Server, _: Others) -> str | None:
-    is_fenced = server.is_set_up or server.facts.own_account
+    is_fenced = server.is_set_up or server.was_removed or server.facts.own_account
     return "offline_mode is ON" if server.is_on("offline_mode") and not is_fenced else None
 
 

@@ -54,13 +54,14 @@ def test_a_host_joins_and_the_primary_leaves_under_load(stage: Stage) -> None:
         status = stage.wait(lambda s: s.primary not in (None, old), "another primary")
         assert status.quorum.voters == 3
         assert writer.wait_for(20, 60), stage.story()
-        assert scalar(stage, old, "SELECT @@GLOBAL.super_read_only") == 1
+        assert scalar(stage, old, "SELECT @@GLOBAL.super_read_only AND @@GLOBAL.offline_mode") == 1
         assert not stage.sandbox.host(old).services.is_active(Unit.CONTROLLER, timeout=10.0)
         known = f"SELECT COUNT(*) FROM mysql.user WHERE user = '{replication_user(old)}'"
         assert scalar(stage, str(status.primary), known) == 0
 
         member(stage, "add", old)  # with the data that it has
         stage.wait_healthy()
+        assert scalar(stage, old, "SELECT @@GLOBAL.offline_mode") == 0
         assert "nothing" in stage.raftctl("member", "rejoin", old, "--yes").stdout
     stage.verify(writer)
 

@@ -61,13 +61,16 @@ def test_add_and_remove_under_load(stage: Stage) -> None:
         assert status.quorum.voters == 3
         assert status.primary
         with connect(stage.own_endpoint(old), connect_timeout=10.0, timeout=10.0) as conn:
-            assert conn.scalar("SELECT @@GLOBAL.super_read_only") == 1
+            assert conn.scalar("SELECT @@GLOBAL.super_read_only AND @@GLOBAL.offline_mode") == 1
         assert not stage.sandbox.host(old).services.is_active(Unit.CONTROLLER, timeout=10.0)
         assert replication_user(old) not in accounts(stage, status.primary)
 
         # And comes back, with the data that it has.
         member(stage, "add", old)
         stage.wait_healthy()
+        with connect(stage.own_endpoint(old), connect_timeout=10.0, timeout=10.0) as conn:
+            assert conn.scalar("SELECT @@GLOBAL.offline_mode") == 0
+        assert "offline_mode" not in (stage.sandbox.directory / old / "data" / "mysqld-auto.cnf").read_text()
         assert writer.wait_for(20, 60)
     stage.verify(writer)
 

@@ -30,10 +30,12 @@ from raftctl.hosts.services import Unit
 from raftctl.inventory.load import load_inventory
 from raftctl.inventory.model import ClusterInventory, InventoryHost
 from raftctl.mysql.connection.client import Endpoint, connect, unverified_tls
+from raftctl.mysql.connection.errors import OfflineMode
 from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Sandbox, Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.layout import CLUSTER, Shape
+from raftctl.sandbox.mysqld import greets
 from raftctl.sandbox.up import create_application
 from raftctl.secret import Secret
 from tests.support import other_engines
@@ -334,6 +336,44 @@ def test_a_removed_member_founds_another_cluster(sandbox: Sandbox) -> None:
     assert report.primary == "db3"
     assert "db3: log of its former cluster deleted" in report.changed
     assert kept.exists(), "somebody may still need these transactions"
+
+
+def test_a_removed_member_serves_nobody_until_it_seeds_another_cluster(sandbox: Sandbox) -> None:
+    def serves(name: str) -> bool:
+        endpoint = Endpoint(user="app", password=Secret(""), unix_socket=str(mysqld_socket(sandbox, name)))
+        try:
+            with connect(endpoint, connect_timeout=30.0, timeout=30.0) as conn:
+                return conn.scalar("SELECT COUNT(*) FROM shop.t") == 0
+        except OfflineMode:
+            return False
+
+    def restart(name: str) -> None:
+        sandbox.kill(name, Target.MYSQLD, restart=False)
+        sandbox.start(name, Target.MYSQLD)
+        wait_until(lambda: greets(mysqld_socket(sandbox, name)), what="its mysqld is up", timeout=120)
+
+    def only(directory: Path, *names: str) -> Path:
+        document = yaml.safe_load(sandbox.inventory.read_text())
+        group = document["all"]["children"]["sandbox"]
+        group["hosts"] = {name: group["hosts"][name] for name in names}
+        directory.mkdir(exist_ok=True)
+        (path := directory / "only.yaml").write_text(yaml.safe_dump(document))
+        return path
+
+    table = "CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"
+    execute(sandbox, "db1", *table, "CREATE USER app", "GRANT SELECT ON shop.* TO app")
+    first = only(sandbox.directory, "db1", "db2")
+    bootstrap(load_inventory(first).cluster(), timeout=180)
+    assert serves("db2")
+    done = run_program("-i", str(first), "member", "remove", "db2", "--yes", timeout=180)
+    assert (done.returncode, "SET PERSIST offline_mode = OFF" in done.stdout + done.stderr) == (0, True), done
+    assert not serves("db2")
+    restart("db2")
+    assert not serves("db2")
+    execute(sandbox, "db2", "RESET REPLICA ALL", "SET GLOBAL super_read_only = ON")
+    report = bootstrap(load_inventory(only(sandbox.directory / "other", "db2", "db3")).cluster(), timeout=180)
+    assert (report.primary, serves("db2"), serves("db3")) == ("db2", True, True)
+    assert "offline_mode" not in (sandbox.directory / "db2" / "data" / "mysqld-auto.cnf").read_text()
 
 
 @contextmanager

@@ -59,6 +59,7 @@ def test_a_row_that_looks_at_other_members_says_so(engine: Engine) -> None:
         {"binlog_filters": (("binlog_ignore_db", "information_schema"), ("binlog_ignore_db", "sys"))},
         {"anonymous_hosts": ("%", "localhost"), "proxy_protocol_networks": "198.51.100.0/24"},
         {"offline_mode": "ON", "is_set_up": True},
+        {"offline_mode": "ON", "was_removed": True},
         {"has_encrypted_tablespaces": True, "has_keyring": True},
         {"outside_directories": ("/srv/cold/app",), "innodb_directories": "/srv/hot;/srv/cold/"},
     ],
