@@ -39,7 +39,10 @@ class Ranking(msgspec.Struct, frozen=True):
     lacks: Callable[[ClusterStatus], str] = lambda _status: ""
 
 
-RANKINGS: Final[tuple[Ranking, ...]] = (Ranking("group.exit_state_action", ("READ_ONLY", "OFFLINE_MODE")),)
+RANKINGS: Final[tuple[Ranking, ...]] = (
+    Ranking("group.exit_state_action", ("READ_ONLY", "OFFLINE_MODE")),
+    Ranking("group.consistency", ("EVENTUAL", "BEFORE_ON_PRIMARY_FAILOVER")),
+)
 
 
 class Move(msgspec.Struct, frozen=True):
