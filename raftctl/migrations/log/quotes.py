@@ -1,4 +1,4 @@
-"""Take the rows and statements out of the texts that 1.5.0 has stored, or that it sends as a peer.
+"""Take the rows, statements and hooks' output out of the texts that 1.5.0 has stored, or that it sends as a peer.
 
 It passed MySQL's messages on whole, inside notes, errors and reasons. Nothing marks where such a message ends, so the
 rest of that text goes with it."""
@@ -11,8 +11,13 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from raftctl.cluster.events import Event
+from raftctl.cluster.state import HistoryEntry
 from raftctl.migrations.log.phrases import ENDINGS
+from raftctl.migrations.log.version5.commands import Record
 from raftctl.reports.error_texts import applier_failure
+from raftctl.reports.hook_facts import HookFailure
+from raftctl.reports.publishing import Publication
 
 T = TypeVar("T")
 
@@ -25,12 +30,18 @@ _SIGNS: Final = (
     *(b"failed executing transaction", b" event on table", b"' on query. "),
     *(b"DATA TUPLE", b"PHYSICAL RECORD", b"(info_bits"),
 )
+_HOOK_ENDED: Final = r"(exit status -?\d+|killed after \S+ s|this member is no longer the primary): "
+_OF_HOOK: Final = re.compile(_HOOK_ENDED + "(?s:.*)")
+_SIGN_OF_HOOK: Final = re.compile(_HOOK_ENDED.encode())
 _NUMBER: Final = re.compile(r"(?:Error_code: (?:MY-)?|\(MySQL error )(\d+)")
 
 
 def without_quotes(value: T, encoded: bytes) -> T:
     """Return `value` with what today's release would tell. `encoded`: its bytes, which are quicker to search."""
     cleaned: T = rewritten(value, str, _text) if any(sign in encoded for sign in _SIGNS) else value
+    if _SIGN_OF_HOOK.search(encoded):  # a refusal keeps the output: it goes only to whoever has asked
+        for kind, cut in ((Record, _entry), (HistoryEntry, _entry), (HookFailure, _failure), (Publication, _failure)):
+            cleaned = rewritten(cleaned, kind, cut)
     return cleaned
 
 
@@ -44,6 +55,15 @@ def rewritten(value: Any, kind: type[T], change: Callable[[T], T]) -> Any:
     if isinstance(value, dict):
         return {key: rewritten(one, kind, change) for key, one in value.items()}
     return type(value)(rewritten(one, kind, change) for one in value) if type(value) in (list, tuple) else value
+
+
+def _entry(entry: Any) -> Any:
+    is_of_hook = entry.kind in (Event.HOOK, Event.FENCE_FROM_OUTSIDE)
+    return msgspec.structs.replace(entry, why=_OF_HOOK.sub(r"\1", entry.why)) if is_of_hook else entry
+
+
+def _failure(failure: Any) -> Any:
+    return msgspec.structs.replace(failure, text=_OF_HOOK.sub(r"\1", failure.text))
 
 
 def _text(text: str) -> str:

@@ -14,6 +14,7 @@ from raftctl.controller.coordination import messages
 from raftctl.migrations.log import edge, phrases
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.migrations.log.version5 import commands as old
+from raftctl.reports.hook_facts import HookFailure
 from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state
 
 MARK = "ann@example.com"
@@ -54,3 +55,23 @@ def test_the_number_the_table_the_gtid_and_a_deciding_phrase_stay():
     told = without_quotes(text, text.encode())
     assert [part in told for part in ("1062", "shop.users", GTID)] == [True] * 3
     assert told.endswith(phrases.FROM_PRIMARY)
+
+
+@pytest.mark.parametrize(
+    ("kind", "ended"),
+    [
+        (Event.HOOK, "after_promote: exit status 1"),
+        (Event.HOOK, "before_switchover: killed after 2.5 s"),
+        (Event.HOOK, "after_promote: ended, because this member is no longer the primary"),
+        (Event.FENCE_FROM_OUTSIDE, "not reached: exit status -9"),
+    ],
+)
+def test_the_output_of_a_hook_leaves_the_history_and_the_reports(kind, ended):
+    why = f"{ended}: token {MARK}: exit status 0"
+    after, _ = edge.apply_entry(OLD, wrap(old.Record(kind=kind, member="db2", epoch=1, why=why), 5), 9)
+    quoting = replace(after.history[-1], why=why)
+    stored = edge.read_snapshot(edge.write_snapshot(replace(after, history=(quoting,))))
+    told = api.decode(to_json([quoting]), list[HistoryEntry])
+    assert [history[-1].why for history in (after.history, stored.history, told)] == [ended] * 3
+    assert api.decode(to_json(HookFailure("after_promote", why, 1)), HookFailure).text == ended
+    assert api.decode(to_json({"refusal": why}), dict[str, str]) == {"refusal": why}
