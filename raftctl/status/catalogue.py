@@ -855,6 +855,15 @@ class IssueCode(enum.StrEnum):
         begun="a source cannot be followed",
         ended="the source can be followed again",
     )
+    SOURCE_UNVERIFIED = Entry(
+        "source-unverified",
+        meaning="no CA is pinned for an outside source, so a false server at its address would get the password. The "
+        "primary pins one by itself, unless the source's certificate has expired or lacks its CA",
+        topics=(Topic.SOURCE,),
+        manual="if this lasts for more than a minute, renew the source's certificate, or name its CA in `ssl-ca` and "
+        "add the source again",
+        attention=Attention.LATER,
+    )
     SOURCE_LAGGING = Entry(
         "source-lagging",
         meaning="the primary is more than 10 s behind an outside source",

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from raftctl.cluster.state import ClusterState, OutsideSource
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, OutsideSource
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.reports.error_texts import FULL_TEXT
 from raftctl.reports.observation import ReceiverState
@@ -58,6 +58,8 @@ def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator
         yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_quoted(row.error)}{more}")
     if row.state is not SourceState.FOLLOWING:
         return
+    if not state.sources[row.name].login.authorities and state.cluster_version >= CLUSTER_VERSION:
+        yield Issue(IssueCode.SOURCE_UNVERIFIED, None, f"does not verify the certificate of {which}")
     if (row.lag_seconds or 0.0) > READERS_LAG_SECONDS:
         yield Issue(IssueCode.SOURCE_LAGGING, None, f"is {row.lag_seconds:.0f} s behind {which}")
     for member in state.data_members:

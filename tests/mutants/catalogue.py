@@ -1496,11 +1496,11 @@ MUTANTS += [
         "tests/integration/bootstrap/test_bootstrap_cluster.py",
     ),
     Mutant(
-        'history: keep the output of a hook that an older controller has stored',
-        'migrations/log/quotes.py',
+        "history: keep the output of a hook that an older controller has stored",
+        "migrations/log/quotes.py",
         'return "why" if is_entry else ""',
         'return ""',
-        'tests/unit/migrations/test_quotes.py',
+        "tests/unit/migrations/test_quotes.py",
     ),
     Mutant(
         "logs: follow a link in mysqld's directory as root",

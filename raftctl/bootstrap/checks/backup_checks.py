@@ -107,8 +107,8 @@ def check_repository(cluster: str, facts: Mapping[str, BackupFacts], *, is_in_us
 
 def check_contents(cluster: str, servers: Mapping[str, ServerFacts]) -> Iterator[Finding]:
     """Say what CLONE would leave out of a copy, or fail on."""
-    if tables := sorted({table for one in servers.values() if one.tables for table in one.tables.not_innodb}):
-        what = f"a backup lacks the rows of MyISAM and other tables outside InnoDB, such as {', '.join(tables)}"
+    if tables := sorted({table for one in servers.values() if one.tables for table in one.tables.uncopyable}):
+        what = f"a backup lacks the rows of tables whose engine raftctl cannot copy, such as {', '.join(tables)}"
         yield warning(cluster, "backup-rows", what, "ALTER TABLE ... ENGINE=InnoDB")
     if any(map(encrypts, servers.values())):
         what = "a backup lacks the keys of encrypted tables, and opens only with the keyring of the member that made it"

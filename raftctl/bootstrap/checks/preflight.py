@@ -16,7 +16,7 @@ from raftctl.bootstrap.checks.host_facts import FreeSpace, HostFacts, as_found
 from raftctl.bootstrap.checks.service import check_service
 from raftctl.bootstrap.checks.updates import check_updates
 from raftctl.bootstrap.install import system
-from raftctl.bootstrap.mysqld_options import FILE_NAME
+from raftctl.bootstrap.install.mysqld_options import FILE_NAME
 from raftctl.bootstrap.primary import find_group
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.errors import MySQLError, RefusedError

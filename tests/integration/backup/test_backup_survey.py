@@ -181,10 +181,12 @@ def test_what_a_host_or_a_copy_lacks(two):
         assert (problems(survey.for_bootstrap("id")), list(survey.steps([]))) == ({"fail restic"}, [])
     for place in (two.directory / "data/copies", two.password):
         assert problems(two.survey(work_dir=place).findings("id")) == {"fail work_dir"}
+    two.server = replace(two.server, tables=UserTables(1, not_innodb=("app.log",)))
+    assert problems(two.survey().findings("id")) == set()
     two.server = replace(
         two.server,
         data_bytes=1 << 60,
-        tables=UserTables(1, not_innodb=("app.log",)),
+        tables=UserTables(1, not_innodb=("app.log",), uncopyable=("app.log",)),
         has_encrypted_tablespaces=True,
         outside_directories=("/fast",),
     )

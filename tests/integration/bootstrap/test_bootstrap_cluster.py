@@ -340,7 +340,7 @@ def test_a_removed_member_founds_another_cluster(sandbox: Sandbox) -> None:
 
 def test_a_removed_member_serves_nobody_until_it_seeds_another_cluster(sandbox: Sandbox) -> None:
     def serves(name: str) -> bool:
-        endpoint = Endpoint(user="app", password=Secret(""), unix_socket=str(mysqld_socket(sandbox, name)))
+        endpoint = Endpoint(user="reader", password=Secret(""), unix_socket=str(mysqld_socket(sandbox, name)))
         try:
             with connect(endpoint, connect_timeout=30.0, timeout=30.0) as conn:
                 return conn.scalar("SELECT COUNT(*) FROM shop.t") == 0
@@ -352,28 +352,27 @@ def test_a_removed_member_serves_nobody_until_it_seeds_another_cluster(sandbox: 
         sandbox.start(name, Target.MYSQLD)
         wait_until(lambda: greets(mysqld_socket(sandbox, name)), what="its mysqld is up", timeout=120)
 
-    def only(directory: Path, *names: str) -> Path:
-        document = yaml.safe_load(sandbox.inventory.read_text())
-        group = document["all"]["children"]["sandbox"]
-        group["hosts"] = {name: group["hosts"][name] for name in names}
-        directory.mkdir(exist_ok=True)
-        (path := directory / "only.yaml").write_text(yaml.safe_dump(document))
-        return path
-
     table = "CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"
-    execute(sandbox, "db1", *table, "CREATE USER app", "GRANT SELECT ON shop.* TO app")
-    first = only(sandbox.directory, "db1", "db2")
-    bootstrap(load_inventory(first).cluster(), timeout=180)
-    assert serves("db2")
-    done = run_program("-i", str(first), "member", "remove", "db2", "--yes", timeout=180)
+    execute(sandbox, "db1", *table, "CREATE USER reader", "GRANT SELECT ON shop.* TO reader")
+    run(sandbox)
+    assert serves("db3")
+    done = run_program("-i", str(sandbox.inventory), "member", "remove", "db3", "--yes", timeout=180)
     assert (done.returncode, "SET PERSIST offline_mode = OFF" in done.stdout + done.stderr) == (0, True), done
-    assert not serves("db2")
-    restart("db2")
-    assert not serves("db2")
-    execute(sandbox, "db2", "RESET REPLICA ALL", "SET GLOBAL super_read_only = ON")
-    report = bootstrap(load_inventory(only(sandbox.directory / "other", "db2", "db3")).cluster(), timeout=180)
-    assert (report.primary, serves("db2"), serves("db3")) == ("db2", True, True)
-    assert "offline_mode" not in (sandbox.directory / "db2" / "data" / "mysqld-auto.cnf").read_text()
+    assert not serves("db3")
+    restart("db3")
+    assert not serves("db3")
+
+    execute(sandbox, "db3", "RESET REPLICA ALL", "SET GLOBAL super_read_only = ON")
+    assert [sandbox.add(witness=witness) for witness in (False, True)] == ["db4", "w1"]
+    document = yaml.safe_load(sandbox.inventory.read_text())
+    hosts = document["all"]["children"]["sandbox"]["hosts"]
+    del hosts["db1"], hosts["db2"]
+    (other := sandbox.directory / "other").mkdir()
+    (other / "inventory.yaml").write_text(yaml.safe_dump(document))
+    report = bootstrap(load_inventory(other / "inventory.yaml").cluster(), timeout=180)
+    assert report.primary == "db3"
+    wait_until(lambda: serves("db3") and serves("db4"), what="both serve applications", timeout=60)
+    assert "offline_mode" not in (sandbox.directory / "db3" / "data" / "mysqld-auto.cnf").read_text()
 
 
 @contextmanager

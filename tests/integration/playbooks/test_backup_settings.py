@@ -212,3 +212,11 @@ def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: My
         run(replay)
         assert conn.scalar("SELECT n FROM shop.old") == 5
         assert conn.scalar("SELECT n FROM shop.orders") == 7
+
+
+@pytest.mark.parametrize("keep", [0, -1, "14d"])
+def test_a_backup_keep_that_could_delete_every_archive_is_refused(home: Path, keep: object) -> None:
+    (home / "archives").mkdir()
+    (archive := home / "archives" / f"{MEMBER}-20260101T000000Z.tar.gz").touch()
+    done = back_up(home, {}, backup_keep=keep)
+    assert (done.returncode, '"assertion": "backup_keep' in done.stdout, archive.exists()) == (2, True, True), done
