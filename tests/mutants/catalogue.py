@@ -1498,8 +1498,8 @@ MUTANTS += [
     Mutant(
         "history: keep the output of a hook that an older controller has stored",
         "migrations/log/quotes.py",
-        'return "why" if is_entry else ""',
-        'return ""',
+        "if _SIGN_OF_HOOK.search(encoded):",
+        "if False:",
         "tests/unit/migrations/test_quotes.py",
     ),
     Mutant(
