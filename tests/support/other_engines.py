@@ -29,6 +29,7 @@ def create(sandbox, primary, tables=ENGINES):
         key = "PRIMARY KEY" if ENGINES[name] == "MyISAM" else "NOT NULL"
         statements += [f"CREATE TABLE {name} (id INT {key}, v FLOAT NOT NULL) ENGINE={ENGINES[name]}"]
         statements += [f"INSERT INTO {name} VALUES {values}"]
+    statements += ["FLUSH LOCAL TABLES"]  # until then, ARCHIVE has its rows only in memory
     sandbox_sql(sandbox)(primary, "; ".join(statements))
 
 
