@@ -106,7 +106,8 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     assert bad["changes"] == [{"kind": "DELETE", "table": "shop.items", "rows": 900}]
     assert f"--before-gtid {bad['gtid']} " in raftctl("backup", "find", "--table", "shop.items").stdout
     exposed = ("--into", f"{home}/s/{replica}/mysql-files/copy", "--on", replica, "--dry-run")
-    assert "secure_file_priv" in raftctl("restore", "--before-gtid", bad["gtid"], *exposed).stderr
+    refused = raftctl("restore", "--before-gtid", bad["gtid"], *exposed)
+    assert (refused.returncode, "secure_file_priv" in refused.stderr) == (1, True), refused
     sql(primary, "ALTER TABLE shop.orders ADD f FLOAT INVISIBLE; UPDATE shop.orders SET f = 151.20929")
     exact = "SELECT CAST(f AS DOUBLE) FROM shop.orders WHERE id = 1"
     (before,) = sql(primary, exact)
