@@ -24,8 +24,10 @@ from raftctl.cluster.commands import (
 )
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.group import founds_alone, members_needed, needed_reporters
+from raftctl.cluster.rules.losses import FLAG
 from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.disaster.forced import choose_data
 from raftctl.planner.evidence.high_water import would_lose
 from raftctl.planner.evidence.rehearsal import failures_in
 from raftctl.planner.evidence.reports import awaits_drain
@@ -280,6 +282,8 @@ def _promote_founder(
     able = [m for m in up if refusals[m] is None]
     if not able:
         lacking = tuple(one for one in refusals.values() if one and one.reason is Reason.WOULD_LOSE_WRITES)
+        if lacking and state.last_primary in left and view.up(state, state.last_primary):  # it is back already
+            return _wait(Reason.WOULD_LOSE_WRITES, _explain_choice(state, left[lacking[0].member]))
         return Verdict(refusals=lacking) if lacking else _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
     founder = _best_founder(state, view, left, able)
     lacks = lacking_rows(state, left[founder])
@@ -297,6 +301,12 @@ def _promote_founder(
             why=f"has all transactions of {', '.join(left)}" + (f"; {lacks}" if lacks else ""),
         )
     )
+
+
+def _explain_choice(state: ClusterState, report: MemberReport) -> str:
+    lacks = f"no whole member has all transactions, and {lacking_rows(state, report)}"
+    otherwise = f". You can give up these transactions instead{choose_data(state)}"
+    return f"{lacks}. To promote {report.member} without these rows, run `{FLAG}`{otherwise}"
 
 
 def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, MemberReport], able: list[str]) -> str:

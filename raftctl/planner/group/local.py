@@ -125,8 +125,7 @@ def _foreign(state: ClusterState, me: str, seen: MySQLObservation, context: Loca
 def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     group = view_of(seen)
     if not context.authority.is_confirmed:
-        opens = (do.DisableOfflineMode(),) if seen.offline_mode and _may_serve_again(state, me, seen, context) else ()
-        return LocalPlan(opens, note="waits for the controllers' quorum")
+        return _unconfirmed(state, me, seen, context)
     if plan := _leave_or_wait(state, me, seen, context):
         return plan
     steps_down = state.steps_down(me) and group.is_primary
@@ -151,6 +150,11 @@ def _inside(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return LocalPlan(actions, note=_because("catches up with the group", context))
     note = _too_few(state, group) if is_short and group.is_primary else ""
     return LocalPlan(actions + _keep_online_member(state, me, seen, context), note=note)
+
+
+def _unconfirmed(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    opens = seen.offline_mode and _may_serve_again(state, me, seen, context)
+    return LocalPlan((do.DisableOfflineMode(),) if opens else (), note="waits for the controllers' quorum")
 
 
 def _may_serve_again(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> bool:

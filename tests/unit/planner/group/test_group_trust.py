@@ -170,6 +170,7 @@ def test_it_founds_the_group_only_if_a_person_accepts_that() -> None:
     assert decide(lost, a_view(lost, reports=[db1, db2, left("db3", "A:1-101")])).command.target == "db3"
     view = a_view(lost, reports=[db1, db2, left("db3", "A:1-100")])
     assert [refusal.reason for refusal in decide(lost, view).refusals] == [Reason.WOULD_LOSE_WRITES]
+    assert "force-members" in decide(lost, view).refusals[0].text, "db1 is back, so that cannot be the advice"
     assert isinstance(plan_request(lost, view, FailoverRequest(by="ann", accept_data_loss=True)).command, c.AcceptLoss)
 
 
