@@ -240,13 +240,20 @@ class SourceTLS(enum.StrEnum):
 
 
 class SourceLogin(msgspec.Struct, frozen=True):
-    """How to reach an outside MySQL, without the password. `authorities`: the certificates of `ssl-ca`, in PEM."""
+    """How to reach an outside MySQL, without the password. `authorities`: the certificates of `ssl-ca`, in PEM.
+
+    `is_unverified`: the DBA has chosen that no certificate is checked, so no authority is pinned."""
 
     host: str
     port: int
     user: str
     tls: SourceTLS = SourceTLS.REQUIRED
     authorities: str = ""
+    is_unverified: bool = False
+
+    @property
+    def needs_pin(self) -> bool:
+        return not self.authorities and not self.is_unverified
 
 
 class OutsideSource(msgspec.Struct, frozen=True):

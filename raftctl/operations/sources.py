@@ -229,7 +229,7 @@ class Addition(SourceChange):
         primary, old = self._require_primary(), self._state.sources.get(self._name)
         new = self._wanted(login, copy, only)
         self._replaces = old.uid if old else ""
-        if not login.authorities:
+        if login.needs_pin:
             new = replace(new, login=(login := self._pinned(new, old, password, primary)))
         facts = self._check(new, password, primary)
         new = replace(new, server_id=int(facts.variables["server_id"]), server_uuid=facts.variables["server_uuid"])

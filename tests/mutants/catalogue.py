@@ -602,7 +602,11 @@ MUTANTS += [
     ),
     Mutant("R22: connect without the pin", FOLLOWING, "answers = may_connect and ", "answers = ", SOURCES),
     Mutant(
-        "R22: pin a second authority", "cluster/rules/sources.py", "if source.login.authorities:", "if False:", SOURCES
+        "R22: pin a second authority",
+        "cluster/rules/sources.py",
+        "if not source.login.needs_pin:",
+        "if False:",
+        SOURCES,
     ),
     Mutant("R22: follow in a switchover", FOLLOWING, "state.primary == me", "state.serving == me", SOURCES),
     Mutant("R22: follow without a lease", STEP, "FollowSource) and not ", "FollowSource) and 0 and not ", SOURCES),

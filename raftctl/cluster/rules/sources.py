@@ -96,7 +96,7 @@ def _remove(state: ClusterState, command: c.RemoveSource) -> ClusterState | Reje
 def _pin(state: ClusterState, command: c.PinSource) -> ClusterState | Rejection:
     if (source := source_with(state, command.channel)) is None:
         return Rejection.STALE
-    if source.login.authorities:  # only an administrator replaces them
+    if not source.login.needs_pin:  # only an administrator changes whom it trusts
         return Rejection.NOTHING_TO_DO
     if command.tls is SourceTLS.REQUIRED or not command.authorities:
         return Rejection.INVALID_SOURCE

@@ -14,7 +14,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster import history
 from raftctl.cluster.codec import pack, unpack
 from raftctl.cluster.commands import Motive, Rejection
-from raftctl.cluster.state import ClusterState, Settings
+from raftctl.cluster.state import ClusterState, OutsideSource, Settings, SourceLogin
 from raftctl.cluster.versions import wrap
 from raftctl.migrations.log import phrases, seeding
 from raftctl.migrations.log.version5 import commands as old
@@ -96,7 +96,9 @@ def _says_more(value: msgspec.Struct, known: msgspec.Struct) -> bool:
     for field in msgspec.structs.fields(value):
         given = getattr(value, field.name)
         if field.name in known.__struct_fields__:
-            if isinstance(given, Settings) and _says_more(given, getattr(known, field.name)):
+            if isinstance(given, Settings | OutsideSource | SourceLogin) and _says_more(
+                given, getattr(known, field.name)
+            ):
                 return True
         elif field.name not in _IN_WORDS and given != _default(field):
             return True

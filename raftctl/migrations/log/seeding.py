@@ -30,7 +30,9 @@ from raftctl.cluster.state import (
     HistoryEntry,
     Member,
     MemberRole,
+    OutsideSource,
     Settings,
+    SourceLogin,
     SwitchBack,
 )
 from raftctl.migrations.log.phrases import (
@@ -103,13 +105,26 @@ def as_today(state: old.ClusterState) -> ClusterState:
 def _converted(state: old.ClusterState) -> ClusterState:
     fields: dict[str, Any] = asdict(state)
     fields |= {name: fields[name] and Settings(**asdict(fields[name])) for name in _SETTINGS}
+    fields["sources"] = {name: _source(one) for name, one in state.sources.items()}
     return ClusterState(**fields)
+
+
+def _source(source: old.OutsideSource) -> OutsideSource:
+    fields: dict[str, Any] = asdict(source) | {"login": SourceLogin(**asdict(source.login))}
+    return OutsideSource(**fields)
 
 
 def as_old(state: ClusterState) -> old.ClusterState:
     fields = {name: getattr(state, name) for name in _OLD_FIELDS}
     fields |= {name: fields[name] and _old_settings(fields[name]) for name in _SETTINGS}
+    fields["sources"] = {name: _old_source(one) for name, one in state.sources.items()}
     return old.ClusterState(**fields)
+
+
+def _old_source(source: OutsideSource) -> old.OutsideSource:
+    login = old.SourceLogin(**{name: getattr(source.login, name) for name in old.SourceLogin.__struct_fields__})
+    fields: dict[str, Any] = asdict(source) | {"login": login}
+    return old.OutsideSource(**fields)
 
 
 def _old_settings(settings: Settings) -> old.Settings:

@@ -286,6 +286,10 @@ class Connection:
         shown = self._session._sock._sslobj.get_unverified_chain()  # public from Python 3.13 on
         return tuple(ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in shown)
 
+    def verifying_root(self) -> bytes:
+        """Return the trusted certificate at which the server's chain has ended, in DER. Needs verified TLS."""
+        return ssl.PEM_cert_to_DER_cert(self._session._sock._sslobj.get_verified_chain()[-1].public_bytes())
+
     def certificates_expire_at(self) -> float:
         """Return when the first of `server_certificates` expires, in seconds since 1970."""
         shown = self._session._sock._sslobj.get_unverified_chain()

@@ -1,6 +1,7 @@
 """Read the login of an outside MySQL from an option file, and connect with it.
 
-Without `ssl-ca`, raftctl trusts the source's first certificate authority from then on, as ssh does with a host key."""
+Without `ssl-ca`, raftctl trusts the source's first certificate authority from then on, as ssh does with a host key.
+Only an explicit `ssl-mode = REQUIRED` turns that off."""
 
 from __future__ import annotations
 
@@ -29,8 +30,10 @@ _FILE_BYTES_MAX: Final = 1 << 19
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
 _FORM: Final = "write a [client] section with host, user and password, and if needed port, ssl-mode and ssl-ca"
 _NO_CLIENT_CERTIFICATE: Final = "remove it, and use an account that needs only a password and TLS (REQUIRE SSL)"
+_UNVERIFIED: Final = "To check no certificate, give ssl-mode = REQUIRED without ssl-ca"
 _NEW_AUTHORITY: Final = (
-    "If the source has a new certificate, name its authority in ssl-ca, and add the source again under the same name"
+    "If the source has a new certificate, or has failed over to another server, put the authorities of all its servers "
+    f"into the file of ssl-ca, and add the source again under the same name. {_UNVERIFIED}"
 )
 # Without these, the login would fail, or the server would be checked less strictly than the file asks.
 _UNSUPPORTED: Final = {
@@ -75,7 +78,8 @@ def read_login(path: Path) -> tuple[SourceLogin, Secret]:
         raise UsageError(f"{path}: port is not a number from 1 to 65535", hint="leave it out for 3306")
     tls = _tls_mode(path, given)
     authorities = "" if tls is SourceTLS.REQUIRED else _authorities(path, given["ssl_ca"])
-    return SourceLogin(host, int(port), given["user"], tls, authorities), Secret(given["password"])
+    is_unverified = tls is SourceTLS.REQUIRED and given.get("ssl_mode", "").upper() == SourceTLS.REQUIRED
+    return SourceLogin(host, int(port), given["user"], tls, authorities, is_unverified), Secret(given["password"])
 
 
 def connect_to_source(
@@ -107,17 +111,32 @@ def pinned(login: SourceLogin, password: Secret, *, timeout: float) -> SourceLog
 
     MySQL's programs can trust an issuer, but no single certificate unless it is self-signed. A cloud's authority also
     signs other people's servers, so the host name counts too, if the certificate has it."""
+    if root := _known_root(login, password, timeout):
+        return replace(login, tls=SourceTLS.VERIFY_IDENTITY, authorities=ssl.DER_cert_to_PEM_cert(root))
     with connect_to_source(login, password, timeout=timeout) as conn:
         shown = conn.server_certificates()
     try:
         _connect(login, password, trusting(ServerCertificate(shown[0], shown[-1])), timeout).close()
     except UnknownServer as error:
         way_on = "A replica could not tell it from an impostor: name its authority in ssl-ca, or renew its certificate"
-        raise UnknownServer(f"{str(error).removesuffix(', so no password was sent')}. {way_on}") from None
+        raise UnknownServer(
+            f"{str(error).removesuffix(', so no password was sent')}. {way_on}. {_UNVERIFIED}"
+        ) from None
     named = replace(login, tls=SourceTLS.VERIFY_IDENTITY, authorities=ssl.DER_cert_to_PEM_cert(shown[-1]))
     with contextlib.suppress(UnknownServer), connect_to_source(named, password, timeout=timeout):
         return named
     return replace(named, tls=SourceTLS.VERIFY_CA)
+
+
+def _known_root(login: SourceLogin, password: Secret, timeout: float) -> bytes:
+    """Return the root in this host's store that verifies the server and its name, else b"".
+
+    It outlasts the intermediates that a server shows. But it signs for anybody, so it is no use without the name."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.load_default_certs()
+    with contextlib.suppress(UnknownServer), _connect(login, password, tls, timeout) as conn:
+        return conn.verifying_root()
+    return b""
 
 
 def authorities_file(login: SourceLogin) -> str:

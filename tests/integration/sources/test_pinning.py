@@ -93,6 +93,21 @@ def test_only_the_first_authority_gets_the_password(source, member, tmp_path: Pa
     assert logs_in(login, member, tmp_path) == (False, False, False)
 
 
+def test_a_root_of_the_system_outlasts_its_intermediates(source, member, tmp_path: Path, monkeypatch) -> None:
+    root = new_issuer("root", key_ids=True)
+    (tmp_path / "store.pem").write_bytes(root.certificate)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "store.pem"))
+    first, second = (new_issuer(name, root, key_ids=True) for name in ("first", "second"))
+    show(source, new_issuer("without its name", first), first)
+    unnamed = pinned(read_login(source.defaults_file)[0], SECRET, timeout=SECONDS)
+    assert unnamed.authorities == first.certificate.decode(), "a public root signs for anybody"
+    show(source, new_pair("source", issuer=first))
+    login = pinned(read_login(source.defaults_file)[0], SECRET, timeout=SECONDS)
+    assert (login.tls, login.authorities) == (SourceTLS.VERIFY_IDENTITY, root.certificate.decode())
+    show(source, new_pair("source", issuer=second))
+    assert logs_in(login, member, tmp_path) == (True, True, True)
+
+
 @pytest.mark.parametrize("is_expired", [True, False], ids=["expired", "without its issuer"])
 def test_a_certificate_that_no_replica_could_verify_is_refused(source, is_expired: bool) -> None:
     show(source, new_pair("source", age=LONG_AGO) if is_expired else new_issuer("server", new_issuer("root")))

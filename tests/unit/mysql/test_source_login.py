@@ -38,3 +38,11 @@ def test_a_refusal_has_a_hint_and_no_password(tmp_path, line):
         read_login(path)
     assert refusal.value.hint
     assert "hunter" not in f"{refusal.value}{refusal.value.hint}"
+
+
+@pytest.mark.parametrize(
+    ("line", "needs_pin"), [("", True), ("ssl-mode=PREFERRED", True), ("ssl_mode = required", False)]
+)
+def test_only_an_explicit_required_turns_the_pin_off(tmp_path, line, needs_pin):
+    (path := tmp_path / "old.cnf").write_text(FILE + line)
+    assert read_login(path)[0].needs_pin == needs_pin

@@ -104,7 +104,7 @@ class SourceWatch(Watcher):
             return SourceFacts(error=f"{self._context.me} does not know this source")
         else:
             source = known  # a stored password goes only to the stored address
-        strict = await self._pinned(source, password) if password and not source.login.authorities else None
+        strict = await self._pinned(source, password) if password and source.login.needs_pin else None
         if isinstance(strict, str):
             facts = SourceFacts(error=strict)
         else:
@@ -124,7 +124,7 @@ class SourceWatch(Watcher):
         """The primary gives authorities to a source that has none in the log. Until then, it is followed as it is."""
         state, password = self._context.log.state, self.password(source.channel)
         command = PinSource(member=self._context.me, channel=source.channel, tls=source.login.tls, authorities="")
-        if source.login.authorities or state.primary != command.member or edge.needs_upgrade(state, command):
+        if not source.login.needs_pin or state.primary != command.member or edge.needs_upgrade(state, command):
             return
         if password and not isinstance(strict := await self._pinned(source, password), str):
             await self._context.ask_leader(Propose(replace(command, tls=strict.tls, authorities=strict.authorities)))

@@ -9,7 +9,7 @@ import msgspec
 
 from raftctl.cluster.commands import Cause, Proof, Rejection
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.state import Credential, Engine, Member, MemberRole, OutsideSource, ServerCertificate
+from raftctl.cluster.state import Credential, Engine, Member, MemberRole, ServerCertificate
 from raftctl.migrations.log.version5.state import (
     ACCESS_VERSION,
     FIRST_CLUSTER_VERSION,
@@ -18,6 +18,7 @@ from raftctl.migrations.log.version5.state import (
     TIMERS_VERSION,
     ZONES_VERSION,
     ClusterState,
+    OutsideSource,
     Settings,
 )
 

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import join_address
 from raftctl.cluster.state import (
     Credential,
     Drain,
@@ -14,10 +15,10 @@ from raftctl.cluster.state import (
     HistoryEntry,
     Member,
     MemberRole,
-    OutsideSource,
     Pause,
     Phase,
     ServerCertificate,
+    SourceTLS,
     Timers,
 )
 
@@ -74,6 +75,28 @@ class Settings(msgspec.Struct, frozen=True):
 
 
 HISTORY_LIMIT = 1000
+
+
+class SourceLogin(msgspec.Struct, frozen=True):
+    host: str
+    port: int
+    user: str
+    tls: SourceTLS = SourceTLS.REQUIRED
+    authorities: str = ""
+
+
+class OutsideSource(msgspec.Struct, frozen=True):
+    name: str
+    uid: str
+    login: SourceLogin
+    databases: tuple[str, ...] = ()
+    loaded: GTIDSet | None = GTIDSet()
+    server_id: int = 0
+    server_uuid: str = ""
+
+    @property
+    def address(self) -> str:
+        return join_address(self.login.host, self.login.port)
 
 
 class ClusterState(msgspec.Struct, frozen=True):

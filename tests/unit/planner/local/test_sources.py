@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.state import Engine, OutsideSource, Phase, SourceLogin, SourceTLS
+from raftctl.migrations.log import edge
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.proofs import Proofs
@@ -171,6 +172,14 @@ def test_only_the_first_authority_of_a_source_is_pinned() -> None:
 )
 def test_a_channel_from_before_the_pin_applies_its_backlog_and_never_connects_again(channel, expected) -> None:
     assert actions(applied(STEADY, PIN), a_source(sources=(replace(channel, verifies=False),))) == expected
+
+
+def test_a_source_that_the_dba_wants_unverified_is_never_pinned() -> None:
+    unverified = replace(OLD, login=replace(OLD.login, is_unverified=True))
+    state = a_state(sources={"old": unverified})
+    assert apply(state, PIN, 1)[0] == state
+    before_the_rise = a_state(cluster_version=5)
+    assert [edge.needs_upgrade(before_the_rise, c.SetSource(source=one)) for one in (OLD, unverified)] == [False, True]
 
 
 def test_a_channel_from_before_the_pin_rests_while_its_source_is_down() -> None:
