@@ -589,8 +589,8 @@ MUTANTS += [
     Mutant(
         "R15: drop an overtaken backlog without a copy",
         "controller/watchers/sources/backlog.py",
-        "(is_doubted and is_kept)",
-        "is_doubted",
+        "(is_doubted and in_place)",
+        "False",
         "tests/unit/controller/test_backlog_watch.py",
     ),
     Mutant(
@@ -1332,7 +1332,7 @@ MUTANTS += [
     Mutant(
         "previous release: write a setting that it would overlook",
         WRITER,
-        "isinstance(given, Settings) and",
+        "isinstance(given, Settings | OutsideSource | SourceLogin) and",
         "False and",
         BEFORE,
     ),

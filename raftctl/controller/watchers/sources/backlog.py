@@ -97,29 +97,34 @@ class BacklogWatch(Watcher):
         uncopied, spare, judged, overtaken = [], GTIDSet(), set(), self._overtaken(seen)
         for channel, backlog in _backlogs(seen):
             name, is_own = channel.name, self._is_own(channel.name)
-            is_overtaken, is_kept = is_own and name in overtaken, backlog <= self._keeper.backlog
-            if channel.runs or (not (channel.applier_error or is_overtaken) if is_own else is_kept):
+            needs_copy = (channel.applier_error or name in overtaken) if is_own else backlog - self._keeper.backlog
+            if channel.runs or not needs_copy:
                 continue
             facts = await self._survey(name)
             is_delivered = self._is_delivered(name, backlog, facts)
-            if is_delivered and not is_own and source_with(self._context.log.state, name):
+            in_place = await self._secure(name, backlog, is_delivered=is_delivered)
+            uncopied += [in_place] if in_place else []
+            if not is_own:
                 continue
-            try:
-                await self._keep(name, backlog, is_delivered=is_delivered)
-                is_kept = True
-            except (OSError, MySQLError) as error:
-                if not (is_own and is_delivered):
-                    uncopied.append(self._in_place(name, backlog, error))
             # A source that has purged the backlog had it, so it is part of the history, and only this relay log has it.
-            is_doubted = is_overtaken and bool(facts.executed) and not backlog & facts.purged
-            if is_own and (is_delivered or (is_doubted and is_kept)):
-                spare |= backlog
-            if is_own and (backlog <= spare or not is_doubted):
+            is_doubted = name in overtaken and bool(facts.executed) and not backlog & facts.purged
+            if not (is_doubted and in_place):  # else it is neither applied nor dropped
                 judged.add(name)
+                spare |= backlog if is_delivered or is_doubted else GTIDSet()
         self.uncopied = tuple(uncopied)
         if (spare, judged) != (self.spare, self._judged):
             self.spare, self._judged = spare, judged
             self._mysqld.poke()
+
+    async def _secure(self, channel: str, backlog: GTIDSet, *, is_delivered: bool) -> Kept | None:
+        """Copy the backlog, unless another primary can fetch it. Return what must stay for lack of a copy."""
+        is_own = self._is_own(channel)
+        try:
+            if is_own or not (is_delivered and source_with(self._context.log.state, channel)):
+                await self._keep(channel, backlog, is_delivered=is_delivered)
+        except (OSError, MySQLError) as error:
+            return None if is_own and is_delivered else self._in_place(channel, backlog, error)
+        return None
 
     async def before_clone(self) -> None:
         """Copy every backlog. Raises OSError or MySQLError if that fails for one that its source cannot send again."""
