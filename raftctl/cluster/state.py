@@ -253,7 +253,8 @@ class SourceLogin(msgspec.Struct, frozen=True):
 
     @property
     def needs_pin(self) -> bool:
-        return not self.authorities and not self.is_unverified
+        """A member's status leaves the authorities out, so there only `tls` shows them."""
+        return self.tls is SourceTLS.REQUIRED and not self.authorities and not self.is_unverified
 
 
 class OutsideSource(msgspec.Struct, frozen=True):

@@ -58,7 +58,7 @@ def _issues(evidence: Evidence, state: ClusterState, row: SourceRow) -> Iterator
         yield Issue(IssueCode.SOURCE_FAILING, None, f"cannot follow {which}: {_quoted(row.error)}{more}")
     if row.state is not SourceState.FOLLOWING:
         return
-    if not state.sources[row.name].login.authorities and state.cluster_version >= CLUSTER_VERSION:
+    if state.sources[row.name].login.needs_pin and state.cluster_version >= CLUSTER_VERSION:
         yield Issue(IssueCode.SOURCE_UNVERIFIED, None, f"does not verify the certificate of {which}")
     if (row.lag_seconds or 0.0) > READERS_LAG_SECONDS:
         yield Issue(IssueCode.SOURCE_LAGGING, None, f"is {row.lag_seconds:.0f} s behind {which}")
