@@ -121,7 +121,9 @@ def test_the_messages_of_the_last_release_are_read_whole() -> None:
 
 def test_the_last_release_can_decode_todays_messages() -> None:
     only_after_the_rise = {"member<type=ask>.request<type=propose> is object"}
-    assert undecodable(facts("sent", today()), facts("sent", lines(LAST_RELEASE, "schema"))) == only_after_the_rise
+    only_to_todays_primary = {"member<type=ask-member>.question<type=table-files> is object"}
+    found = undecodable(facts("sent", today()), facts("sent", lines(LAST_RELEASE, "schema")))
+    assert found == only_after_the_rise | only_to_todays_primary
 
 
 def test_what_a_reader_cannot_decode_is_found() -> None:

@@ -44,7 +44,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
-from raftctl.reports.facts import MySQLState
+from raftctl.reports.facts import Fitness, MySQLState
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
@@ -122,13 +122,21 @@ async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_write
     ids=["group", "replica", "unacknowledged writes of a former primary"],
 )
 async def test_a_members_own_uuid_proves_a_write_unless_it_was_the_primary(rebuilder, state, erases):
-    report = SimpleNamespace(observation=SimpleNamespace(server_uuid=UUIDS["B"]), mysql=None)
+    report = SimpleNamespace(observation=SimpleNamespace(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness())
     rebuilder.context.log.state, rebuilder.context.reports = state, lambda: {"db2": report}
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.saved = lambda: gtids("B:1-3")
     rebuilder.keeper.covered, rebuilder.keeper.request = lambda _: None, failing(FULL)
     failure = await attempt(rebuilder)
     assert (rebuilder.executor.cloned, "`raftctl member rebuild db2`" in failure) == (erases, not erases)
+
+
+async def test_rows_that_the_primary_lacks_are_kept_for_good_or_not_erased(rebuilder):
+    report = SimpleNamespace(observation=None, mysql=None, fitness=Fitness(surplus=("shop.legacy",)))
+    rebuilder.context.reports, rebuilder.keeper.request = lambda: {"db2": report}, failing(FULL)
+    failure = await attempt(rebuilder)
+    is_precaution = rebuilder.keeper.request.call_args.kwargs["is_precaution"]
+    assert (rebuilder.executor.cloned, "shop.legacy" in failure, is_precaution) == (False, True, False)
 
 
 @pytest.mark.parametrize("was_written", [True, False])

@@ -56,6 +56,7 @@ class _Reading(NamedTuple):
     clone: str
     other_engines: dict[str, int]  # {table: the bytes of its rows}
     read_only_schemas: int = 0
+    table_sizes: dict[str, int] | None = None
 
 
 class FitnessWatch(Watcher):
@@ -277,7 +278,7 @@ class FitnessWatch(Watcher):
             variables={name: reading.facts.variables.get(name, "") for name in COMPARED},
             uncopied_tables=tuple(table for table, has_rows in reading.other_engines.items() if has_rows)[:NAMES_MAX],
             read_only_schemas=reading.read_only_schemas,
-            table_sizes=sizes.summary(reading.other_engines),
+            table_sizes=reading.table_sizes,
             may_be_short=bool(surveyed.tables or surveyed.is_short if surveyed else self._record.clone),
         )
 
@@ -325,7 +326,9 @@ class FitnessWatch(Watcher):
         with contextlib.suppress(PermissionError):
             tables = self._other_engines.sizes(facts.variables["datadir"])
         closed = running_facts.read_only_schemas(conn)
-        return _Reading(facts, frozenset(filters), self._binlog_filters is not None, clone, tables, closed)
+        return _Reading(
+            facts, frozenset(filters), self._binlog_filters is not None, clone, tables, closed, sizes.summary(tables)
+        )
 
     def _note_schemas(self, reading: _Reading, state: ClusterState) -> None:
         """The primary reads its own at another moment, so only a difference that lasts counts."""
