@@ -20,8 +20,8 @@ from raftctl.cluster.request_bodies import AddRequest, RebuildRequest, Switchove
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
-from raftctl.reports.facts import Fitness, MemberFacts, MySQLState
-from raftctl.status.model import ClusterStatus
+from raftctl.reports.facts import MemberFacts, MySQLState
+from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline, Patience
 
 DECISION_SECONDS: Final = 10.0
@@ -205,22 +205,14 @@ class MemberRequest(Request):
     def wait_for_rows(self, seconds: float, progress: Callable[[str], None]) -> None:
         """Wait until the member has the rows that its CLONE has left out. Raises RaftctlError if they do not come."""
         name, deadline = self.name, Deadline(self.timeout or seconds)
-        member, fitness = self.state().members.get(name), Fitness()
-        if member is None:
-            return
-        for _ in deadline.tries():
-            try:
-                fitness = self.cluster.ask(member, _ONE_LOOK_SECONDS).report.fitness
-            except CallError:
-                continue
-            if not fitness.emptied:
-                return
-            if not fitness.fetching:
+        for _ in deadline.gentle_tries():
+            own = {one.code: one.text for one in self.cluster.status().issues if one.member == name}
+            if (fetching := own.get(IssueCode.REBUILDING)) is None:
                 break
-            deadline.note(fitness.fetching)
-            progress(f"waiting: {name}: fetches the rows of {', '.join(fitness.emptied)}: {fitness.fetching}")
-        why = fitness.missing_rows or "does not answer"
-        raise RaftctlError(f"{name} has its copy, but {why}", hint=_FOLLOW)
+            deadline.note(fetching)
+            progress(f"waiting: {name}: {fetching}")
+        if why := fetching or own.get(IssueCode.ROWS_MISSING):
+            raise RaftctlError(f"{name} replicates, but {why}", hint=_FOLLOW)
 
     def wait_for_vote(self, seconds: float, progress: Callable[[str], None]) -> None:
         """Wait until Raft has committed the vote that the request asks for, and a voter leads."""
