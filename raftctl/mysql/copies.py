@@ -19,7 +19,8 @@ from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.replication.clone import xid_of
 from raftctl.mysql.table_definitions import WITHOUT_DURABLE_ROWS, quoted
-from raftctl.reports.error_texts import FULL_TEXT, applier_failure, without_data
+from raftctl.reports.error_numbers import FULL_TEXT
+from raftctl.reports.error_texts import applier_failure, without_data
 from raftctl.secret import Secret
 from raftctl.waiting import WATCHED_SECONDS
 

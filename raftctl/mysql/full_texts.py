@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from raftctl.reports.error_texts import FULL_TEXT, may_quote_data, told
+from raftctl.reports.error_numbers import FULL_TEXT, may_quote_data, told
 
 logger = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
 from raftctl.planner.view import version_of
 from raftctl.reports.applier_failure import ApplierFailure
-from raftctl.reports.error_texts import FULL_TEXT
+from raftctl.reports.error_numbers import FULL_TEXT
 from raftctl.reports.facts import STALLED_SECONDS, MySQLFacts, MySQLState
 from raftctl.reports.group_view import GroupState, shows_invalid_certificate
 from raftctl.reports.observation import DIVERGED, MySQLObservation, ReceiverState

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, OutsideSource
 from raftctl.planner.evidence.trust import READERS_LAG_SECONDS
-from raftctl.reports.error_texts import FULL_TEXT
+from raftctl.reports.error_numbers import FULL_TEXT
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.catalogue import without_commands
 from raftctl.status.evidence import Evidence

@@ -37,6 +37,8 @@ def is_never_null_now(line: str) -> bool:
 @pytest.mark.parametrize("kind", KINDS)
 def test_what_the_last_release_offered_still_exists(kind: str) -> None:
     gone = lost(offered(kind), today())
+    shared = {line.split()[-1] for line in today() if line.startswith("playbook * ")}  # in the included files
+    gone = {line for line in gone if not (kind == "playbook" and line.split()[-1] in shared)}
     assert {line for line in gone if not is_never_null_now(line)} == set()
 
 

@@ -29,7 +29,7 @@ class Session(contextlib.AbstractContextManager):
             self.locks = sql.startswith("LOCK")
 
     def scalar(self, sql, args=()):
-        return 1
+        return int("file_summary" not in sql)  # it has written no table outside InnoDB
 
     def wait_until(self, what, condition, timeout):
         pass

@@ -192,7 +192,7 @@ def cutover(
 @app.command()
 @with_options
 def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
-    """Stop following a source, without asking it for its last transactions.
+    """Stop following a source, without its last transactions.
 
     The primary first applies what it has received. What it cannot apply is kept, and `status` shows where. The data
     stay, also those of an unfinished copy. It works while the source is down.

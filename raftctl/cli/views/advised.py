@@ -18,8 +18,8 @@ _NEEDS_NO_OPTIONS: Final = re.compile(r"^raftctl (sandbox|controller)\b| (--help
 
 # Without backticks, a command reaches to the end of the text after "Run:", and else to where the sentence goes on.
 _SQL_VERB: Final = (
-    "ALTER|ANALYZE|CALL|CHANGE|CREATE|DELETE|DROP|FLUSH|GRANT|INSERT|INSTALL|KILL|OPTIMIZE|PURGE|RENAME|RESET|REVOKE|"
-    "SELECT|SET|SHOW|START|STOP|TRUNCATE|UNINSTALL|UNLOCK|UPDATE|XA"
+    "ALTER|ANALYZE|CALL|CHANGE|CREATE|DELETE|DROP|FLUSH|GRANT|INSERT|INSTALL|KILL|OPTIMIZE|PURGE|RENAME|REPAIR|RESET|"
+    "REVOKE|SELECT|SET|SHOW|START|STOP|TRUNCATE|UNINSTALL|UNLOCK|UPDATE|XA"
 )
 _SQL_WORD: Final = r"(?:'[^']*'|`[^`]*`|\.\.\.(?= [A-Z]{2})|(?!\.(?: |$))\S)+"
 _SQL_NAME: Final = rf"(?:GLOBAL|PERSIST|PLUGIN|USER|TABLE|DATABASE|EVENT|FROM|ON|TO|=) (?!there\b|on\b){_SQL_WORD}"

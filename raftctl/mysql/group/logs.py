@@ -14,7 +14,8 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.reader import MAGIC, binlog_files, open_binlog
 from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.observe.files import ServerFiles
-from raftctl.reports.error_texts import applier_failure, told, without_data
+from raftctl.reports.error_numbers import told
+from raftctl.reports.error_texts import applier_failure, without_data
 from raftctl.reports.group_view import GroupView
 
 ORIGINS_PER_SECOND: Final = 10_000_000  # a group's origin is the Unix time of its bootstrap, in units of 100 ns

@@ -25,7 +25,8 @@ from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
 from raftctl.mysql.sources.channel import read_channels
 from raftctl.mysql.sources.threads import IS_SOURCE
-from raftctl.reports.error_texts import applier_failure, told
+from raftctl.reports.error_numbers import told
+from raftctl.reports.error_texts import applier_failure
 from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
 
 PURGED_SECONDS: Final = 0.4  # less than the pause between two probes while nothing changes

@@ -16,7 +16,8 @@ from raftctl.mysql.connection.sessions import end_sessions, sessions_of
 from raftctl.mysql.connection.variables import gtid_executed, read
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.sources.threads import IS_SOURCE
-from raftctl.reports.error_texts import applier_failure, told
+from raftctl.reports.error_numbers import told
+from raftctl.reports.error_texts import applier_failure
 from raftctl.reports.observation import ReceiverState, SourceChannel
 from raftctl.secret import Secret
 

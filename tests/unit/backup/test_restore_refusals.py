@@ -291,6 +291,7 @@ def test_only_a_new_clone_whose_first_start_went_through_is_installed(
     played = {
         "_donor": lambda *_: contextlib.nullcontext((mock.Mock(), None)),
         "_restarted": restarted,
+        "durable": lambda _: (),
         "clone": mock.Mock(last_clone=lambda _: "earlier", clone_progress=lambda _: last),
         "variables": mock.Mock(gtid_executed=lambda _: route.gtids),
     }

@@ -113,6 +113,7 @@ def _rebuild(directory: Path, state: ClusterState, monkeypatch: pytest.MonkeyPat
     """Try to replace db1's data."""
     executor = a_new_controller(directory, state, cloning=CloneWatch(directory).sending)
     monkeypatch.setattr(executor, "_open", lambda: None)
+    monkeypatch.setattr("raftctl.mysql.replication.replica.read_delay", lambda _: 0)
     monkeypatch.setattr(executor, "_donor", lambda _: None)
     with pytest.raises(MySQLError):
         executor.rebuild("db2", clear(NOTHING))

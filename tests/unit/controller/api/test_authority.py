@@ -35,10 +35,12 @@ from raftctl.controller.coordination.messages import (
     Propose,
     ShowCertificate,
     SourcePassword,
+    TableFiles,
     WriteHistory,
 )
 from raftctl.controller.node import Node
 from raftctl.raftnode.raft_node import MAX_SNAPSHOT_BYTES
+from raftctl.reports.table_files import Lock
 from tests.support.builders.api_server import AUTHORITY, OPERATOR, api, asking, serving
 from tests.support.builders.lone_leader import LEADER, calling, certificate, credential, grant, lone_leader, remove
 
@@ -191,10 +193,17 @@ async def test_what_a_member_may_request_from_the_leader(leader: Node, tmp_path:
 async def test_what_members_may_ask_each_other(leader: Node, tmp_path: Path) -> None:
     """A question alone never causes a fencing."""
     answers = {Holdings: "a witness has no mysqld", FenceLost: "this failover is over", Facts: "", SourcePassword: ""}
+    answers[TableFiles] = answers[Holdings]
     assert set(answers) == set(get_args(MemberQuestion))
     for name, answered in {"db1": True, "w1": True, "db3": False}.items():
         async with calling(name, leader, tmp_path, certificate(name)) as caller:
-            for question in (Holdings(), FenceLost(leader.state.epoch), Facts(), SourcePassword("any")):
+            for question in (
+                Holdings(),
+                FenceLost(leader.state.epoch),
+                Facts(),
+                SourcePassword("any"),
+                TableFiles(Lock()),
+            ):
                 said = await caller.ask_member(question)
                 assert said == (answers[type(question)] if answered else None), name
 
