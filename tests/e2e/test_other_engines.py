@@ -103,5 +103,8 @@ def test_a_member_of_a_group_gets_them(group):
     sql(primary, "ALTER TABLE legacy.t ENGINE=MyISAM")
     run(group, "member", "rebuild", other)
     assert sql(other, "SELECT id FROM legacy.t") == "7"
+    run(group, "member", "remove", other)
+    run(group, "member", "add", other)
+    assert sql(other, "SELECT id FROM legacy.t") == "7"
     sql(primary, "DROP DATABASE legacy")
     group.wait_healthy()

@@ -12,9 +12,10 @@ from raftctl.mysql.requirements.row import REFUSE, WARN, Others, Section, Server
 ROWS: Final = Section("Data")
 
 
-def _would_break_writes(server: Server) -> bool:
-    """Whether writes that work today would fail, because the server is about to join a group."""
-    return server.profile.refuses_unsafe_tables and not server.is_set_up and server.facts.group is None
+def _would_break_writes(server: Server, others: Others) -> bool:
+    """Whether writes that work today would fail, because a group is about to begin. One that runs has its own data."""
+    is_running = any(one.facts.group is not None for one in (server, *others.servers))
+    return server.profile.refuses_unsafe_tables and not server.is_set_up and not is_running
 
 
 def _not_innodb(server: Server) -> str | None:
@@ -46,12 +47,12 @@ def _innodb_tables(server: Server, _: Others) -> str | None:
     REFUSE,
     "data",
     engine=Engine.GROUP,
-    violated_if="a server that is not in a group yet has a table without InnoDB or without a primary key",
+    violated_if="a server of a new group has a table without InnoDB or without a primary key",
     why="a MySQL group refuses to write to them",
     fix="ALTER TABLE ... ENGINE=InnoDB, or ADD PRIMARY KEY ...",
 )
-def _tables_for_group(server: Server, _: Others) -> str | None:
-    return _unsafe_in_group(server) if _would_break_writes(server) else None
+def _tables_for_group(server: Server, others: Others) -> str | None:
+    return _unsafe_in_group(server) if _would_break_writes(server, others) else None
 
 
 @ROWS.row(
@@ -63,8 +64,8 @@ def _tables_for_group(server: Server, _: Others) -> str | None:
     why="a MySQL group refuses to write to them",
     fix="ALTER TABLE ... ENGINE=InnoDB, or ADD PRIMARY KEY ...",
 )
-def _tables_in_group(server: Server, _: Others) -> str | None:
-    return None if _would_break_writes(server) else _unsafe_in_group(server)
+def _tables_in_group(server: Server, others: Others) -> str | None:
+    return None if _would_break_writes(server, others) else _unsafe_in_group(server)
 
 
 @ROWS.row(
