@@ -141,7 +141,7 @@ def wait_for_stuck_account_statement(conn: Connection) -> None:
 
 def _hangs(conn: Connection) -> bool:
     try:
-        conn.scalar("SELECT COUNT(*) FROM performance_schema.global_status", timeout=0.3)
+        conn.scalar("SELECT COUNT(*) FROM performance_schema.global_variables", timeout=0.3)
     except StatementTimeout:
         return True
     return False
