@@ -189,7 +189,7 @@ class TestAnAdoptedCluster:
         primary = stage.healthy_primary()
         accounts = ", ".join(f"{ADMIN_USER}@'{host}'" for host in ADMIN_HOSTS)
         revoke = f"REVOKE SELECT, INSERT, UPDATE, DELETE, GRANT OPTION ON {SCHEMA}.* FROM {accounts}"
-        sql(stage, primary, UNLOGGED[0], revoke)
+        sql(stage, primary, UNLOGGED[0], revoke, f"REVOKE SELECT ON *.* FROM {accounts}")
         follow(stage, IssueCode.ROUTER_METADATA, "bootstrap")
         assert_follows(stage, router, stage.healthy_primary())
 

@@ -151,6 +151,7 @@ def test_the_controller_loses_only_its_account_for_any_host(server: MySQLMember,
 
 def test_a_controller_that_cannot_see_the_hosts_knows_it_and_claims_no_lock(server: MySQLMember) -> None:
     audit(server, f"REVOKE SELECT (user, host, account_locked) ON mysql.user FROM {ADMIN_USER}@localhost")
+    audit(server, f"REVOKE SELECT ON *.* FROM {ADMIN_USER}@localhost")
     with server.admin() as admin:
         assert not may_read_accounts(admin)
         with pytest.raises(MySQLError) as refused:

@@ -142,6 +142,8 @@ def test_an_earlier_account_is_due_for_the_privileges_only_if_the_schema_exists(
     mysqld_factory: MySQLFactory, partial_revokes: str
 ) -> None:
     [member] = start_members(mysqld_factory, "db1")
+    with member.root() as root:
+        root.execute("REVOKE SELECT ON *.* FROM raftctl@localhost")
     with member.root() as root, member.admin() as own:
         root.execute(f"SET GLOBAL partial_revokes = {partial_revokes}")
         assert not awaits_router_privileges(own, root)
@@ -154,6 +156,6 @@ def test_an_earlier_account_is_due_for_the_privileges_only_if_the_schema_exists(
         with member.admin() as renewed:
             assert not awaits_router_privileges(renewed, root)
             with pytest.raises(AccessDenied):
-                renewed.query("SELECT * FROM t.t")
+                renewed.execute("DELETE FROM t.t")
         sql.change(member.admin(), lambda _: Changes(added=(NEW,)))
         assert len(listed(root)) == len(MEMBERS) + 1
