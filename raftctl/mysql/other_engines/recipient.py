@@ -17,7 +17,6 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
@@ -98,15 +97,15 @@ def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, 
             tables.reopen_after_lock(other, carried)
             stage.install(locked, clear(NOTHING))  # the CLONE's clearance covers them: they have only replicated rows
             conn.execute("UNLOCK TABLES")  # this fails if the lock has not lasted
-        _purge_logs(conn, applied)
+        _purge_logs(conn)
         return what_is_left(emptied, locked.tables, tables.newest_in_innodb(conn))
 
 
-def _purge_logs(conn: Connection, at_donor: GTIDSet) -> None:
+def _purge_logs(conn: Connection) -> None:
     """A change that the applier has skipped is not in this binary log, so no replica or archive may ever read it."""
     conn.execute("FLUSH LOCAL BINARY LOGS")
     logs = conn.query("SHOW BINARY LOGS")
-    erase(conn, clear(at_donor, elsewhere=at_donor), "PURGE BINARY LOGS TO %s", (logs[-1]["Log_name"],))
+    erase(conn, clear(NOTHING), "PURGE BINARY LOGS TO %s", (logs[-1]["Log_name"],))
     if conn.query("SHOW BINARY LOGS")[0]["Log_name"] in {log["Log_name"] for log in logs[:-1]}:
         raise MySQLError("a reader still uses the binary logs from before the rows arrived")
 

@@ -178,6 +178,9 @@ UNPROVEN = {
         "mysql/replication/clone.py: discard_prepared_xa",
         "mysql/replication/clone.py: forget_copied_channel",
     ),
+    "only the binary log goes: the rows stay, and the donor has just confirmed all that was replicated": (
+        "mysql/other_engines/recipient.py: _purge_logs",
+    ),
     "MySQL keeps the relay log, because a thread runs or the statement names a position (rules R5, R16)": (
         "mysql/replication/replica.py: clear_delay",
         "mysql/replication/replica.py: point_receiver_to",
