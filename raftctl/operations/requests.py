@@ -207,12 +207,13 @@ class MemberRequest(Request):
         name, deadline = self.name, Deadline(self.timeout or seconds)
         for _ in deadline.gentle_tries():
             own = {one.code: one.text for one in self.cluster.status().issues if one.member == name}
-            if (fetching := own.get(IssueCode.REBUILDING)) is None:
+            deadline.note(own.get(IssueCode.REBUILDING))
+            # A controller that does not answer has not said that the rows are there.
+            if (fetching := own.get(IssueCode.REBUILDING) or own.get(IssueCode.MEMBER_UNREACHABLE)) is None:
                 break
-            deadline.note(fetching)
             progress(f"waiting: {name}: {fetching}")
         if why := fetching or own.get(IssueCode.ROWS_MISSING):
-            raise RaftctlError(f"{name} replicates, but {why}", hint=_FOLLOW)
+            raise RaftctlError(f"{name} has its copy, but may lack rows", causes=[why], hint=_FOLLOW)
 
     def wait_for_vote(self, seconds: float, progress: Callable[[str], None]) -> None:
         """Wait until Raft has committed the vote that the request asks for, and a voter leads."""
