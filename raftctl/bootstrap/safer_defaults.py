@@ -63,7 +63,7 @@ class Move(msgspec.Struct, frozen=True):
 
 def moves(state: ClusterState, named: Mapping[str, object], rankings: Collection[Ranking]) -> list[Move]:
     """Return the defaults that the cluster should take. `named`: the inventory's values, by field of `Settings`."""
-    default = default_settings(state.engine, state.members.values(), durability=state.settings.durability)
+    default = default_settings(state.members.values(), durability=state.settings.durability)
     fields, found = changeable(state.engine), []
     for ranking in (one for one in rankings if one.key in fields):
         field = fields[ranking.key]

@@ -56,7 +56,7 @@ def wait_until_used(
 
 
 def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str]) -> list[str]:
-    """Return the acknowledging replicas that do not report a synced relay log. `before`: the earlier state."""
+    """Return the acknowledging replicas that may still acknowledge from memory. `before`: the earlier state."""
     changed = {
         name: facts
         for name, facts in answers.items()
@@ -65,7 +65,11 @@ def not_yet_synced(before: ClusterState, answers: Mapping[str, MemberFacts | str
         and facts.state.settings.acknowledge_from == "disk"
     }
     state = max((facts.state for facts in changed.values()), key=lambda one: one.version, default=before)
-    synced = {name for name, facts in changed.items() if (seen := facts.report.observation) and seen.relay_log_synced}
+    synced = {
+        name
+        for name, facts in changed.items()
+        if (seen := facts.report.observation) and seen.syncs_before_ack and not facts.report.unsynced
+    }
     return sorted(set(state.acknowledgers) - synced) if state.source_acks else []
 
 

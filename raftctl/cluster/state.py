@@ -125,7 +125,7 @@ class Settings(msgspec.Struct, frozen=True):
     failover_cooldown: float = 60.0
     election_timeout: float = 1.0
     heartbeat_interval: float = 0.3
-    acknowledge_from: str = "memory"  # memory | disk (rule R13)
+    acknowledge_from: str = "disk"  # disk | memory (rule R13)
 
     # Settings for the engine `group`. In MySQL, their names begin with `group_replication_` instead of `group_`.
     group_name: str = ""  # a UUID; "" means: derive it from the cluster's id

@@ -22,6 +22,12 @@ def _watchdog(config: Path) -> None:
     become_watchdog(config)
 
 
+def _flusher(config: Path) -> None:
+    from raftctl.controller.flusher.start import become_flusher
+
+    become_flusher(config)
+
+
 def _pre_start(config: Path) -> None:
     # A package update stops the unit, and then starts a mysqld of its own, which would commit what is not cut yet.
     signal.signal(signal.SIGTERM, lambda *_: signal.alarm(_FINISH_SECONDS))
@@ -52,6 +58,7 @@ def _backup_job(config: Path) -> None:
 PROGRAMS: Final[Mapping[str, Callable[[Path], None]]] = {
     "run": _run,
     "watchdog": _watchdog,
+    "flusher": _flusher,
     "pre-start": _pre_start,
     "backup-archive": lambda config: _backup_duty("archive", config),
     "backup-base": lambda config: _backup_duty("base", config),

@@ -19,7 +19,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.base import Host, python_command
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import installed, located, reach
-from raftctl.hosts.services import WATCHDOG_UNIT
+from raftctl.hosts.services import FLUSHER_UNIT, WATCHDOG_UNIT
 from raftctl.inventory.model import InventoryHost
 from raftctl.waiting import ANSWER_SECONDS
 
@@ -29,6 +29,7 @@ SERVER_FILES: Final = "state/mysqld.json"  # likewise: the controller's record o
 SANDBOX_FILES: Final = {
     "controller.log": "controller",
     "watchdog.log": "watchdog",
+    "flusher.log": "flusher",
     "mysqld.log": "mysqld",
     "mysqld.err": "mysqld",
     "supervisor.log": "supervisor",
@@ -36,7 +37,7 @@ SANDBOX_FILES: Final = {
 
 
 class LogLine(msgspec.Struct, frozen=True):
-    """One line of a log. `unit` is controller, watchdog, mysqld, backup or supervisor."""
+    """One line of a log. `unit` is controller, watchdog, flusher, mysqld, backup or supervisor."""
 
     at: dt.datetime
     host: str
@@ -91,7 +92,12 @@ class Unseen:
 
 
 def _from_journal(host: InventoryHost, since: float | None, last: int) -> list[LogLine]:
-    units = {installed(host).unit: "controller", WATCHDOG_UNIT: "watchdog", located(host).mysql_service: "mysqld"}
+    units = {
+        installed(host).unit: "controller",
+        WATCHDOG_UNIT: "watchdog",
+        FLUSHER_UNIT: "flusher",
+        located(host).mysql_service: "mysqld",
+    }
     argv = ["journalctl", "--output=json", "--no-pager", f"--lines={last or 'all'}"]
     argv += [] if since is None else [f"--since=-{since}s"]
     argv += [f"--unit={unit}" for unit in units]

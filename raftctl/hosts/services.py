@@ -1,4 +1,4 @@
-"""Control a host's services (mysqld, controller and watchdog) through systemd, or a sandbox's supervisor.
+"""Control a host's services (mysqld and raftctl's daemons) through systemd, or a sandbox's supervisor.
 
 Standard library only: the watchdog imports this module, and `force-members` sends it to the hosts.
 Each call may block until its deadline, so fencing makes its calls in a separate thread."""
@@ -26,6 +26,7 @@ from raftctl.waiting import Deadline, result_within
 UNIT_DIRECTORY: Final = "/usr/local/lib/systemd/system"
 CONTROLLER_UNIT: Final = "raftctl-controller.service"
 WATCHDOG_UNIT: Final = "raftctl-watchdog.service"
+FLUSHER_UNIT: Final = "raftctl-flusher.service"
 MYSQLD_UNIT: Final = "mysql.service"
 START_SECONDS: Final = 30.0  # time for a new process to answer for the first time
 START_SECONDS_MAX: Final = 600.0  # a busy host may need more than START_SECONDS
@@ -51,6 +52,7 @@ class Unit(enum.StrEnum):
     MYSQLD = "mysqld"
     CONTROLLER = "controller"
     WATCHDOG = "watchdog"
+    FLUSHER = "flusher"
 
 
 class ServiceManager(Protocol):
@@ -138,7 +140,12 @@ class SystemdServices:
         self, run: Run = run_here, *, mysqld_unit: str = MYSQLD_UNIT, controller_unit: str = CONTROLLER_UNIT
     ) -> None:
         self._run = run
-        self._names = {Unit.MYSQLD: mysqld_unit, Unit.CONTROLLER: controller_unit, Unit.WATCHDOG: WATCHDOG_UNIT}
+        self._names = {
+            Unit.MYSQLD: mysqld_unit,
+            Unit.CONTROLLER: controller_unit,
+            Unit.WATCHDOG: WATCHDOG_UNIT,
+            Unit.FLUSHER: FLUSHER_UNIT,
+        }
 
     def start(self, unit: Unit, *, timeout: float) -> None:
         self._systemctl(timeout, "start", "--no-block", self._names[unit])

@@ -7,6 +7,7 @@ import errno
 import ipaddress
 import socket
 import struct
+import sys
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
@@ -16,6 +17,8 @@ from raftctl.hosts import netlink
 _SOCK_DIAG, _BY_FAMILY, _DESTROY, _INFO = 4, 20, 21, 2
 _REQUEST: Final = struct.Struct("=BBBxI48s")  # struct inet_diag_req_v2: family, protocol, extras, states, id
 _ID, _ATTRIBUTES = slice(4, 52), slice(72, None)  # in struct inet_diag_msg
+_USER: Final = slice(64, 68)  # there too
+_ANY_COOKIE: Final = bytes(4) + b"\xff" * 8  # the end of an id: no interface, and INET_DIAG_NOCOOKIE
 _BYTES_ACKED: Final = slice(120, 128)  # in struct tcp_info
 _TRAFFIC: Final = struct.Struct("=68xI28xI16xQ20xI4xI")  # rtt, total_retrans, bytes_acked, min_rtt, data_segs_out
 _FILTER, _JUMP, _IF_PEER = 1, 1, 8  # INET_DIAG_REQ_BYTECODE, and two of its operations
@@ -103,6 +106,20 @@ def confirmed(*, port: int, peer: str, peer_port: int) -> tuple[bytes, int] | No
         if one.confirmed_bytes is not None
     ]
     return found[0] if len(found) == 1 else None
+
+
+def local_peer_user(connection: socket.socket) -> int | None:
+    """Return the user who owns the other end of an IPv4 connection within this machine, None if it has ended."""
+    try:
+        (peer, peer_port), (own, own_port) = connection.getpeername(), connection.getsockname()
+        ends = _ENDS.pack(peer_port, own_port, socket.inet_aton(peer), socket.inet_aton(own))
+        request = _REQUEST.pack(socket.AF_INET, socket.IPPROTO_TCP, 0, _OPEN, ends + _ANY_COOKIE)
+        answers = netlink.ask(_SOCK_DIAG, _BY_FAMILY, netlink.ACK, request)
+    except OSError as error:
+        if error.errno != errno.ENOTCONN:
+            raise
+        return None
+    return int.from_bytes(answers[0][_USER], sys.byteorder)
 
 
 def reset(one: TCPSocket) -> bool:

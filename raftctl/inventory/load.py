@@ -393,7 +393,6 @@ def _settings(
     """Return the settings of a new cluster, and the values that the inventory names, by field of `Settings`."""
     group = group_settings(top, engine)
     default = default_settings(
-        engine,
         members,
         election_timeout=raft.duration("election_timeout", USUAL.election_timeout, low=ELECTION_TIMEOUT_MIN),
         durability=top.text(

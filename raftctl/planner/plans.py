@@ -144,6 +144,8 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     unsynced: bool = False  # this and the next two: as in the member's report
     forgot: bool = False  # also without `unsynced`, if mysqld has gone backwards (rule R16)
     lost: GTIDSet = GTIDSet()
+    flushed: bool = False  # instead of `unsynced`: the mark says that each acknowledgement has waited for the flusher
+    torn: bool = False  # and it has lost power since: nothing acknowledged is gone, but the relay log may be torn
     has_given_up: bool = False  # it has writes whose loss a person has accepted (`high_water.Held`)
     catch_up: CatchUp = CatchUp.DURABLE
 
@@ -169,7 +171,8 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     last_writes_from: str = ""  # in a failover: the member to follow for now (`semi_sync/last_writes.py`)
     # A CLONE would bring back the rows that a filter dropped, and destroy nothing. Such an async member is still FIT.
     rebuildable: bool = False
-    password_in_use: bool = True  # replication uses the current password, and also the current CA file
+    password_in_use: bool = True  # the channel has the current password, CA file and address, also as to the flusher
+    flusher: bool = False  # the channel should go through the flusher
 
 
 class LocalPlan(msgspec.Struct, frozen=True):

@@ -292,6 +292,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     `has_outside_acks`: a server that is not a member acknowledges to this mysqld, or did so a short time ago.
     `unsynced`: it may have acknowledged writes that are only in its host's memory (rule R13).
     `forgot`: it has lost that memory or anything else that it held, and has not caught up with a primary since.
+    `flusher`: "" if its flusher works, else why it has not worked for a while. None if it has none, or is not sure yet.
     `relaxed`: it applies without fsyncs now. None on a witness, and before the first probe.
     `lost`: the transactions that it had executed, and has lost (rule R16).
     `failed_paths`: the members whose binary logs it could not get; under its own name, its own mysqld (rule R17)."""
@@ -333,6 +334,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     leaving: bool | None = None  # its controller stops on purpose now. None except between controllers
     clock: ClockStamp | None = None  # only between controllers
     stopped_epoch: int = 0  # a hint that `fenced_epoch` will follow with the next probe. It proves nothing
+    flusher: str | None = None
 
     @property
     def frozen_seconds(self) -> float:
@@ -357,6 +359,11 @@ class MemberReport(msgspec.Struct, frozen=True):
     def transactions(self) -> GTIDSet:
         """The transactions that mysqld has executed or received, according to this report."""
         return self.observation.holds if self.observation else GTIDSet()
+
+    @property
+    def kept_transactions(self) -> GTIDSet:
+        """Those of `transactions` that prove a copy (rule R13)."""
+        return self.observation.keeps if self.observation else GTIDSet()
 
     @property
     def errant(self) -> GTIDSet:

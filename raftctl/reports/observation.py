@@ -96,9 +96,10 @@ class Channel(msgspec.Struct, frozen=True):
     heard_seconds: float | None = None
     source_user: str = ""
     is_in_transaction: bool = False
-    source_ip: str = ""  # MySQL's SOURCE_HOST, if the controller has put the member's host name into `source_host`
+    source_ip: str = ""  # the channel's own value, if the controller has put the member's host name into `source_host`
     heard_mark: str = ""  # changes whenever the source is heard; only between the probe and `SilenceMeter`
     received_age_seconds: float | None = None
+    flusher: bool = False  # it goes through the flusher. `source_host` and `source_port` are still the source's
 
     @property
     def source(self) -> str:
@@ -231,7 +232,7 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     receivers: tuple[str, ...] = ()  # account names of the replicas whose dump threads run here
     readers: tuple[Reader, ...] = ()  # the same threads in detail
     donates: bool = False  # a CLONE from this server is running
-    relay_log_synced: bool = True  # received data is on disk before it is acknowledged (sync_relay_log = 1)
+    relay_log_synced: bool = True  # mysqld itself syncs each event before it acknowledges it (sync_relay_log = 1)
     connections: int = 0  # connections of all users; at `connections_max`, the server refuses new clients
     connections_max: int = 0  # 0: unknown
     changed_settings: tuple[str, ...] = ()  # settings of rule R2 that were changed, as `name = value`
@@ -243,12 +244,27 @@ class MySQLObservation(msgspec.Struct, frozen=True):
     by_hand: ReplicationOptions = ReplicationOptions()  # only a controller reads it, and only with semi-sync
     certificate_expires: int | None = None  # of the TLS certificate that mysqld shows, in Unix seconds
     sources: tuple[SourceChannel, ...] = ()
+    in_memory: GTIDSet = GTIDSet()  # the part of the backlog that no sync is known to cover (`planner/local/synced.py`)
 
     @property
     def holds(self) -> GTIDSet:
         """Executed or received transactions: everything that this server has, if only in memory."""
         held = self.gtid_executed | self.gtid_received
         return held | self.group.gtid_received if self.group else held
+
+    @property
+    def keeps(self) -> GTIDSet:
+        """What an acknowledging replica still has after a power cut, unless it then says that it has forgotten."""
+        return self.holds - self.in_memory
+
+    @property
+    def uses_flusher(self) -> bool:
+        return self.channel is not None and self.channel.flusher
+
+    @property
+    def syncs_before_ack(self) -> bool:
+        """Whether mysqld or the flusher syncs the relay log before the source gets an acknowledgement."""
+        return self.relay_log_synced or (self.uses_flusher and self.semi_sync.replica_enabled)
 
     @property
     def backlog(self) -> GTIDSet:

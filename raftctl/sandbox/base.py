@@ -38,6 +38,7 @@ class Target(enum.StrEnum):
     MYSQLD = "mysqld"
     CONTROLLER = "controller"
     WATCHDOG = "watchdog"
+    FLUSHER = "flusher"
     HOST = "host"
 
 
@@ -153,8 +154,8 @@ class AnySandbox(abc.ABC):
     def kill(self, name: str, target: Target, *, restart: bool = True) -> None:
         """Send SIGKILL to one service or to a whole host.
 
-        For a host this is a loss of power. A killed host or controller stays down until `start`. A killed mysqld or
-        watchdog restarts automatically, unless `restart` is false."""
+        For a host this is a loss of power. A killed host or controller stays down until `start`. The other services
+        restart automatically, unless `restart` is false."""
         host = self.host(name)
         if target is Target.HOST:
             host.power_off(timeout=KILL_SECONDS)
@@ -241,10 +242,10 @@ class AnySandbox(abc.ABC):
     def _unit(self, host: MemberHost, target: Target) -> Unit:
         """Return the service that runs the process `target` on `host`.
 
-        Raises UsageError for the mysqld of a witness, and HostError if the host is down or frozen."""
-        if target is Target.MYSQLD and self.layout.member(host.name).witness:
+        Raises UsageError for the mysqld or flusher of a witness, and HostError if the host is down or frozen."""
+        if target in (Target.MYSQLD, Target.FLUSHER) and self.layout.member(host.name).witness:
             raise UsageError(
-                f"{host.name} is a witness: it has no mysqld", hint="name a member with data, or another process"
+                f"{host.name} is a witness: it has no {target}", hint="name a member with data, or another process"
             )
         self._require_running(host)
         return Unit(target.value)

@@ -20,6 +20,7 @@ import msgspec
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.install.units import NICE
 from raftctl.client.waiting import on_all
+from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.local import LocalHost
@@ -28,6 +29,7 @@ from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.inventory.publish_settings import read_publishing
 from raftctl.inventory.relations import even_number, require_layout
+from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
 from raftctl.sandbox.apt import Progress, ignore_progress
@@ -112,6 +114,8 @@ class Sandbox(AnySandbox):
         units: dict[str, dict[str, Any]] = {Unit.CONTROLLER: {"argv": program("run"), **ours}}
         if not member.witness:
             units[Unit.WATCHDOG] = {"argv": program("watchdog"), **ours}
+            orders = FlusherFiles(HostLayout(str(self.directory / member.name)).state).orders
+            units[Unit.FLUSHER] = {"argv": program("flusher"), **ours, "condition": str(orders)}
             # mysqld refuses to start if the pid in its socket's lock file exists, even if another process has it now
             lock = f"{self.layout.place(self.directory, member).socket}.lock"
             units[Unit.MYSQLD] = {

@@ -235,7 +235,7 @@ class ContainerHost:
         self.name = name
         self.container = container
         self._client = client
-        self._units = [Unit.CONTROLLER] if witness else [Unit.MYSQLD, Unit.CONTROLLER, Unit.WATCHDOG]
+        self._units = [Unit.CONTROLLER] if witness else list(Unit)
         self.services: ServiceManager = SystemdServices(self.attempt)
 
     def exists(self) -> bool:

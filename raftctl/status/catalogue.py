@@ -474,6 +474,13 @@ class IssueCode(enum.StrEnum):
         manual="nothing: it catches up. If the primary is down, start it, or see `raftctl failover --help`",
         on_the_way_back=True,
     )
+    FLUSHER_DOWN = Entry(
+        "flusher-down",
+        meaning="this member's flusher does not work. As a replica it connects directly, and syncs each event "
+        "before it acknowledges. No write is at risk, but commits that wait for this member are much slower",
+        topics=(Topic.REPLICATION,),
+        manual="look for the cause in `raftctl logs`. The member returns to its flusher by itself",
+    )
     ROWS_MISSING = Entry(
         "rows-missing",
         meaning="a copy has left out the rows of tables that do not use InnoDB, you have removed a filter that "

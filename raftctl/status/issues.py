@@ -344,6 +344,10 @@ def _forgetting_issues(state: ClusterState | None, facts: Mapping[str, MemberFac
     for name in state.sync_set:
         if name != primary and name in facts and facts[name].report.forgot:
             yield Issue(IssueCode.ACKNOWLEDGEMENTS_FORGOTTEN, name, text)
+    if state.settings.acknowledge_from == "disk" and not state.is_async:
+        for name in state.data_members:
+            if name in facts and (why := facts[name].report.flusher):
+                yield Issue(IssueCode.FLUSHER_DOWN, name, f"the flusher of {name} does not work: {why}")
 
 
 def _data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -> Iterator[Issue]:

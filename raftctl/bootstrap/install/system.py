@@ -21,7 +21,7 @@ from raftctl.hosts.bundle import Bundle
 from raftctl.hosts.installation import Installation
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import installed, own_place, reach
-from raftctl.hosts.services import UNIT_DIRECTORY, WATCHDOG_UNIT
+from raftctl.hosts.services import FLUSHER_UNIT, UNIT_DIRECTORY, WATCHDOG_UNIT
 from raftctl.inventory.model import PYTHON, InventoryHost
 from raftctl.member_files.layout import HostLayout
 from raftctl.waiting import COMMAND_SECONDS
@@ -217,6 +217,7 @@ def _unit_files(host: InventoryHost, needs: units.Needs, installation: Installat
         drop_in = units.mysqld_drop_in(layout, program, needs)
         texts[f"{units.DROP_IN_DIRECTORY}/{host.mysql_service}.d/raftctl.conf"] = drop_in
         texts[f"{UNIT_DIRECTORY}/{WATCHDOG_UNIT}"] = units.watchdog_unit(layout, program, needs)
+        texts[f"{UNIT_DIRECTORY}/{FLUSHER_UNIT}"] = units.flusher_unit(layout, program, needs)
     return [HostFile(path, text.encode(), 0o644) for path, text in texts.items()]
 
 

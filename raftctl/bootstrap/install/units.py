@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.controller.process.crash_loop import STARTS_VARIABLE
 from raftctl.errors import HostError
 from raftctl.member_files.layout import HostLayout
@@ -28,17 +29,13 @@ NICE: Final = -10  # CPU priority of the controller, the watchdog and the pre-st
 # value if the file is unreadable: only the proof that the pid belongs to another process may prevent the kill.
 _LOOK: Final = 'look() { read -r stat <"/proc/$$MAINPID/stat"; set -- $${stat##*) }; born=$${20}; }'
 
-_HARDENING: Final = """\
-# CAP_KILL and CAP_DAC_OVERRIDE: mysqld and its files belong to the user mysql
-# CAP_NET_ADMIN, CAP_NET_RAW and AF_PACKET: to set and announce a virtual IP, which can be configured at any time
-CapabilityBoundingSet=CAP_KILL CAP_DAC_OVERRIDE CAP_CHOWN CAP_FOWNER CAP_NET_ADMIN CAP_NET_RAW
+_CONFINEMENT: Final = """\
 NoNewPrivileges=yes
 ProtectSystem=full
 PrivateDevices=yes
 ProtectKernelTunables=yes
 ProtectKernelModules=yes
 ProtectControlGroups=yes
-RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK AF_PACKET
 RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes
@@ -48,6 +45,12 @@ SystemCallFilter=@system-service
 SystemCallErrorNumber=EPERM
 UMask=0077
 """
+_HARDENING: Final = f"""\
+# CAP_KILL and CAP_DAC_OVERRIDE: mysqld and its files belong to the user mysql
+# CAP_NET_ADMIN, CAP_NET_RAW and AF_PACKET: to set and announce a virtual IP, which can be configured at any time
+CapabilityBoundingSet=CAP_KILL CAP_DAC_OVERRIDE CAP_CHOWN CAP_FOWNER CAP_NET_ADMIN CAP_NET_RAW
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK AF_PACKET
+{_CONFINEMENT}"""
 
 
 class Needs(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,6 +175,28 @@ WantedBy=multi-user.target
 """
 
 
+def flusher_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
+    """Return the flusher's systemd unit file. It starts with mysqld or by the controller, and outlives both (R14)."""
+    return f"""\
+[Unit]
+Description=raftctl flusher: holds MySQL's acknowledgements until the relay log is on disk
+# in a shutdown, it stops after the controller and mysqld
+Before=raftctl-controller.service
+ConditionPathExists={_text(str(FlusherFiles(layout.state).orders))}
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart={program} controller flusher --config {_argument(layout.config)}
+{_restarts("raftctl-flusher")}TimeoutStopSec=5s
+# each commit of the primary waits for it
+Nice={NICE}
+OOMScoreAdjust=-900
+# mysqld's files belong to the user mysql
+CapabilityBoundingSet=CAP_DAC_OVERRIDE
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+{_CONFINEMENT}{file_access(needs)}"""
+
+
 def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the systemd drop-in for MySQL's unit.
 
@@ -184,7 +209,7 @@ def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> s
     return f"""\
 [Unit]
 After=raftctl-controller.service network-online.target
-Wants=raftctl-controller.service
+Wants=raftctl-controller.service raftctl-flusher.service
 # The pre-start check may wait for the network, so multi-user.target must not wait for this unit (systemd.target(5)).
 # A service's usual dependencies are named instead.
 DefaultDependencies=no

@@ -39,6 +39,12 @@ def watchdog(config: Config) -> None:
     PROGRAMS["watchdog"](config)
 
 
+@app.command("flusher")
+def flusher(config: Config) -> None:
+    """Run the flusher, which holds a replica's acknowledgements until its relay log is on disk."""
+    PROGRAMS["flusher"](config)
+
+
 Incarnation = Annotated[int, typer.Argument(metavar="INCARNATION")]
 Branch = Annotated[str, typer.Argument(metavar="BRANCH")]
 

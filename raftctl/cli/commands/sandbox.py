@@ -52,6 +52,7 @@ class Part(enum.StrEnum):
     MYSQLD = "mysqld"
     CONTROLLER = "controller"
     WATCHDOG = "watchdog"
+    FLUSHER = "flusher"
     HOST = "host"
 
     @property
@@ -68,7 +69,7 @@ Zone = Annotated[
     str | None, typer.Option("--zone", metavar="ZONE", help="Instead of NAME: all members of this zone at once.")
 ]
 WhichPart = Annotated[
-    Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog or host [default: host].")
+    Part, typer.Argument(metavar="PART", help="mysqld, controller, watchdog, flusher or host [default: host].")
 ]
 
 # The options of `up`
@@ -305,7 +306,7 @@ def kill(
 ) -> None:
     """Kill a host or one of its processes with SIGKILL.
 
-    A host or a controller stays down until `sandbox start`. mysqld and the watchdog restart automatically.
+    A host or a controller stays down until `sandbox start`. The other processes restart automatically.
     For a host this is a loss of power: after `sandbox start`, the member counts as rebooted.
 
     Example: raftctl sandbox kill /tmp/s db1 mysqld

@@ -10,14 +10,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.state import ZONE_DURABILITY, ChosenSettings, ClusterState, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import ZONE_DURABILITY, ChosenSettings, ClusterState, Member, MemberRole, Settings
 
 USUAL: Final = Settings()
 CHOOSABLE: Final = frozenset(Settings.__struct_fields__) - {"mysqld"}  # raftctl has no default for a MySQL variable
 
 
 def default_settings(
-    engine: Engine,
     members: Iterable[Member],
     *,
     durability: str = USUAL.durability,
@@ -33,8 +32,6 @@ def default_settings(
     data = [member for member in members if member.role is MemberRole.DATA]
     if len({member.zone if durability == ZONE_DURABILITY else member.name for member in data}) == 2:
         settings = replace(settings, durability_policy="available")  # else the loss of either stops all writes
-    if not engine.traits.counts_acks or durability == "async":
-        settings = replace(settings, acknowledge_from="disk")  # no commit waits for a replica's relay log
     return settings
 
 

@@ -61,7 +61,7 @@ def describe_storage(settings: Settings) -> str:
             "replicas acknowledge from memory, and sync their relay logs about once a second; "
             "after a power cut on them, a failover may have to wait for the primary"
         )
-    return "replicas sync each event to disk before they acknowledge, which limits the write throughput"
+    return "replicas acknowledge a write when it is on their disk"
 
 
 def are_valid_settings(settings: Settings, data_members: Collection[str], engine: Engine = DEFAULT_ENGINE) -> bool:
@@ -123,13 +123,14 @@ def may_lower_acks(state: ClusterState) -> bool:
     return state.settings.durability_policy == "available" or has_far
 
 
-def acknowledges_ahead(state: ClusterState) -> bool:
+def acknowledges_ahead(state: ClusterState, *, has_flusher: bool) -> bool:
     """Whether replicas of the sync set use semi-sync even while k is lowered to 0.
 
     MySQL overlooks a replica for up to a second after it connects, so it should connect before commits wait for it.
-    Not from disk: with an fsync for each event, it might never catch up with a primary that does not wait."""
+    Not with an fsync for each event: it might never catch up with a primary that does not wait."""
     settings = state.settings
-    return settings.durability_policy == "available" and settings.acknowledge_from == "memory" and not state.is_async
+    is_quick = has_flusher or settings.acknowledge_from == "memory"
+    return settings.durability_policy == "available" and is_quick and not state.is_async
 
 
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:

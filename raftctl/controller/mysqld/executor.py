@@ -18,6 +18,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller import kept_files
+from raftctl.controller.flusher.link import FlusherLink
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.group_actions import GroupActions
 from raftctl.controller.mysqld.source_names import host_for_clone
@@ -115,6 +116,7 @@ class ActionExecutor:
         self._group = GroupActions(context, authorities)
         self.group_record = self._group.record
         self._unsynced = unsynced
+        self._flusher = FlusherLink(context.directory, context.services)
         self._relaxed = relaxed
         self._login = _Remembered(context.directory / _SOURCE_LOGIN)
         self._limits = _Remembered(context.directory / _LIMITS_LIFTED)
@@ -153,23 +155,24 @@ class ActionExecutor:
         match action:
             case do.StopReceiver():
                 replica.stop_receiver(conn, spare=self._spare(), timeout=seconds)
+                self._flusher.hang_up()
             case do.StartReceiver():
                 replica.start_receiver(conn, timeout=seconds)
-            case do.StartApplier():
-                replica.start_applier(conn, timeout=seconds)
+            case do.StartApplier(up_to_tear):
+                (replica.apply_up_to_tear if up_to_tear else replica.start_applier)(conn, timeout=seconds)
             case do.WaitApplied(required):
                 left = replica.unapplied(conn) | required
                 return None if replica.wait_applied(conn, left, timeout=self._apply_slice()) else left
             case do.ForgetSource():
                 replica.forget_source(conn, timeout=seconds)
-            case do.SyncRelayLog(each_event):
-                (self._unsynced.end if each_event else self._unsynced.begin)(conn, timeout=seconds)
-            case do.CaughtUp():
-                self._unsynced.caught_up()
+            case do.SyncRelayLog() | do.MarkForgotten() | do.CaughtUp():
+                self._change_mark(conn, action, seconds)
             case do.ClearDelay():
                 replica.clear_delay(conn, timeout=seconds)
-            case do.PointTo(primary, keeps_relay_log):
+            case do.PointTo(primary, keeps_relay_log, flusher):
                 source = self._source(primary)
+                if flusher:
+                    source = replace(source, flusher=self._flusher.address_for(source.host, source.port))
                 if keeps_relay_log:
                     replica.point_receiver_to(conn, source, timeout=seconds)
                 else:
@@ -180,6 +183,19 @@ class ActionExecutor:
             case _:
                 return self._as_source(conn, action)
         return None
+
+    def _change_mark(self, conn: Connection, action: do.Action, seconds: float) -> None:
+        match action:
+            case do.SyncRelayLog(each_event=True):
+                self._unsynced.end(conn, timeout=seconds)
+            case do.SyncRelayLog(flushed=flushed):
+                if flushed:
+                    self._flusher.require_in_use(conn)
+                self._unsynced.begin(conn, flushed=flushed, timeout=seconds)
+            case do.MarkForgotten():
+                self._unsynced.forget()
+            case do.CaughtUp():
+                self._unsynced.caught_up()
 
     def _point_to(self, conn: Connection, source: Source, seconds: float) -> None:
         """A CLONE deletes the channel. Without its delay, a delayed replica would apply the next DROP at once."""

@@ -56,6 +56,7 @@ from raftctl.controller.watchers.health.logins import LoginWatch
 from raftctl.controller.watchers.health.progress import ProgressWatch, record_first_write
 from raftctl.controller.watchers.replication.failsafe import FailsafeWatch
 from raftctl.controller.watchers.replication.flow_control import FlowControlWatch
+from raftctl.controller.watchers.replication.flusher import FlusherWatch
 from raftctl.controller.watchers.replication.moved_names import MovedNameWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
@@ -101,6 +102,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     SessionDrain,
     RefusedWriters,
     RelayLogWatch,
+    FlusherWatch,
     RelaxedWatch,
     DiskWatch,
     pulse.PulseWatch,

@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql import erasing
-from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.log_index import read_index
 from raftctl.mysql.observe.files import ServerFiles
 
 SWITCH: Final = "binlog_expire_logs_auto_purge"

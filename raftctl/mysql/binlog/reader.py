@@ -28,6 +28,7 @@ from raftctl.mysql.binlog.events import (
     parse_gtid,
     parse_gtid_set,
 )
+from raftctl.mysql.log_index import read_index
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.waiting import Deadline
 
@@ -43,7 +44,6 @@ READ_SECONDS: Final = 300.0  # reading needs a deadline: a sparse file can be la
 _BLOCK_BYTES: Final = 1 << 14  # minimum size of a read
 _PART_BYTES: Final = 1 << 20  # at most this much of a transaction is in memory at a time
 _GTID_SET_BYTES: Final = 16 << 20
-_INDEX_BYTES: Final = 16 << 20
 
 
 class Unreadable(enum.StrEnum):
@@ -291,14 +291,6 @@ def open_binlog(
         except OSError as error:
             raise _not_read(path, error) from None
         yield BinlogFile(path, descriptor, is_copy=is_copy)
-
-
-def read_index(index: Path, *, owner: int | None) -> list[str]:
-    """Return the files that mysqld's log index lists, oldest first. Raises OSError."""
-    names = untrusted_files.read(index, owner=owner, limit=_INDEX_BYTES).decode(errors="surrogateescape").split("\n")
-    if not all(name.isprintable() for name in names):
-        raise untrusted_files.UnexpectedFile(index, "does not list file names")
-    return [name for name in names if name]
 
 
 def binlog_files(files: ServerFiles, *, only_last: bool = False) -> list[Path]:

@@ -16,7 +16,7 @@ SELECT @@GLOBAL.datadir AS datadir, @@GLOBAL.log_bin_index AS binlog_index,
        COALESCE(@@GLOBAL.innodb_data_home_dir, '') AS innodb_home, @@GLOBAL.innodb_data_file_path AS innodb_files,
        @@GLOBAL.admin_address AS admin_address, @@GLOBAL.admin_port AS admin_port,
        COALESCE(@@GLOBAL.innodb_doublewrite_dir, '') AS doublewrite, @@GLOBAL.innodb_log_group_home_dir AS redo,
-       @@GLOBAL.log_error AS error_log
+       @@GLOBAL.log_error AS error_log, COALESCE(@@GLOBAL.relay_log_index, '') AS relay_log_index
 """
 _LISTENERS = """
 SELECT IP AS ip, PORT AS port FROM performance_schema.socket_instances
@@ -39,6 +39,7 @@ class ServerFiles(msgspec.Struct, frozen=True):
     doublewrite_dir: str = ""  # "": the data directory
     redo_dir: str = ""
     error_log: str = ""  # "": standard error. `raftctl logs` reads this while mysqld is down
+    relay_log_index: str = ""
 
 
 def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
@@ -64,6 +65,7 @@ def server_files(conn: Connection, *, timeout: float) -> ServerFiles | None:
         doublewrite_dir=doublewrite and str(datadir / doublewrite),
         redo_dir=str(datadir / (row["redo"] or "")),
         error_log="" if row["error_log"] == "stderr" else str(datadir / row["error_log"]),
+        relay_log_index=str(datadir / row["relay_log_index"]),
     )
 
 

@@ -23,6 +23,7 @@ from raftctl.mysql.connection.client import Connection, Row
 from raftctl.mysql.connection.errors import UNKNOWN_SYSTEM_VARIABLE
 from raftctl.mysql.kept_settings import NEVER_PERSISTED, changed
 from raftctl.mysql.observe.readers import DUMP_THREADS, dump_thread
+from raftctl.mysql.replication.flusher_address import source_behind
 from raftctl.mysql.sources.channel import read_channels
 from raftctl.mysql.sources.threads import IS_SOURCE
 from raftctl.reports.error_numbers import told
@@ -46,6 +47,7 @@ SELECT JSON_OBJECT(
              'now_s', UNIX_TIMESTAMP(NOW(6)),
              'source_host', source.HOST,
              'source_port', source.PORT,
+             'source_note', source.PUBLIC_KEY_PATH,
              'source_user', source.USER,
              'source_uuid', receiver.SOURCE_UUID,
              'receiver_state', receiver.SERVICE_STATE,
@@ -284,9 +286,12 @@ def _parse_channel(rows: Sequence[Row], *, all_applied: bool) -> Channel | None:
     code, text = _applier_error(rows)
     failure = applier_failure(code, text) if code else None
     running = first["applier_state"] == "ON"
+    behind = source_behind(first["source_host"], first["source_port"], first.get("source_note"))
+    host, port = behind or (first["source_host"], first["source_port"])
     return Channel(
-        source_host=first["source_host"],
-        source_port=first["source_port"],
+        source_host=host,
+        source_port=port,
+        flusher=behind is not None,
         source_user=first["source_user"],
         source_uuid=first["source_uuid"] or "",
         receiver=ReceiverState(first["receiver_state"]),

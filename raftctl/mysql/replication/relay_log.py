@@ -2,35 +2,26 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
-import os
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
-from raftctl import untrusted_files
-from raftctl.durable_file import sync_directory
 from raftctl.errors import MySQLError
-from raftctl.mysql.binlog.reader import read_index
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
-from raftctl.waiting import Deadline, result_within
+from raftctl.mysql.replication.relay_files import listed, require_all, sync_all
+from raftctl.waiting import result_within
 
 T = TypeVar("T")
 
 # How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
 UNSYNCED_EVENTS: Final = 10_000
 
-_INDEX_SECONDS: Final = 2.0  # how long to wait while mysqld replaces its relay log index
-_LOOK_SECONDS: Final = 0.005
-
 # An fsync has no deadline and cannot be cancelled. If a disk stalls, only this thread waits.
 _syncing = ThreadPoolExecutor(1, thread_name_prefix="relay-log")
-# The relay logs as they were before their last sync. A long backlog has many files, and only the last one changes.
-_synced: dict[Path, tuple[int, ...]] = {}
 
 
 @dataclass(frozen=True)
@@ -58,13 +49,13 @@ class RelayLogs:
         index = self.datadir / self.index
         if not listed(index, self.owner):
             raise FileNotFoundError(errno.ENOENT, f"{index} lists no relay log")
-        _require_all(index, self.owner, lambda name: (self.datadir / name).exists())
+        require_all(index, self.owner, lambda name: (self.datadir / name).exists())
 
     def sync(self, *, timeout: float) -> None:
         """Sync the files. This is cheap if they are on disk already.
 
         Raises NotVerified after `timeout` seconds, and MySQLError if they cannot be read."""
-        in_time(lambda: _sync_all(self.datadir, self.index, self.owner), f"the relay log in {self.datadir}", timeout)
+        in_time(lambda: sync_all(self.datadir, self.index, self.owner), f"the relay log in {self.datadir}", timeout)
 
 
 def in_time(sync: Callable[[], T], what: str, timeout: float) -> T:
@@ -102,55 +93,3 @@ def sync_each_event(conn: Connection, *, on: bool, timeout: float) -> None:
 
     https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html#sysvar_sync_relay_log"""
     conn.execute("SET GLOBAL sync_relay_log = %s", (1 if on else UNSYNCED_EVENTS,), timeout=timeout)
-
-
-def _sync_all(datadir: Path, place: str, owner: int | None) -> None:
-    index = datadir / place
-    found: dict[Path, tuple[int, ...]] = {}
-
-    def sync_if_changed(name: str) -> bool:
-        try:
-            now = (path := datadir / name).lstat()
-        except FileNotFoundError:
-            return False
-        found[path] = (now.st_dev, now.st_ino, now.st_size, now.st_ctime_ns)
-        return found[path] == _synced.get(path) or sync_file(path, owner)
-
-    _require_all(index, owner, sync_if_changed)
-    sync_directory(index.parent)
-    _synced.clear()
-    _synced.update(list(found.items())[:-1])
-
-
-def _require_all(index: Path, owner: int | None, is_there: Callable[[str], bool]) -> None:
-    missing = {name for name in listed(index, owner) if not is_there(name)}
-    # A file that was applied and removed meanwhile is no longer in the index. Any other missing file may hold
-    # transactions that were never applied, so this member cannot report them as durable.
-    if lost := missing.intersection(listed(index, owner)):
-        raise FileNotFoundError(errno.ENOENT, f"{index} lists missing relay logs: {', '.join(sorted(lost))}")
-
-
-def listed(index: Path, owner: int | None) -> list[str]:
-    """Return the files that an index lists; no relay logs if the server was never a replica.
-
-    The server replaces its index by deleting it and renaming another file, so the index may be missing for a moment.
-    Raises OSError if it stays missing."""
-    for _ in Deadline(_INDEX_SECONDS).tries(_LOOK_SECONDS):
-        try:
-            return read_index(index, owner=owner)
-        except FileNotFoundError:
-            if not any(file.name.startswith(f"{index.stem}.") for file in index.parent.iterdir()):
-                return []
-    with contextlib.suppress(FileNotFoundError):  # a slow disk may have used up the time in one look
-        return read_index(index, owner=owner)
-    raise FileNotFoundError(errno.ENOENT, f"{index} is missing, but relay logs exist")
-
-
-def sync_file(path: Path, owner: int | None) -> bool:
-    """Sync one file. Returns False if it does not exist."""
-    try:
-        with untrusted_files.opened(path, owner=owner) as descriptor:
-            os.fsync(descriptor)
-    except FileNotFoundError:
-        return False
-    return True

@@ -16,6 +16,7 @@ from raftctl.mysql.connection.sessions import end_own_sessions, end_sessions
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
+from raftctl.mysql.replication import flusher_address
 from raftctl.mysql.replication.relay_log import sync_relay_logs
 from raftctl.reports.error_texts import applier_failure
 from raftctl.secret import Secret
@@ -36,7 +37,7 @@ _RECEIVER_OPTIONS = (
     "SOURCE_SSL = 1, SOURCE_SSL_VERIFY_SERVER_CERT = 0",  # MySQL's own certificates have no host name
     "SOURCE_SSL_CAPATH = '', SOURCE_SSL_CERT = '', SOURCE_SSL_KEY = '', SOURCE_SSL_CRL = '', SOURCE_SSL_CRLPATH = ''",
     "SOURCE_SSL_CIPHER = '', SOURCE_TLS_VERSION = '', SOURCE_TLS_CIPHERSUITES = NULL",
-    "SOURCE_PUBLIC_KEY_PATH = '', GET_SOURCE_PUBLIC_KEY = 0",
+    "GET_SOURCE_PUBLIC_KEY = 0",
     "IGNORE_SERVER_IDS = ()",  # any member may become the primary
 )
 # MySQL accepts these only while the applier is stopped.
@@ -47,7 +48,8 @@ _APPLIER_OPTIONS = (
     "PRIVILEGE_CHECKS_USER = NULL, REQUIRE_ROW_FORMAT = 0, REQUIRE_TABLE_PRIMARY_KEY_CHECK = STREAM",
 )
 _CONFIGURED = """
-SELECT COMPRESSION_ALGORITHM AS compression, HOST AS host, PORT AS port, AUTO_POSITION = '1' AS by_gtid,
+SELECT COMPRESSION_ALGORITHM AS compression, HOST AS host, PORT AS port, PUBLIC_KEY_PATH AS note,
+       AUTO_POSITION = '1' AS by_gtid,
        AUTO_POSITION = '1' AND SOURCE_CONNECTION_AUTO_FAILOVER = '0' /*!80027 AND GTID_ONLY = '0' */
        AND PRIVILEGE_CHECKS_USER IS NULL AND REQUIRE_ROW_FORMAT = 'NO' AND REQUIRE_TABLE_PRIMARY_KEY_CHECK = 'STREAM'
        AND SSL_ALLOWED = 'YES' AND CONNECTION_RETRY_INTERVAL = 1 AND CONNECTION_RETRY_COUNT = 4294967295
@@ -62,13 +64,22 @@ class Source:
     """The address of a source, and the account with which the replica logs in to it.
 
     `authority`: the CA file for the source's certificate, relative to the data directory. mysqld reads the file at each
-    connect and sends no password to a server with another issuer. "" disables this check."""
+    connect and sends no password to a server with another issuer. "" disables this check.
+    `flusher`: the loopback address at which the flusher stands for this source, "" to connect directly."""
 
     host: str
     port: int
     user: str
     password: Secret
     authority: str
+    flusher: str = ""
+
+    @property
+    def channel_options(self) -> tuple[str, int, str]:
+        """SOURCE_HOST, SOURCE_PORT and SOURCE_PUBLIC_KEY_PATH."""
+        if not self.flusher:
+            return self.host, self.port, ""
+        return self.flusher, flusher_address.PORT, flusher_address.note_for(self.host, self.port)
 
 
 def stop_receiver(conn: Connection, *, spare: Collection[int], timeout: float) -> None:
@@ -105,6 +116,24 @@ def start_receiver(conn: Connection, *, timeout: float) -> None:
 def start_applier(conn: Connection, *, timeout: float) -> None:
     conn.execute("START REPLICA SQL_THREAD FOR CHANNEL ''", timeout=timeout)
     conn.wait_until("the applier to start", lambda: applier_state(conn) == "ON", timeout)
+
+
+def apply_up_to_tear(conn: Connection, *, timeout: float) -> None:
+    """Start the applier for just the backlog, so that it never reads the torn end of the relay log.
+
+    At the tear, MySQL 8.0 stops its workers too, although they have whole transactions left."""
+    if backlog := unapplied(conn):
+        conn.execute(
+            "START REPLICA SQL_THREAD UNTIL SQL_AFTER_GTIDS = %s FOR CHANNEL ''", (str(backlog),), timeout=timeout
+        )
+
+
+def flusher_in_use(conn: Connection) -> tuple[str, tuple[str, int]] | None:
+    """Return the channel's loopback address and the source behind it, None if it does not go through a flusher."""
+    for row in conn.query(_CONFIGURED, (HEARTBEAT_SECONDS,)):
+        if source := flusher_address.source_behind(row["host"], row["port"], row["note"]):
+            return row["host"], source
+    return None
 
 
 def stop_replica(conn: Connection, *, timeout: float) -> None:
@@ -195,7 +224,7 @@ def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> No
     conn.execute(STOP_RECEIVER, timeout=timeout)
     if applier_state(conn) != "ON":
         raise NotApplied(f"{conn.endpoint}: the applier has stopped, so MySQL would delete the relay log")
-    if any(not row["by_gtid"] and (row["host"], row["port"]) != (source.host, source.port) for row in configured):
+    if any(not row["by_gtid"] and (row["host"], row["port"]) != source.channel_options[:2] for row in configured):
         raise NotApplied(f"{conn.endpoint}: SOURCE_AUTO_POSITION is off, and stays so until the relay log is applied")
     backlog = unapplied(conn)
     _change_source(conn, clear(NOTHING), source, configured, _RECEIVER_OPTIONS, timeout=timeout)
@@ -272,9 +301,10 @@ def _change_source(
     erase(
         conn,
         clearance,
-        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_USER = %s, SOURCE_PASSWORD = %s,"
-        f" SOURCE_SSL_CA = %s, SOURCE_COMPRESSION_ALGORITHMS = %s, {', '.join(options)} FOR CHANNEL ''",
-        (source.host, source.port, source.user, source.password, source.authority, ",".join(sorted(algorithms))),
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_PUBLIC_KEY_PATH = %s,"
+        " SOURCE_USER = %s, SOURCE_PASSWORD = %s, SOURCE_SSL_CA = %s, SOURCE_COMPRESSION_ALGORITHMS = %s,"
+        f" {', '.join(options)} FOR CHANNEL ''",
+        (*source.channel_options, source.user, source.password, source.authority, ",".join(sorted(algorithms))),
         timeout=timeout,
     )
 

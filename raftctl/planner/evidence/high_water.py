@@ -57,6 +57,12 @@ class HighWater:
         self.held = held
         self._last: tuple[int, MySQLObservation, float] | None = None  # None after raftctl has changed the relay log
         self._has_started = False  # raftctl has started the receiver since then
+        self._in_memory = GTIDSet()
+
+    @property
+    def to_store(self) -> Held:
+        """`held` without what a power cut may take from a replica that has acknowledged none of it (rule R13)."""
+        return replace(self.held, received=self.held.received - self._in_memory) if self._in_memory else self.held
 
     def note(self, state: ClusterState, me: str, session: int, seen: MySQLObservation, now: float) -> str:
         """Take an observation. Return how mysqld has gone backwards since the last one, "" if it has not."""
@@ -68,7 +74,7 @@ class HighWater:
         lost = held.executed - executed
         dropped = held.received - executed - seen.gtid_received
         is_broken = self._is_broken(session, seen, now)
-        self._last, self._has_started = (session, seen, now), False
+        self._last, self._has_started, self._in_memory = (session, seen, now), False, seen.in_memory
         received = seen.gtid_received if seen.semi_sync.replica_enabled else held.received - dropped
         forgot = held.forgot or bool(lost or dropped) or is_broken
         given_up, all_lost = held.given_up, held.lost | lost

@@ -36,7 +36,7 @@ class CheckAccounts(Action, frozen=True):
 
 
 class StopReceiver(Action, frozen=True):
-    """Stop the receiver thread (IO thread) and verify that it stopped."""
+    """Stop the receiver thread (IO thread), end the flusher's connection too, and sync the relay log."""
 
 
 class StartReceiver(Action, frozen=True):
@@ -44,7 +44,7 @@ class StartReceiver(Action, frozen=True):
 
 
 class StartApplier(Action, frozen=True):
-    pass
+    up_to_tear: bool = False  # it stops after the backlog, because the relay log cannot be read further
 
 
 class WaitApplied(Action, frozen=True):
@@ -92,6 +92,7 @@ class AskPrimary(Action, frozen=True):
 class PointTo(Action, frozen=True):
     primary: str
     keeps_relay_log: bool = False  # it needs a running applier, and not that everything is applied
+    flusher: bool = False  # through the flusher
 
 
 class DiscardRelayLog(Action, frozen=True):
@@ -99,11 +100,17 @@ class DiscardRelayLog(Action, frozen=True):
 
 
 class SyncRelayLog(Action, frozen=True):
-    """Let a replica sync each event before it acknowledges it, or let it acknowledge from memory (rule R13).
+    """Let mysqld sync each event before it acknowledges it, or stop that (rule R13). The receiver goes on.
 
-    A mark on disk is written before the second, and removed after the first. The receiver goes on."""
+    A mark on disk is written before the second, and removed after the first. With `flushed`, the action verifies that
+    the channel goes through the flusher, syncs what has arrived, and says in the mark that nothing can be forgotten."""
 
     each_event: bool
+    flushed: bool = False
+
+
+class MarkForgotten(Action, frozen=True):
+    """Record on disk that this member may lack writes that it has acknowledged."""
 
 
 class SkipFsyncs(Action, frozen=True):
@@ -379,6 +386,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     SyncRelayLog: "change how the relay log is synced",
     SkipFsyncs: "apply its backlog without fsyncs",
     ResumeFsyncs: "sync what it has applied without fsyncs",
+    MarkForgotten: "record that it may lack acknowledged writes",
     CaughtUp: "record that it has caught up",
     ClearDelay: "remove SOURCE_DELAY",
     SetAcknowledging: "configure semi-sync for a replica",

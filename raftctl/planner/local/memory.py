@@ -23,6 +23,7 @@ from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.apply_rate import ApplyRate
 from raftctl.planner.local.errant_repair import Findings, amend
+from raftctl.planner.local.flusher import FlusherChoice, FlusherFacts
 from raftctl.planner.local.lag import WriteAges
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
@@ -40,6 +41,7 @@ from raftctl.planner.local.stalls import (
     closed_primary,
     stalled_applier,
 )
+from raftctl.planner.local.synced import SyncedBacklog
 from raftctl.planner.local.waiting import Job, WaitMeter
 from raftctl.planner.plans import (
     Authority,
@@ -110,6 +112,9 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     rebuildable: bool = False
     unsynced: bool = False
     forgot: bool = False
+    flushed: bool = False
+    torn: bool = False
+    flusher: FlusherFacts = FlusherFacts()
     relaxed: bool = False
     silent: frozenset[str] = frozenset()  # their `reports` are out of date
 
@@ -172,7 +177,7 @@ class Memory:
         self._not_rebuilt = ""  # why the last rebuild failed
         self._lock_wait = False  # the last action timed out waiting for a lock
         self._may_commit = True  # mysqld may be writable or have a waiting commit; assumed until it answers
-        self._is_starting = self._is_draining = False
+        self._is_starting = self._is_draining = self._has_lost_power = False
         self._has_caught_up = False  # since the last probe
         self._epoch_at = now
         self._opened_at = float("-inf")
@@ -196,6 +201,8 @@ class Memory:
         self.errant_to_keep = GTIDSet()  # see `LocalPlan.keeps_errant`
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
+        self.synced = SyncedBacklog()
+        self._flusher = FlusherChoice()
         self._applier = stalled_applier()
         self._rate = ApplyRate()
         self._closed = closed_primary()
@@ -213,13 +220,14 @@ class Memory:
 
         The caller must read `state` before it probes. Otherwise the report could pair a new state with old facts."""
         self.proofs = self.proofs.in_session(probe.session)
+        probe = self._with_unsynced_backlog(probe, known)
         known = self._with_own_findings(state, probe, known, now)
         self._revise_proofs(probe.observation, known)
         if state.epoch != self.report.epoch:
             self.failure = ""  # the failure is from an earlier epoch
         if state.epoch != self.report.epoch or known.is_draining:
             self._epoch_at = now
-        self._is_draining = known.is_draining
+        self._is_draining, self._has_lost_power = known.is_draining, known.forgot or known.torn
         seen, self._is_starting = probe.observation, known.started_read_only
         if seen is not None:
             seen = self.outside_acks.note(state, seen, known.reports, now)
@@ -234,6 +242,7 @@ class Memory:
         ):
             detector.note(seen, now)
         self._backoff.note(state.version, now)
+        self._flusher.note(state, self._me, seen, known.flusher, known.heard.get(state.source_of(self._me)), now)
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
         context = self._group.observed(state, seen, self._context(state, seen, known, now), now)
@@ -251,6 +260,15 @@ class Memory:
         self.report = self._make_report(state, probe, plan, context, known, now)
         self._note_progress(state, seen, known, now)
         return plan
+
+    def _with_unsynced_backlog(self, probe: ProbeResult, known: Circumstances) -> ProbeResult:
+        """Without the flusher's mark, either mysqld syncs each event, or a power cut makes this member forget."""
+        if (seen := probe.observation) is None:
+            return probe
+        in_memory = self.synced.note(probe.session, seen)
+        if not (in_memory and known.flushed):
+            return probe
+        return msgspec.structs.replace(probe, observation=msgspec.structs.replace(seen, in_memory=in_memory))
 
     def _revise_proofs(self, seen: MySQLObservation | None, known: Circumstances) -> None:
         # An fsync can fail while mysqld runs.
@@ -362,6 +380,7 @@ class Memory:
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> LocalContext:
         before = self.report.observation
+        is_on_wrong_way = bool(seen and seen.channel and seen.channel.flusher != self._flusher.is_wanted)
         return LocalContext(
             authority=_authority(known),
             proofs=self.proofs.in_epoch(state.epoch),
@@ -385,7 +404,8 @@ class Memory:
             data=_data(known),
             errant=known.errant | known.findings.harmless,
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
-            password_in_use=known.password_in_use,
+            password_in_use=known.password_in_use and not is_on_wrong_way,
+            flusher=self._flusher.is_wanted,
             suitability=self._suitability(known),
             last_writes_from=self._last_writes_from(state, seen, known, now),
             rebuildable=known.rebuildable,
@@ -393,6 +413,8 @@ class Memory:
             is_draining=known.is_draining,
             unsynced=known.unsynced,
             forgot=known.forgot,
+            flushed=known.flushed,
+            torn=known.torn and not known.forgot,
             lost=self.high_water.held.lost,
             has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
             catch_up=self._catch_up(state, seen, known, now),
@@ -485,6 +507,7 @@ class Memory:
             lost=self.high_water.held.lost,
             failed_paths=known.failed_paths,
             relaxed=known.relaxed,
+            flusher=self._flusher.report,
         )
 
     def _note(self, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> str:
@@ -613,7 +636,7 @@ class Memory:
             return True
         is_closed_primary = state.primary == self._me and not (seen and seen.writable)
         behind = self._planned[self._planned.index(action) + 1 :] if action in self._planned else ()
-        is_missed = self.report.forgot and self._me in state.sync_set  # after a blackout, writes wait for this member
+        is_missed = self._has_lost_power and self._me in state.sync_set  # after a blackout, writes wait for this member
         is_urgent = state.phase is not Phase.STEADY or is_closed_primary or is_missed or any(map(closes, behind))
         return self._backoff.is_due(action, now, is_urgent=is_urgent)
 
@@ -628,6 +651,8 @@ class Memory:
         """Record that `action` starts now."""
         self._backoff.begins(action, now)
         self.high_water.begins(action)
+        self.synced.begins(action)
+        self.proofs = self.proofs.begins(action)
         self._following.begins(action, now)
         self._begun_at[type(action)] = now
         if isinstance(action, do.StartApplier):
@@ -645,6 +670,7 @@ class Memory:
         self._backoff.ends(action, None)
         self.proofs = self.proofs.done(action, epoch, answer)
         self._group.done(action)
+        self.synced.done(action)
         if isinstance(action, do.CaughtUp):
             self._has_caught_up = True
             self.high_water.caught_up()

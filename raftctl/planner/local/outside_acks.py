@@ -99,8 +99,8 @@ def _observed(reports: Mapping[str, MemberReport], member: str) -> MySQLObservat
 
 
 def _are_held(state: ClusterState, reports: Mapping[str, MemberReport], gtids: GTIDSet) -> bool:
-    """Whether enough members that may acknowledge have received `gtids`. That is as good as their acknowledgements."""
+    """Whether enough members that may acknowledge keep `gtids`. That is as good as their acknowledgements."""
     names = [m for m in state.sync_set if m not in (state.primary, *state.locked, *state.passive) and m in reports]
     replicas = [reports[m].observation for m in names if not reports[m].unfit]
-    holders = [seen for seen in replicas if seen and seen.semi_sync.replica_enabled and gtids <= seen.holds]
+    holders = [seen for seen in replicas if seen and seen.semi_sync.replica_enabled and gtids <= seen.keeps]
     return not gtids or len(holders) >= state.source_acks

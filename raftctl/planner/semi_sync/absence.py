@@ -93,7 +93,6 @@ def should_delay_stop(state: ClusterState, view: ClusterView, member: str) -> bo
     is_writing = source.writable or state.phase is Phase.PROMOTING
     # Turning semi-sync off restarts the receiver, and MySQL can hang if that happens during the shutdown.
     own = view.observation(state, member)
-    is_changing = (
-        own is not None and own.semi_sync.replica_enabled and not (state.source_acks or acknowledges_ahead(state))
-    )
+    stays_on = state.source_acks or acknowledges_ahead(state, has_flusher=own is not None and own.uses_flusher)
+    is_changing = own is not None and own.semi_sync.replica_enabled and not stays_on
     return is_writing and (is_changing or able < max(state.source_acks, source.semi_sync.waits_for))

@@ -150,9 +150,9 @@ def _can_be_replaced(state: ClusterState, others: Mapping[str, MemberReport]) ->
     if state.phase is not Phase.PROMOTING or not state.required_acks:
         return False
     synced = [
-        r for r in _reserves(state, others) if not r.unsynced and r.observation and r.observation.relay_log_synced
+        r for r in _reserves(state, others) if not r.unsynced and r.observation and r.observation.syncs_before_ack
     ]
-    return len(synced) >= state.fence_quorum() and any(state.required_gtids <= r.transactions for r in synced)
+    return len(synced) >= state.fence_quorum() and any(state.required_gtids <= r.kept_transactions for r in synced)
 
 
 def _can_be_spared(state: ClusterState, me: str, others: Mapping[str, MemberReport], received: GTIDSet) -> bool:

@@ -1,11 +1,16 @@
 """What follows if a replica has forgotten: by a loss of power (rule R13), or in any other way (rule R16).
 
 Its relay log may then lack acknowledged writes, or be torn. So its word does not count in a failover, until it has
-discarded that relay log and received from a primary all that the primary had."""
+discarded that relay log and received from a primary all that the primary had.
+
+A replica that has acknowledged through its flusher forgets nothing in a power cut, and its word counts. But its relay
+log may end in a tear, so it too replaces that before it receives again."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+
+import msgspec
 
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
@@ -48,12 +53,36 @@ def keep_syncing(state: ClusterState, me: str, seen: MySQLObservation, context: 
     is_guard = is_guard or (state.phase is Phase.PROMOTING and not context.unsynced)
     if (state.settings.acknowledge_from == "memory" and not is_guard) or me in state.passive:
         return (do.SyncRelayLog(each_event=False),) if seen.relay_log_synced or not context.unsynced else ()
+    if seen.uses_flusher and context.flushed and not seen.relay_log_synced:
+        return ()
+    if seen.uses_flusher and context.flusher:
+        return (do.SyncRelayLog(each_event=False, flushed=True),)
     return sync_for_good(context) if seen.relay_log_synced else (do.SyncRelayLog(each_event=True),)
 
 
 def sync_for_good(context: LocalContext) -> tuple[do.Action, ...]:
     """Return the action after which a loss of power takes nothing from this member."""
-    return (do.SyncRelayLog(each_event=True),) if context.unsynced and not context.forgot else ()
+    is_marked = context.unsynced or context.flushed
+    return (do.SyncRelayLog(each_event=True),) if is_marked and not (context.forgot or context.torn) else ()
+
+
+def for_relay_log(plan: LocalPlan, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+    """Complete any role's plan: the way of a new channel, and how far the applier goes in a torn relay log.
+
+    Before a channel becomes direct, mysqld syncs each event, unless it is marked as acknowledging from memory."""
+    relies_on_flusher = seen.semi_sync.replica_enabled and not (seen.relay_log_synced or context.unsynced)
+    is_at_tear = seen.channel is not None and seen.channel.is_torn and bool(seen.backlog)
+    actions: list[do.Action] = []
+    for action in plan.actions:
+        if isinstance(action, do.PointTo) and context.flusher:
+            actions.append(msgspec.structs.replace(action, flusher=True))
+        elif isinstance(action, do.PointTo) and relies_on_flusher:
+            actions += (do.SyncRelayLog(each_event=True), action)
+        elif isinstance(action, do.StartApplier) and is_at_tear and context.torn:
+            actions.append(do.StartApplier(up_to_tear=True))
+        else:
+            actions.append(action)
+    return msgspec.structs.replace(plan, actions=tuple(actions))
 
 
 def secure_for_change(
@@ -61,12 +90,12 @@ def secure_for_change(
 ) -> tuple[do.Action, ...]:
     """Return what keeps a replica's word valid if it loses power during a change of primary."""
     if state.phase is Phase.FAILOVER:
-        return sync_for_good(context) if context.epoch_seconds >= FAILOVER_SECONDS else ()
+        return sync_for_good(context) if context.unsynced and context.epoch_seconds >= FAILOVER_SECONDS else ()
     if me != state.target or context.is_draining or seen.gtid_received <= seen.gtid_executed:
         return ()
     if me in state.passive:
         return (do.WaitApplied(),)
-    if not context.unsynced:
+    if not (context.unsynced or seen.in_memory):
         return ()
     return sync_for_good(context) if context.epoch_seconds >= SWITCHOVER_SECONDS else (do.WaitApplied(),)
 
@@ -78,7 +107,8 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
     primary says that it has all of it."""
     if context.proofs.relay_log_replaced:
         return None
-    channel, note = seen.channel, "replaces its relay log, because it may lack what it had received"
+    why = "it may end in a tear" if context.torn else "it may lack what it had received"
+    channel, note = seen.channel, f"replaces its relay log, because {why}"
     if channel is not None and channel.receiver is not ReceiverState.OFF:
         return LocalPlan((do.StopReceiver(),), note=note)
     if channel is not None and _can_apply_more(seen, channel, context):
@@ -86,6 +116,8 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
         return LocalPlan(
             (*start, *free_applier(context), do.WaitApplied()), note=f"applies received transactions, and {note}"
         )
+    if context.torn and me in state.sync_set and seen.backlog:  # it may have acknowledged what it cannot apply
+        return LocalPlan((do.MarkForgotten(),), note=note)
     held = context.proofs.primary_executed
     if held is None or context.proofs.receiver_epoch == state.epoch:
         return LocalPlan((do.AskPrimary(state.primary),), note=note)
@@ -97,7 +129,11 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
 
 def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
     left = seen.gtid_received - seen.gtid_executed
-    if not left or channel.applier_error_code or context.proofs.start_failed or seen.by_hand.delay_seconds:
+    if not left or seen.by_hand.delay_seconds:
+        return False
+    if context.torn and channel.is_torn and not context.proofs.has_tried_tear:
+        return True
+    if channel.applier_error_code or context.proofs.start_failed:
         return False
     # The header of a relay log may name transactions that an earlier file has lost. The applier then idles.
     return not (context.held_up and channel.applier_running and not left & (seen.gtid_owned | seen.gtid_reserved))
@@ -105,10 +141,12 @@ def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalCont
 
 def catch_up(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:
     """Return the action that ends the forgetting, as soon as this member has all that it may have acknowledged."""
-    if not (context.forgot and context.proofs.relay_log_replaced):
+    if not ((context.forgot or context.torn) and context.proofs.relay_log_replaced):
         return ()
+    if context.torn:
+        return (do.CaughtUp(),)
     held = context.proofs.primary_executed
-    if held is not None and held | state.required_gtids <= seen.holds:
+    if held is not None and held | state.required_gtids <= seen.keeps:
         return (do.CaughtUp(),)
     # Ask again now and then: the answer may name a commit that the primary has lost in a crash, unacknowledged.
     return (do.AskPrimary(state.primary),) if held is None or context.due.accounts_check else ()

@@ -17,6 +17,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait
 from raftctl.planner.semi_sync.catch_up import with_catch_up, without_own_settings
 from raftctl.planner.semi_sync.failover import choose, consider_failover
+from raftctl.planner.semi_sync.forgetting import for_relay_log
 from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
 from raftctl.planner.semi_sync.replica import has_lost_its_data, plan_replica, plan_standby, points_to
 from raftctl.planner.view import ClusterView
@@ -35,7 +36,7 @@ STUCK_SECONDS = 60.0
 def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Return the actions for member `me`. Its mysqld answers and was just observed."""
     plan = _plan_role(state, me, without_own_settings(seen, context.catch_up), context)
-    return with_catch_up(plan, context.catch_up)
+    return with_catch_up(for_relay_log(plan, seen, context), context.catch_up)
 
 
 def _plan_role(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:

@@ -217,7 +217,7 @@ def _forget_replica_role(state: ClusterState, seen: MySQLObservation, context: L
         return ()
     forget = (do.ForgetSource(),) if seen.channel is not None else ()
     silence = (do.SetAcknowledging(on=False),) if seen.semi_sync.replica_enabled else ()
-    return (*forget, *silence, *((do.CaughtUp(),) if context.forgot else sync_for_good(context)))
+    return (*forget, *silence, *((do.CaughtUp(),) if context.forgot or context.torn else sync_for_good(context)))
 
 
 def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> tuple[do.Action, ...]:

@@ -111,7 +111,7 @@ def plan_replica(state: ClusterState, me: str, seen: MySQLObservation, context: 
         # Its source would end the other member's connection, or it would skip transactions.
         return LocalPlan((do.StopReceiver(),) if seen.receiver_runs else (), note="does not replicate: it is unfit")
     is_sound = not (context.data is Data.INCOMPLETE or (context.lost and has_lost_its_data(state, me, seen)))
-    if context.forgot and is_sound and (replacing := replace_relay_log(state, me, seen, context)):
+    if (context.forgot or context.torn) and is_sound and (replacing := replace_relay_log(state, me, seen, context)):
         return replacing
     if seen.semi_sync.replica_enabled != acknowledging or (seen.relay_log_synced and not acknowledging):
         plan = LocalPlan((do.SetAcknowledging(on=acknowledging),), note="enables semi-sync" if acknowledging else "")
@@ -135,7 +135,7 @@ def _with_syncing(
 
 def _should_acknowledge(state: ClusterState, me: str, context: LocalContext) -> bool:
     """The log decides who may (rule R6). An unfit member does not wait for the log."""
-    uses_semi_sync = state.source_acks > 0 or acknowledges_ahead(state)
+    uses_semi_sync = state.source_acks > 0 or acknowledges_ahead(state, has_flusher=context.flusher)
     return me in state.acknowledgers and uses_semi_sync and context.suitability is Suitability.FIT
 
 
@@ -259,7 +259,7 @@ def _is_compared(state: ClusterState, me: str, seen: MySQLObservation, context: 
 
 
 def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-    """Give the receiver the current password. A replica that lags must go on acknowledging meanwhile."""
+    """Give the receiver another password or address. A replica that lags must go on acknowledging meanwhile."""
     assert seen.channel is not None
     if me not in state.locked and _is_left_alone(state, me, seen.channel):
         return _receive(state, me, seen, context)

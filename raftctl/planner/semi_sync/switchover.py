@@ -308,7 +308,7 @@ def _durable(report: MemberReport) -> GTIDSet:
     if seen is None or report.relaxed or report.incomplete:
         return GTIDSet()
     is_unsynced = report.unsynced or not seen.semi_sync.replica_enabled
-    return seen.gtid_executed if is_unsynced else report.transactions
+    return seen.gtid_executed if is_unsynced else seen.keeps
 
 
 def _wait(state: ClusterState, view: ClusterView, refusal: Refusal) -> AbortSwitchover | list[Refusal]:

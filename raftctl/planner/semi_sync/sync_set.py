@@ -298,7 +298,7 @@ def _holders(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -
     reports = [report for m in members if (report := view.report(state, m)) and not (report.unfit or report.forgot)]
     observations = {report.member: _last_known_data(report) for report in reports}
     # A member that does not acknowledge yet may not have synced its transactions to disk.
-    return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.holds]
+    return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.keeps]
 
 
 def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
@@ -338,7 +338,12 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
 def _are_connecting(state: ClusterState, view: ClusterView, wanted: int) -> bool:
     """Whether to wait for replicas to connect with semi-sync."""
     connected = len(acknowledging(state, view))
-    return acknowledges_ahead(state) and connected < wanted and view.waited_seconds < GRACE_SECONDS
+    has_flusher = any(seen.uses_flusher for m in state.acknowledgers if (seen := view.observation(state, m)))
+    return (
+        acknowledges_ahead(state, has_flusher=has_flusher)
+        and connected < wanted
+        and view.waited_seconds < GRACE_SECONDS
+    )
 
 
 def _has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -55,7 +55,7 @@ def policy_for(state: ClusterState, durability: str) -> str:
     """Return the policy after a change to `durability`. With `zone`, a default gives way to the new default."""
     policy = state.settings.durability_policy
     before, after = (
-        default_settings(state.engine, _lasting(state), durability=one).durability_policy
+        default_settings(_lasting(state), durability=one).durability_policy
         for one in (state.settings.durability, durability)
     )
     return after if turns_zone(state, durability) and policy == before else policy

@@ -17,7 +17,7 @@ from raftctl.controller.process.tasks import in_own_thread
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.controller.watchers.health.disk import bytes_free
 from raftctl.errors import MySQLError
-from raftctl.mysql.binlog.reader import read_index
+from raftctl.mysql.log_index import read_index
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.observe.progress import commits_finish

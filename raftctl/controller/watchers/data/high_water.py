@@ -19,10 +19,10 @@ class HighWaterWatch(Watcher):
     expected = (OSError,)
 
     def set_up(self) -> None:
-        self._saved = self._mysqld.memory.high_water.held
+        self._saved = self._mysqld.memory.high_water.to_store
 
     async def check(self) -> None:
-        held, before = self._mysqld.memory.high_water.held, self._saved
+        held, before = self._mysqld.memory.high_water.to_store, self._saved
         if held == before:
             return
         # An older file is still true, so progress alone is worth no fsync. But a doubt must survive a loss of power.

@@ -23,7 +23,8 @@ from raftctl.mysql import kept_settings
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import end_own_sessions
 from raftctl.mysql.observe.files import redo_files
-from raftctl.mysql.replication.relay_log import in_time, listed, sync_file
+from raftctl.mysql.replication.relay_files import listed, sync_file
+from raftctl.mysql.replication.relay_log import in_time
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)

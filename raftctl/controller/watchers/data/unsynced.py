@@ -1,7 +1,7 @@
 """Keep track of a relay log that mysqld does not sync before it acknowledges (rule R13).
 
-The mark is on disk before mysqld acknowledges from memory, and goes only after everything is synced. mysqld starts
-with `sync_relay_log = 1`, so a mark of an earlier boot is the one sign that acknowledged writes may be gone."""
+The mark is on disk before `sync_relay_log` is lowered, and goes only after everything is synced. mysqld starts with
+`sync_relay_log = 1`, so a mark of an earlier boot is the one sign that the relay log may be incomplete."""
 
 from __future__ import annotations
 
@@ -25,18 +25,21 @@ from raftctl.mysql.replication.relay_log import RelayLogs
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.reports.observation import MySQLObservation
 
-SYNC_SECONDS: Final = 1.0  # this bounds what a loss of power can take
+SYNC_SECONDS: Final = 1.0  # this bounds what a loss of power can take, and how long a proof of a copy takes
+_SLOW_SECONDS: Final = 30.0  # on a slow disk, a sync that is given up would never prove anything
 
 
 class UnsyncedMark(msgspec.Struct, frozen=True):
     """`boot`: the boot of the host whose memory has these writes, "" if they are known to be lost.
 
+    `flushed`: each acknowledgement has waited for the flusher, so a power cut takes only what was not acknowledged.
     The other fields say where the relay log is, so that it can be synced while mysqld does not answer."""
 
     boot: str = ""
     datadir: str = ""
     index: str = ""
     owner: int | None = None
+    flushed: bool = False
 
 
 FILE: Final = StateFile(
@@ -59,16 +62,32 @@ class UnsyncedRelayLog:
         return self._mark is not None
 
     @property
+    def is_flushed(self) -> bool:
+        mark = self._mark
+        return mark is not None and mark.flushed
+
+    @property
     def forgot(self) -> bool:
+        mark = self._mark
+        return mark is not None and mark.boot != self._boot and not (mark.flushed and mark.boot)
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the relay log must be replaced: it has forgotten, or may end in a tear."""
         mark = self._mark
         return mark is not None and mark.boot != self._boot
 
-    def begin(self, conn: Connection, *, timeout: float) -> None:
-        """Let mysqld acknowledge from memory. Raises OSError, MySQLError."""
+    def begin(self, conn: Connection, *, timeout: float, flushed: bool = False) -> None:
+        """Lower `sync_relay_log`. Raises OSError, MySQLError.
+
+        With `flushed`, the caller has verified that the channel goes through the flusher."""
         logs = relay_log.locate(conn)
+        if flushed and self.is_marked and not self.is_flushed:  # it has acknowledged from memory until now
+            with self.noticing_errors():
+                logs.sync(timeout=timeout)
         with self._changing:
-            boot = self._mark.boot if self._mark else self._boot
-            self._store(UnsyncedMark(boot, datadir=str(logs.datadir), index=logs.index, owner=logs.owner))
+            boot = "" if self.forgot else self._mark.boot if self._mark else self._boot
+            self._store(UnsyncedMark(boot, str(logs.datadir), logs.index, logs.owner, flushed))
         relay_log.sync_each_event(conn, on=False, timeout=timeout)
 
     def end(self, conn: Connection, *, timeout: float) -> None:
@@ -92,6 +111,13 @@ class UnsyncedRelayLog:
                 self._set_boot(self._boot)
             self._forgot_again = False
 
+    def forget(self) -> None:
+        """Record that acknowledged writes may be gone. Raises OSError, but counts in this process even then."""
+        with self._changing:
+            self._forgot_again = self.is_suspect
+            self._mark = self._mark or UnsyncedMark()
+            self._set_boot("")
+
     def sync_marked(self, timeout: float) -> bool:
         mark = self._mark
         if mark is None or not mark.datadir:
@@ -106,10 +132,8 @@ class UnsyncedRelayLog:
         try:
             yield
         except MySQLError as error:
-            if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO:
-                with self._changing:
-                    self._forgot_again = self.forgot
-                    self._set_boot("")
+            if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO and self.is_marked:
+                self.forget()
             raise
 
     def _set_boot(self, boot: str) -> None:
@@ -129,7 +153,7 @@ class UnsyncedRelayLog:
 
     def _remove(self) -> None:
         with self._changing:
-            if self._mark is not None and not self.forgot:
+            if self._mark is not None and not self.is_suspect:
                 self._mark = None  # first: if the file goes and the call fails, the next `begin` must write it again
                 FILE.remove(self._directory)
 
@@ -147,13 +171,24 @@ class RelayLogWatch(Watcher):
         self._synced: MySQLObservation | None = None  # the observation before the last sync
 
     def add_facts(self, known: Circumstances, _: ProbeResult) -> Circumstances:
-        return msgspec.structs.replace(known, unsynced=self.unsynced.is_marked, forgot=self.unsynced.forgot)
+        mark = self.unsynced
+        is_flushed = mark.is_flushed
+        return msgspec.structs.replace(
+            known,
+            unsynced=mark.is_marked and not is_flushed,
+            flushed=is_flushed,
+            torn=mark.is_suspect,
+            forgot=mark.forgot,
+        )
 
     async def check(self) -> None:
         seen, synced = self._mysqld.last_probe.observation, self._synced
         before, self._seen = self._seen, seen
         # While the controller is in a long action, it makes no new observation.
         is_idle = seen and synced and seen is not before and seen.gtid_received == synced.gtid_received
-        if self.unsynced.is_marked and not is_idle:
-            await asyncio.to_thread(self.unsynced.sync_marked, SYNC_SECONDS)
+        reported = self._report.observation
+        if self.unsynced.is_marked and (not is_idle or (reported and reported.in_memory)):
+            sync = self._mysqld.memory.synced.sync_begins()
+            if await asyncio.to_thread(self.unsynced.sync_marked, _SLOW_SECONDS):
+                self._mysqld.memory.synced.sync_done(sync)
             self._synced = seen

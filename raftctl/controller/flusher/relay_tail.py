@@ -1,0 +1,95 @@
+"""Make a growing relay log durable, with one fdatasync in the usual case. Standard library only."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from raftctl import untrusted_files
+from raftctl.controller.flusher.protocol import Place
+from raftctl.mysql.replication.relay_files import INDEX_SECONDS, LOOK_SECONDS, listed, sync_all
+from raftctl.waiting import Deadline
+
+# After these, Linux has dropped the pages that it could not write, and the next sync succeeds without them.
+_LOSES_PAGES: Final = frozenset({errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS})
+
+_syncing_all: Final = threading.Lock()
+
+
+class RelayTail:
+    """The relay log as one connection of the receiver writes it. Methods raise OSError.
+
+    mysqld appends only to the last file of the index, and replaces the index before it writes an event to a new file.
+    So while the index is the one that was open at the last full sync, only that file can have grown. A new connection
+    begins with a full sync: its first acknowledgement also covers what a killed mysqld has left unsynced."""
+
+    def __init__(self, place: Place, on_loss: Callable[[], None]) -> None:
+        """`on_loss` is called before the error is raised, if the relay log may have lost data."""
+        self._place = place
+        self._on_loss = on_loss
+        self._index_path = place.index_path
+        self._opened = contextlib.ExitStack()
+        self._index: tuple[int, int] | None = None  # inode and size. While it is open, no other file gets that inode
+        self._file = -1
+        self._synced_bytes = 0
+
+    def sync(self) -> None:
+        """Return when all that mysqld has written before this call is on disk."""
+        try:
+            if not self._has_same_files():
+                self._sync_all()
+            elif (size := os.lseek(self._file, 0, os.SEEK_END)) != self._synced_bytes:
+                os.fdatasync(self._file)
+                self._synced_bytes = size
+        except OSError as error:
+            if error.errno in _LOSES_PAGES:
+                self._on_loss()
+            raise
+
+    def follow(self) -> None:
+        """Let go of a file that mysqld has left, so that its deletion frees the space."""
+        if not self._has_same_files():
+            self.sync()
+
+    def close(self) -> None:
+        self._index, self._file = None, -1
+        self._opened.close()
+
+    def _has_same_files(self) -> bool:
+        try:
+            now = os.lstat(self._index_path)
+        except FileNotFoundError:
+            return False
+        return (now.st_ino, now.st_size) == self._index
+
+    def _sync_all(self) -> None:
+        if self._file >= 0:
+            os.fdatasync(self._file)  # mysqld only logs a failed sync in a rotation, but each descriptor learns of it
+        for _ in Deadline(INDEX_SECONDS).tries(LOOK_SECONDS):
+            with contextlib.suppress(FileNotFoundError):  # mysqld is replacing the index, or has just purged the file
+                index = self._open()
+                break
+        else:
+            index = self._open()
+        with _syncing_all:
+            sync_all(Path(self._place.datadir), self._index_path, self._place.owner)
+        self._index = index
+
+    def _open(self) -> tuple[int, int]:
+        """Open the index before reading it: a later change then shows at the next look."""
+        self.close()
+        path, owner = Path(self._index_path), self._place.owner
+        index = os.fstat(self._opened.enter_context(untrusted_files.opened(path, owner=owner)))
+        if not (names := listed(path, owner)):
+            raise FileNotFoundError(errno.ENOENT, "lists no relay log", self._index_path)
+        self._file = self._opened.enter_context(
+            untrusted_files.opened(Path(self._place.datadir, names[-1]), owner=owner)
+        )
+        self._synced_bytes = os.lseek(self._file, 0, os.SEEK_END)
+        os.fdatasync(self._file)
+        return index.st_ino, index.st_size
