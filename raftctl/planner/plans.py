@@ -171,7 +171,7 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     last_writes_from: str = ""  # in a failover: the member to follow for now (`semi_sync/last_writes.py`)
     # A CLONE would bring back the rows that a filter dropped, and destroy nothing. Such an async member is still FIT.
     rebuildable: bool = False
-    password_in_use: bool = True  # the channel has the current password, CA file and address, also as to the flusher
+    password_in_use: bool = True  # the channel has the current password, CA file and address
     flusher: bool = False  # the channel should go through the flusher
 
 

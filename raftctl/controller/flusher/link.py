@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from raftctl.controller.flusher.protocol import FlusherFiles, Place, Question, ask
+from raftctl.controller.flusher.protocol import Answer, FlusherFiles, Place, Question, ask
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.mysql.connection.client import Connection
@@ -29,14 +29,23 @@ class FlusherLink:
     def address_for(self, host: str, port: int) -> str:
         return address_for(str(self.files.directory), host, port)
 
-    def hang_up(self) -> None:
-        """Return when the flusher has no connection to a source.
+    def unfreeze(self) -> None:
+        """Kill a frozen flusher: STOP REPLICA cannot interrupt a receiver that waits for its greeting."""
+        self._ask_or_kill(Question.STATUS)
+
+    def hang_up(self) -> bool:
+        """Return when the flusher has no connection to a source. Return False if one of its syncs has failed.
 
         A frozen one's socket would go on confirming the source's bytes, and so keep the failsafe alive (rule R14)."""
+        answer = self._ask_or_kill(Question.HANG_UP)
+        return not (answer.has_failed if answer else self.files.failed.exists())
+
+    def _ask_or_kill(self, question: Question) -> Answer | None:
         try:
-            ask(self.files, Question.HANG_UP, timeout=HANG_UP_SECONDS)
+            return ask(self.files, question, timeout=HANG_UP_SECONDS)
         except OSError:
             self._services.kill(Unit.FLUSHER, timeout=CALL_SECONDS)
+            return None
 
     def require_in_use(self, conn: Connection) -> None:
         """Raise unless the channel goes through this flusher, and that syncs this mysqld's relay log."""

@@ -154,8 +154,7 @@ class ActionExecutor:
         seconds = STATEMENT_SECONDS + self._for_slow_disk(STATEMENT_FSYNCS)
         match action:
             case do.StopReceiver():
-                replica.stop_receiver(conn, spare=self._spare(), timeout=seconds)
-                self._flusher.hang_up()
+                self._stop_receiver(conn, seconds)
             case do.StartReceiver():
                 replica.start_receiver(conn, timeout=seconds)
             case do.StartApplier(up_to_tear):
@@ -184,6 +183,13 @@ class ActionExecutor:
                 return self._as_source(conn, action)
         return None
 
+    def _stop_receiver(self, conn: Connection, seconds: float) -> None:
+        """The flusher may have been the only one to learn of a failed sync, and the next report must tell of it."""
+        self._flusher.unfreeze()
+        replica.stop_receiver(conn, spare=self._spare(), timeout=seconds)
+        if not self._flusher.hang_up() and not self._unsynced.forgot:
+            self._unsynced.forget()
+
     def _change_mark(self, conn: Connection, action: do.Action, seconds: float) -> None:
         match action:
             case do.SyncRelayLog(each_event=True):
@@ -193,7 +199,7 @@ class ActionExecutor:
                     self._flusher.require_in_use(conn)
                 self._unsynced.begin(conn, flushed=flushed, timeout=seconds)
             case do.MarkForgotten():
-                self._unsynced.forget()
+                self._unsynced.forget(by_failed_sync=False)
             case do.CaughtUp():
                 self._unsynced.caught_up()
 

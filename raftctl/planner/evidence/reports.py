@@ -16,8 +16,10 @@ from raftctl.planner.primary.switch_back import is_well
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, disk_stall, proof, receives
 from raftctl.reports.clients import drain_seconds
 from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import ReceiverState
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
+RECONNECT_SECONDS: Final = 6.0  # a receiver gives an attempt up after `replica_net_timeout`
 
 
 class _Kept:
@@ -33,6 +35,7 @@ class _Kept:
         self.brief_lives = 0
         self.receiving_at = float("-inf")
         self.shut_out, self.closed = Stopwatch(), Stopwatch()
+        self.shut_out_at = float("-inf")
         self.committed, self.committed_in = GTIDSet(), (0, 0)
 
     def update(self, report: MemberReport, state: ClusterState, now: float) -> None:
@@ -83,6 +86,13 @@ class _Kept:
             self.committed, self.committed_in = seen.gtid_executed, (state.incarnation, state.epoch)
 
 
+def _is_between_attempts(report: MemberReport, state: ClusterState) -> bool:
+    channel = report.observation.channel if report.observation else None
+    if channel is None or not state.primary or channel.source != state.members[state.primary].mysql:
+        return False
+    return channel.receiver is not ReceiverState.ON and report.member not in state.locked
+
+
 class ReportBook:
     """Keeps the reports. Times are seconds of one monotonic clock."""
 
@@ -99,7 +109,11 @@ class ReportBook:
             kept.update(report, state, now)
         else:
             kept = self._kept[report.member] = _Kept(report, now)
-        kept.shut_out.note(is_shut_out, now)
+        if is_shut_out:
+            kept.shut_out_at = now
+        # A replica that is shut out leaves its flusher, and shows no error until its next attempt has failed too.
+        tries_anew = now - kept.shut_out_at < RECONNECT_SECONDS and _is_between_attempts(report, state)
+        kept.shut_out.note(is_shut_out or (tries_anew and bool(kept.shut_out.seconds(now))), now)
         if state.primary and receives(state, report) and not self._holds_up_commits(report, state):
             kept.receiving_at = now
 
@@ -122,7 +136,7 @@ class ReportBook:
         channel = report.observation.channel if report.observation else None
         if not (channel and channel.is_shut_out and channel.source == state.members[state.primary].mysql):
             return False
-        if report.member in (*state.locked, *primary.locked):
+        if report.member in (*state.locked, *primary.locked) or (channel.flusher and report.flusher != ""):
             return False
         return report.hears_primary and primary.frozen_seconds < state.settings.election_timeout
 

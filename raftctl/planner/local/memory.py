@@ -380,7 +380,6 @@ class Memory:
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
     ) -> LocalContext:
         before = self.report.observation
-        is_on_wrong_way = bool(seen and seen.channel and seen.channel.flusher != self._flusher.is_wanted)
         return LocalContext(
             authority=_authority(known),
             proofs=self.proofs.in_epoch(state.epoch),
@@ -404,7 +403,7 @@ class Memory:
             data=_data(known),
             errant=known.errant | known.findings.harmless,
             disk_stalled=known.disk_waits_seconds >= STALLED_SECONDS,
-            password_in_use=known.password_in_use and not is_on_wrong_way,
+            password_in_use=known.password_in_use,
             flusher=self._flusher.is_wanted,
             suitability=self._suitability(known),
             last_writes_from=self._last_writes_from(state, seen, known, now),

@@ -116,19 +116,27 @@ def replace_relay_log(state: ClusterState, me: str, seen: MySQLObservation, cont
         return LocalPlan(
             (*start, *free_applier(context), do.WaitApplied()), note=f"applies received transactions, and {note}"
         )
-    if context.torn and me in state.sync_set and seen.backlog:  # it may have acknowledged what it cannot apply
-        return LocalPlan((do.MarkForgotten(),), note=note)
     held = context.proofs.primary_executed
     if held is None or context.proofs.receiver_epoch == state.epoch:
         return LocalPlan((do.AskPrimary(state.primary),), note=note)
     if me in state.sync_set and not seen.gtid_received - seen.gtid_executed <= held:
         why = f"{me} has transactions that {state.primary} lost"
         return LocalPlan(note=why, needs_rebuild=why)
+    if context.torn and me in state.sync_set and (seen.backlog or not _has_loaded(channel, context)):
+        return LocalPlan((do.MarkForgotten(),), note=note)  # it may have acknowledged what it cannot apply
     return LocalPlan((do.DiscardRelayLog(),), note=note)
+
+
+def _has_loaded(channel: Channel | None, context: LocalContext) -> bool:
+    """Whether mysqld could open its relay log. If not, it shows no backlog, whatever the files hold."""
+    return channel is not None and (bool(channel.applier_error_code) or not context.proofs.start_failed)
 
 
 def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
     left = seen.gtid_received - seen.gtid_executed
+    is_untried = not (channel.applier_running or channel.applier_error_code or context.proofs.start_failed)
+    if context.torn and is_untried and not left and not context.proofs.has_tried_tear:
+        return True  # only a start shows whether mysqld has loaded the relay log
     if not left or seen.by_hand.delay_seconds:
         return False
     if context.torn and channel.is_torn and not context.proofs.has_tried_tear:

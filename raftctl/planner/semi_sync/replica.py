@@ -174,6 +174,8 @@ def _follow(state: ClusterState, me: str, seen: MySQLObservation, context: Local
         return _or_leave(state, me, seen, _repoint(state, me, seen, context), context)
     if not context.password_in_use:
         return _change_login(state, me, seen, context)
+    if seen.uses_flusher != context.flusher and (changing := _change_way(state, me, seen, context)):
+        return _or_leave(state, me, seen, changing, context)
     return _or_leave(state, me, seen, _receive(state, me, seen, context), context)
 
 
@@ -270,6 +272,21 @@ def _change_login(state: ClusterState, me: str, seen: MySQLObservation, context:
         return _receive(state, me, seen, context)
     source = state.source_of(me)
     return LocalPlan((do.PointTo(source, keeps_relay_log=True), do.StartReceiver()), note=f"follows {source}")
+
+
+def _change_way(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+    """Plan to enter or leave the flusher. Return None while MySQL would discard a backlog (rule R5).
+
+    The source stays, so nothing is compared: the primary's controller may be away while writes go on (rule R14)."""
+    assert seen.channel is not None
+    if me in state.locked:
+        return _repoint(state, me, seen, context)
+    if not seen.channel.applier_running and seen.backlog:
+        return None
+    change = do.PointTo(state.source_of(me), keeps_relay_log=seen.channel.applier_running)
+    return LocalPlan(
+        (change, do.StartReceiver()), note=f"connects {'through the flusher' if context.flusher else 'directly'}"
+    )
 
 
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:

@@ -111,10 +111,10 @@ class UnsyncedRelayLog:
                 self._set_boot(self._boot)
             self._forgot_again = False
 
-    def forget(self) -> None:
+    def forget(self, *, by_failed_sync: bool = True) -> None:
         """Record that acknowledged writes may be gone. Raises OSError, but counts in this process even then."""
         with self._changing:
-            self._forgot_again = self.is_suspect
+            self._forgot_again = by_failed_sync and self.is_suspect  # its relay log may be replaced already
             self._mark = self._mark or UnsyncedMark()
             self._set_boot("")
 

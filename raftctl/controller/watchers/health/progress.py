@@ -157,7 +157,7 @@ class ProgressWatch(Watcher):
         names = context.log.state.unlocked_acknowledgers
         others = [reports[name].observation for name in names if name in reports and context.hears(name)]
         waiting = self._owned[0]
-        holders = sum(bool(one and one.semi_sync.replica_status and waiting <= one.holds) for one in others)
+        holders = sum(bool(one and one.semi_sync.replica_status and waiting <= one.keeps) for one in others)
         are_enough = min(holders, seen.semi_sync.clients) >= seen.semi_sync.required_acks
         return Acks.IGNORED if waiting and are_enough else Acks.AWAITED
 

@@ -25,6 +25,7 @@ LOOK_SECONDS: Final = 0.5
 STARTING_SECONDS: Final = 0.05  # between two looks just after a start
 START_SECONDS: Final = 2.0  # between two attempts to start it; it doubles
 START_SECONDS_MAX: Final = 30.0
+_STARTS_BEFORE_KILL: Final = 4
 _NOT_RUNNING: Final = "it does not run"
 
 
@@ -143,6 +144,8 @@ class FlusherWatch(Watcher):
         self._starts.failed(now)
         self._written = None  # somebody may have deleted the file
         try:
+            if self._starts.failures > _STARTS_BEFORE_KILL:  # it may run, and have lost its socket
+                await self._kill("it does not answer")
             await self._in_thread(lambda: self._context.services.start(Unit.FLUSHER, timeout=CALL_SECONDS))
         except HostError as error:
             self._start_error = str(error)
