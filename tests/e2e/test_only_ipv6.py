@@ -7,6 +7,7 @@ import pytest
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import roles, sql
 from tests.support.faults.name_service import stage_with_names
+from tests.support.flushers import THROUGH_FLUSHER, wait_for_way
 from tests.support.stage import CALM
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
@@ -26,6 +27,8 @@ def test_from_doctor_to_a_failover_and_a_rebuild(engine, nodes, witnesses, distr
             assert writer.wait_for(100, 60), stage.story()
             stage.sandbox.start(old, Target.HOST)
         stage.verify(writer)
+        if engine == "semi-sync":
+            wait_for_way(stage, [old], THROUGH_FLUSHER)
 
         done = stage.raftctl("member", "rebuild", old, "--yes")
         assert done.returncode == 0, done
