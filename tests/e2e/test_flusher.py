@@ -7,6 +7,7 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -205,7 +206,9 @@ def test_an_encrypted_relay_log(monkeypatch) -> None:
         _, replicas = settled(encrypted)
         for name in replicas:
             sql(encrypted, name, "ALTER INSTANCE ROTATE BINLOG MASTER KEY")
-            assert max(encrypted.data_directory(name).glob("relay-bin.0*")).read_bytes().startswith(b"\xfdbin")
+            ((index,),) = sql(encrypted, name, "SELECT @@GLOBAL.relay_log_index")
+            active = encrypted.data_directory(name) / Path(index).read_text().split()[-1]
+            assert active.read_bytes().startswith(b"\xfdbin")
         assert writer.wait_for(20, SECONDS)
         wait_for_way(encrypted, replicas, THROUGH_FLUSHER)
 

@@ -21,7 +21,9 @@ from raftctl.planner.local.memory import Circumstances, ProbeResult
 
 logger = logging.getLogger(__name__)
 
-LOOK_SECONDS: Final = 0.5
+LOOK_SECONDS: Final = 0.2  # less than a restart takes, after which the receiver would wait a second
+ANSWER_TIMEOUTS: Final = 0.5  # of the election timeout, so that a frozen flusher costs less than a frozen mysqld
+IDLE_SECONDS: Final = 1.0  # while no channel goes through it
 STARTING_SECONDS: Final = 0.05  # between two looks just after a start
 START_SECONDS: Final = 2.0  # between two attempts to start it; it doubles
 START_SECONDS_MAX: Final = 30.0
@@ -89,7 +91,7 @@ class FlusherWatch(Watcher):
             await self._look(place)
         finally:
             is_starting = self._trouble == _NOT_RUNNING and self._starts.failures == 1
-            self.pause_seconds = STARTING_SECONDS if is_starting else LOOK_SECONDS
+            self.pause_seconds = STARTING_SECONDS if is_starting else LOOK_SECONDS if self._is_in_use else IDLE_SECONDS
             if (self._answer, self._trouble) != before:
                 self._mysqld.poke()
 
@@ -102,7 +104,7 @@ class FlusherWatch(Watcher):
                 self._written = orders
             except OSError as error:  # with a full disk, the earlier orders may still be right
                 self._start_error = f"its orders cannot be written: {error.strerror}"
-        patience = self._context.log.state.settings.silence_deadline
+        patience = ANSWER_TIMEOUTS * self._context.log.state.settings.election_timeout
         try:
             self._answer = await self._in_thread(lambda: ask(self._link.files, Question.STATUS, timeout=patience))
         except OSError:
