@@ -19,7 +19,7 @@ from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import ReceiverState
 
 RECOVERED_SECONDS: Final = 30  # by then, replicas have fetched what crash recovery has committed
-RECONNECT_SECONDS: Final = 6.0  # a receiver gives an attempt up after `replica_net_timeout`
+RECONNECT_SECONDS: Final = 2.0  # a change between the flusher and a direct connection is over by then
 
 
 class _Kept:
@@ -90,7 +90,7 @@ def _is_between_attempts(report: MemberReport, state: ClusterState) -> bool:
     channel = report.observation.channel if report.observation else None
     if channel is None or not state.primary or channel.source != state.members[state.primary].mysql:
         return False
-    return channel.receiver is not ReceiverState.ON and report.member not in state.locked
+    return channel.receiver is ReceiverState.OFF and report.member not in state.locked
 
 
 class ReportBook:
@@ -111,7 +111,7 @@ class ReportBook:
             kept = self._kept[report.member] = _Kept(report, now)
         if is_shut_out:
             kept.shut_out_at = now
-        # A replica that is shut out leaves its flusher, and shows no error until its next attempt has failed too.
+        # A replica that is shut out leaves its flusher, and its receiver stops for a moment.
         tries_anew = now - kept.shut_out_at < RECONNECT_SECONDS and _is_between_attempts(report, state)
         kept.shut_out.note(is_shut_out or (tries_anew and bool(kept.shut_out.seconds(now))), now)
         if state.primary and receives(state, report) and not self._holds_up_commits(report, state):
