@@ -19,9 +19,9 @@ all:
           # status says so). With two data hosts, or with `zone` and data hosts in two zones, the default is available:
           # else the loss of either stops all writes
           # durability_policy: strict
-          # When a replica acknowledges: memory (once it has received the transaction) | disk (after an fsync of each
-          # event: much slower). See docs/understand/failures.md
-          # acknowledge_from: memory
+          # When a replica acknowledges: disk (once the transaction is synced there) | memory (once it has arrived:
+          # a blackout can lose the last writes). See docs/understand/failures.md
+          # acknowledge_from: disk
 
           # group:                             # only with `engine: group`; docs/reference/group.md explains the settings
             # group_name: 8a94f357-aab4-11f0-9a3c-02fc00000001   # example; default: raftctl chooses one

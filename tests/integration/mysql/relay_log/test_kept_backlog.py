@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -55,6 +56,21 @@ def test_the_recipe_for_writes_without_raftctl_applies_the_backlog(mysqld_factor
         for member, conn in ((db2, other), (db1, primary)):
             on_server(member.server.socket, recipe("mysql --force"))
             assert (observe(conn).gtid_executed, observe(conn).writable) == (written, True)
+
+
+def test_the_recipe_for_writes_without_raftctl_takes_a_replica_off_its_flusher(mysqld_factory):
+    db1, db2 = start_members(mysqld_factory, "db1", "db2")
+    with db1.root() as primary, db2.admin() as admin:
+        replica.stop_receiver(admin, spare=(), timeout=DEADLINE_S)
+        lost = replace(db1.as_source_of(db2, authority="lost.pem"), host="192.0.2.11", flusher="127.200.0.1")
+        replica.point_receiver_to(admin, lost, timeout=DEADLINE_S)
+        assert observe(admin).uses_flusher
+        primary.execute("CREATE DATABASE late")
+
+        names = {"192.0.2.12": db1.server.address, "3306": db1.server.port}
+        on_server(db2.server.socket, recipe("SOURCE_PUBLIC_KEY_PATH", names))
+        wait_until(lambda: observe(primary).gtid_executed <= observe(admin).gtid_executed, what="the new write")
+        assert (observe(admin).uses_flusher, observe(admin).relay_log_synced) == (False, True)
 
 
 def test_the_recipe_also_applies_the_backlog_of_a_group(mysqld_factory, writers):
