@@ -157,8 +157,8 @@ class ActionExecutor:
                 self._stop_receiver(conn, seconds)
             case do.StartReceiver():
                 replica.start_receiver(conn, timeout=seconds)
-            case do.StartApplier(up_to_tear):
-                (replica.apply_up_to_tear if up_to_tear else replica.start_applier)(conn, timeout=seconds)
+            case do.StartApplier():
+                replica.start_applier(conn, timeout=seconds)
             case do.WaitApplied(required):
                 left = replica.unapplied(conn) | required
                 return None if replica.wait_applied(conn, left, timeout=self._apply_slice()) else left

@@ -118,16 +118,6 @@ def start_applier(conn: Connection, *, timeout: float) -> None:
     conn.wait_until("the applier to start", lambda: applier_state(conn) == "ON", timeout)
 
 
-def apply_up_to_tear(conn: Connection, *, timeout: float) -> None:
-    """Start the applier for just the backlog, so that it never reads the torn end of the relay log.
-
-    At the tear, MySQL 8.0 stops its workers too, although they have whole transactions left."""
-    if backlog := unapplied(conn):
-        conn.execute(
-            "START REPLICA SQL_THREAD UNTIL SQL_AFTER_GTIDS = %s FOR CHANNEL ''", (str(backlog),), timeout=timeout
-        )
-
-
 def flusher_in_use(conn: Connection) -> tuple[str, tuple[str, int]] | None:
     """Return the channel's loopback address and the source behind it, None if it does not go through a flusher."""
     for row in conn.query(_CONFIGURED, (HEARTBEAT_SECONDS,)):

@@ -44,7 +44,7 @@ class StartReceiver(Action, frozen=True):
 
 
 class StartApplier(Action, frozen=True):
-    up_to_tear: bool = False  # it stops after the backlog, because the relay log cannot be read further
+    pass
 
 
 class WaitApplied(Action, frozen=True):

@@ -651,7 +651,6 @@ class Memory:
         self._backoff.begins(action, now)
         self.high_water.begins(action)
         self.synced.begins(action)
-        self.proofs = self.proofs.begins(action)
         self._following.begins(action, now)
         self._begun_at[type(action)] = now
         if isinstance(action, do.StartApplier):

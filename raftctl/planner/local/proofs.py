@@ -35,7 +35,6 @@ class Proofs(msgspec.Struct, frozen=True):
     primary_executed: GTIDSet | None = None  # the GTIDs that AskPrimary returned; None after joining a MySQL group
     relay_log_replaced: bool = False  # the relay log has only what this mysqld process has received
     start_failed: bool = False  # START REPLICA or the sync before it has failed, and the applier has not run since
-    has_tried_tear: bool = False  # the applier was started for what lies before a tear in the relay log
 
     def in_session(self, session: int) -> Proofs:
         """Return `self` if `session` is the same connection to mysqld, else empty proofs."""
@@ -44,10 +43,6 @@ class Proofs(msgspec.Struct, frozen=True):
     def in_epoch(self, epoch: int) -> Proofs:
         """Forget the primary's GTIDs if they are from before `epoch`, the latest change of primary."""
         return self if epoch == self.asked_epoch else replace(self, asked_epoch=epoch, primary_executed=None)
-
-    def begins(self, action: do.Action) -> Proofs:
-        """Return what is known once `action` is tried, whatever comes of it."""
-        return replace(self, has_tried_tear=True) if action == do.StartApplier(up_to_tear=True) else self
 
     def done(self, action: do.Action, epoch: int, answer: Answer = None) -> Proofs:
         """Return what is known about mysqld after `action` has succeeded.
@@ -70,7 +65,7 @@ class Proofs(msgspec.Struct, frozen=True):
             case do.RecordCopy():  # the primary may have refused the receiver for these GTIDs, so begin anew
                 return replace(self, receiver_epoch=0, primary_executed=None)
             case do.DiscardRelayLog():
-                return replace(self, relay_log_replaced=True, start_failed=False, has_tried_tear=False)
+                return replace(self, relay_log_replaced=True, start_failed=False)
             case do.LockAccounts(members):
                 return replace(self, locked=members)
             case do.KeepAccounts(member_list):

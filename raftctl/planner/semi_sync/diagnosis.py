@@ -130,10 +130,15 @@ def _none_can_take_over(state: ClusterState, view: ClusterView, up: list[MemberR
 
 
 def cannot_apply(report: MemberReport) -> bool:
-    """Whether the applier has work left, but stopped with an error that no retry can fix."""
+    """Whether the applier has work left, but stopped with an error that no retry can fix.
+
+    At a tear it shows its error while its workers still finish the whole transactions."""
     seen = report.observation
-    channel = seen.channel if seen else None
-    return bool(channel and (channel.applier_error_code in DIVERGED or channel.is_torn)) and is_far_behind(report)
+    if seen is None or (channel := seen.channel) is None:
+        return False
+    return (
+        channel.applier_error_code in DIVERGED or (channel.is_torn and not channel.applier_running)
+    ) and is_far_behind(report)
 
 
 def is_far_behind(report: MemberReport) -> bool:

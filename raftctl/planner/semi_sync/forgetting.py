@@ -67,19 +67,16 @@ def sync_for_good(context: LocalContext) -> tuple[do.Action, ...]:
 
 
 def for_relay_log(plan: LocalPlan, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-    """Complete any role's plan: the way of a new channel, and how far the applier goes in a torn relay log.
+    """Complete any role's plan with the way of a new channel.
 
     Before a channel becomes direct, mysqld syncs each event, unless it is marked as acknowledging from memory."""
     relies_on_flusher = seen.semi_sync.replica_enabled and not (seen.relay_log_synced or context.unsynced)
-    is_at_tear = seen.channel is not None and seen.channel.is_torn and bool(seen.backlog)
     actions: list[do.Action] = []
     for action in plan.actions:
         if isinstance(action, do.PointTo) and context.flusher:
             actions.append(msgspec.structs.replace(action, flusher=True))
         elif isinstance(action, do.PointTo) and relies_on_flusher:
             actions += (do.SyncRelayLog(each_event=True), action)
-        elif isinstance(action, do.StartApplier) and is_at_tear and context.torn:
-            actions.append(do.StartApplier(up_to_tear=True))
         else:
             actions.append(action)
     return msgspec.structs.replace(plan, actions=tuple(actions))
@@ -135,12 +132,12 @@ def _has_loaded(channel: Channel | None, context: LocalContext) -> bool:
 def _can_apply_more(seen: MySQLObservation, channel: Channel, context: LocalContext) -> bool:
     left = seen.gtid_received - seen.gtid_executed
     is_untried = not (channel.applier_running or channel.applier_error_code or context.proofs.start_failed)
-    if context.torn and is_untried and not left and not context.proofs.has_tried_tear:
+    if context.torn and is_untried and not left:
         return True  # only a start shows whether mysqld has loaded the relay log
     if not left or seen.by_hand.delay_seconds:
         return False
-    if context.torn and channel.is_torn and not context.proofs.has_tried_tear:
-        return True
+    if channel.is_torn and channel.applier_running:
+        return True  # the error shows at once, but the workers still finish all that lies before the tear
     if channel.applier_error_code or context.proofs.start_failed:
         return False
     # The header of a relay log may name transactions that an earlier file has lost. The applier then idles.

@@ -11,6 +11,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.refusal import Reason
+from raftctl.planner.semi_sync.diagnosis import cannot_apply
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forced import continues_by_itself
 from raftctl.planner.semi_sync.leader import reconsider_target
@@ -289,3 +290,11 @@ def test_the_target_of_a_switchover_has_everything_on_disk():
         target = a_report("db2", state=SWITCHOVER, seen=seen, unsynced=unsynced)
         step = advance_switchover(SWITCHOVER, a_view(SWITCHOVER, reports=[final, target], version_seconds=0.1))
         assert isinstance(step, Promote) != unsynced
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_an_error_at_a_tear_counts_only_when_the_workers_have_finished(is_running):
+    seen = a_replica(executed="A:1-8", received="A:1-10", channel=replace(TORN, applier_running=is_running))
+    planned = actions(DISK, seen, flushed=True, torn=True, asked_epoch=1, primary_executed=gtids("A:1-10"))
+    assert planned == ((do.WaitApplied(),) if is_running else (do.MarkForgotten(),))
+    assert cannot_apply(a_report("db2", state=DISK, seen=seen)) is not is_running
