@@ -163,10 +163,10 @@ BACKUPS ?= no
 ACKNOWLEDGE_FROM ?=
 ZONES ?=
 SHAPE ?= empty
-chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data; VIP=yes: with a VIP; BACKUPS=yes: with restores; ZONES=a,b,c: zones are lost; SHAPE=production: large and busy
+chaos: $(READY) ## break a cluster at random for MINUTES, from SEED; as root. POWER_CUTS=yes: hosts lose unsynced data, and a disk unless KEEP_DISKS=yes; VIP=yes: with a VIP; BACKUPS=yes: with restores; ZONES=a,b,c: zones are lost; SHAPE=production: large and busy
 	$(BIN)/python -m tests.chaos --minutes $(MINUTES) --nodes $(NODES) --witnesses $(WITNESSES) --set engine=$(ENGINE) \
 	  --shape $(SHAPE) --dba $(DBA) $(if $(SEED),--seed $(SEED)) $(if $(filter-out no 0,$(POWER_CUTS)),--power-cuts) \
-	  $(if $(filter-out no 0,$(BACKUPS)),--backups) $(if $(ZONES),--zones $(ZONES)) \
+	  $(if $(filter-out no 0,$(KEEP_DISKS)),--keep-disks) $(if $(filter-out no 0,$(BACKUPS)),--backups) $(if $(ZONES),--zones $(ZONES)) \
 	  $(if $(filter-out no 0,$(VIP)),--vip) $(if $(ACKNOWLEDGE_FROM),--set acknowledge_from=$(ACKNOWLEDGE_FROM))
 
 chaos-admin: $(READY) ## for MINUTES, from SEED: an administrator's action, then a failure of the primary; as root. ARGS=--no-failures: ordinary tasks only; ARGS=--observe: is `status` true under faults; ARGS=--overlap: commands that overlap; ARGS=--help

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.bench.choices import SHAPES
 from tests.chaos.run import Plan, Run, tell
-from tests.chaos.schedule import Habit
+from tests.chaos.schedule import DESTRUCTIONS, Habit, Kind
 from tests.chaos.summary import summary
 
 
@@ -24,6 +24,12 @@ def habits(text: str) -> tuple[Habit, ...]:
         return tuple(Habit(name) for name in text.split(","))
     except ValueError as error:
         raise argparse.ArgumentTypeError(f"{error}; choose from {', '.join(Habit)}, or say all or none") from None
+
+
+def destructions(text: str) -> tuple[Kind, ...]:
+    if not set(names := text.split(",")) <= set(DESTRUCTIONS):
+        raise argparse.ArgumentTypeError(f"choose from {', '.join(DESTRUCTIONS)}")
+    return tuple(map(Kind, names))
 
 
 def main() -> int:
@@ -49,6 +55,15 @@ def main() -> int:
     disks = parser.add_mutually_exclusive_group()
     disks.add_argument("--no-disks", action="store_true", help="where no file system on a loop device can be mounted")
     disks.add_argument("--power-cuts", action="store_true", help="hosts lose what they have not synced; adds blackouts")
+    promise = parser.add_mutually_exclusive_group()
+    promise.add_argument("--keep-disks", action="store_true", help="no blackout destroys a disk")
+    promise.add_argument(
+        "--only",
+        type=destructions,
+        default=(),
+        metavar="KIND,...",
+        help=f"no faults but some of: {', '.join(DESTRUCTIONS)}",
+    )
     parser.add_argument("--directory", type=Path, help="an empty or new one for the journals; kept [a temporary one]")
     options = parser.parse_args()
     if options.zones and len(options.zones) != options.nodes + options.witnesses:
@@ -63,12 +78,16 @@ def main() -> int:
         settings=tuple(options.set),
         disks=not options.no_disks,
         power_cuts=options.power_cuts or (bool(options.zones) and not options.no_disks),
+        keep_disks=options.keep_disks,
+        only=options.only,
         zones=options.zones,
         habits=options.dba,
         vip=options.vip,
         backups=options.backups,
         production=options.shape == "production",
     )
+    if plan.only and not plan.destroys:
+        parser.error("--only needs --power-cuts, and three or more data members with the default engine and durability")
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-"))
     directory.mkdir(parents=True, exist_ok=True)
     if any(directory.glob("*.jsonl")):

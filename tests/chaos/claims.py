@@ -78,12 +78,25 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     zone_members: tuple[str, ...] = ()
 
 
+class Destroyed(msgspec.Struct, frozen=True, kw_only=True):
+    """All hosts lost power by `fault`, and `victim` its disk. The cluster was healthy, so raftctl's promise holds.
+
+    `sighting`: the rows of the member that took writes afterwards; None if none did without a person."""
+
+    fault: str
+    victim: str
+    failed_at: float
+    sighting: Sighting | None
+
+
 class Judged(msgspec.Struct):
     """How many claims were judged, right or wrong. `disturbed`: trials in which something else happened.
 
     `waited`: blackouts after which the cluster waited for its primary, and said so.
     `zones`: claims that a zone can be lost; `fresh_zones` of them had just turned true.
-    `unclaimed_zones`: zones that were lost without such a claim."""
+    `unclaimed_zones`: zones that were lost without such a claim.
+    `destroyed`: disks. After `lost_writes` of these, an acknowledged write was gone. After `stayed_closed`, no member
+    took writes."""
 
     trials: int = 0
     disturbed: int = 0
@@ -93,6 +106,24 @@ class Judged(msgspec.Struct):
     zones: int = 0
     fresh_zones: int = 0
     unclaimed_zones: int = 0
+    destroyed: int = 0
+    lost_writes: int = 0
+    stayed_closed: int = 0
+
+
+def check_destroyed(disks: Iterable[Destroyed], operations: Sequence[Operation], judged: Judged) -> list[str]:
+    """Writes resume by themselves, on a member that has every acknowledged one."""
+    found = []
+    for disk in disks:
+        broken = f"broken promise after {disk.fault} {disk.victim} @{disk.failed_at:.3f}"
+        missing = check_sighting(disk.sighting, operations) if disk.sighting else []
+        judged.destroyed += 1
+        judged.lost_writes += bool(missing)
+        judged.stayed_closed += disk.sighting is None
+        found += [
+            f"{broken}: {text}" for text in (missing if disk.sighting else ["writes do not resume by themselves"])
+        ]
+    return found
 
 
 def check_claims(

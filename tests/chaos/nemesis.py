@@ -25,11 +25,12 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
 from tests.chaos import backups
 from tests.chaos.checker import Lapse
+from tests.chaos.destruction import Destruction
 from tests.chaos.journal import DETECTED_SECONDS, HEALED, NOTICED_SECONDS, Happened, Journal
 from tests.chaos.outcome import describe
 from tests.chaos.power import Power
 from tests.chaos.production import Backlogs
-from tests.chaos.schedule import ZONE_LOSSES, Fault, Kind, Whom
+from tests.chaos.schedule import DESTRUCTIONS, ZONE_LOSSES, Fault, Kind, Whom
 from tests.chaos.settings import Settings
 from tests.support.faults.disk import Disk
 from tests.support.faults.power_cuts import power_on
@@ -41,6 +42,7 @@ DDL_SECONDS: Final = 5.0
 REMOVAL_SECONDS: Final = 5.0  # then the host is left as it is, as one that nobody can reach
 RETURN_SECONDS: Final = 90.0
 BY: Final = "chaos"
+_ONLY_WITH_DATA: Final = (Target.MYSQLD, Target.WATCHDOG, Target.FLUSHER)
 
 _DDL: Final = (
     "CREATE TABLE IF NOT EXISTS scratch (n INT PRIMARY KEY) ENGINE=InnoDB",
@@ -71,6 +73,7 @@ class Nemesis:
         self._by_hand = Settings(stage, journal, has_outsider, power_cuts=power_cuts)
         self._power_cuts = power_cuts
         self.power = Power(stage)
+        self.destruction = Destruction(stage, self.power, self.state, self._switch_to)
         self.backlogs = Backlogs(stage)
         self.backups = backups.Faults(stage, journal.directory)
         self._bad_disks: set[str] = set()
@@ -102,7 +105,7 @@ class Nemesis:
         return deed
 
     def _victim(self, fault: Fault, status: ClusterStatus) -> str:
-        names = self._data if fault.target in (Target.MYSQLD, Target.WATCHDOG) else self._names
+        names = self._data if fault.target in _ONLY_WITH_DATA else self._names
         special = {Whom.PRIMARY: status.primary, Whom.LEADER: status.leader}
         wanted = special.get(fault.whom)
         if wanted in names:
@@ -122,11 +125,15 @@ class Nemesis:
     def _freeze(self, fault: Fault, victim: str) -> None:
         self._sandbox.freeze(victim, fault.target)
 
+    def _stop(self, fault: Fault, victim: str) -> None:
+        self._sandbox.stop(victim, fault.target)
+
     def _kill_all(self, fault: Fault, _: str) -> str:
         if self._power_cuts and fault.target is Target.HOST:
             return self._cut_power(self._names, fault)
-        has_it = self._data if fault.target in (Target.MYSQLD, Target.WATCHDOG) else self._names
-        _at_once([partial(self._sandbox.kill, name, fault.target) for name in has_it])
+        has_it = self._data if fault.target in _ONLY_WITH_DATA else self._names
+        restart = fault.restarts or fault.target is not Target.FLUSHER
+        _at_once([partial(self._sandbox.kill, name, fault.target, restart=restart) for name in has_it])
         return ""
 
     def _kill_both(self, _: Fault, victim: str) -> None:
@@ -137,6 +144,9 @@ class Nemesis:
         detail = self._cut_power(self._names, fault)
         power_on(self._stage, self._others(victim))
         return detail
+
+    def _destroy(self, fault: Fault, victim: str) -> str:
+        return self.destruction.strike(fault, victim, self._stage.status())
 
     def _power_cycle(self, fault: Fault, victim: str) -> str:
         detail = self._cut_power([victim], fault)
@@ -199,8 +209,10 @@ class Nemesis:
         return f"{share:.0%} to {peer or 'all others'}"
 
     def _switchover(self, fault: Fault, victim: str) -> str:
-        body = {"by": BY, "target": victim if fault.draw < 0.3 else None}
-        return str(self._post("/v1/switchover", body))
+        return self._switch_to(victim if fault.draw < 0.3 else None)
+
+    def _switch_to(self, target: str | None) -> str:
+        return str(self._post("/v1/switchover", {"by": BY, "target": target}))
 
     def _pause(self, _: Fault, __: str) -> str:
         return str(self._post("/v1/pause", {"by": BY, "reason": "maintenance"}))
@@ -320,7 +332,7 @@ class Nemesis:
         return self._post("/v1/members/rebuild", {"by": BY, "name": name})
 
     def bring_back(self) -> str:
-        """Add removed members again. Returns what was necessary, or "".
+        """Replace a destroyed disk, and add removed members again. Returns what was necessary, or "".
 
         Repeat it until it returns ""."""
         try:
@@ -329,6 +341,15 @@ class Nemesis:
             return str(error)
         if state.leaving:
             return f"{state.leaving} is being removed"
+        if (destroyed := self.destruction.member) in state.members:
+            try:
+                self._post("/v1/members/remove", {"by": BY, "name": destroyed})
+            except RaftctlError as error:
+                return f"{destroyed} has lost its disk, and cannot be removed: {error}"
+            return f"{destroyed} is being removed"
+        if destroyed:
+            self._journal.note("new disk", destroyed)
+            self.destruction.replace()
         missing = self._not_members(state)
         for name in missing:
             self._journal.note("add", name)
@@ -374,12 +395,12 @@ class Nemesis:
     # --- healing ---------------------------------------------------------------------------------------
 
     def heal(self) -> None:
-        """Undo all faults."""
+        """Undo all faults. A host without a disk stays off until `bring_back`."""
         self._journal.note("heal")
         self.backups.mend()
         self._mend_disks()
         self._sandbox.heal()
-        _at_once([partial(self._restart_controller, name) for name in self._names])
+        _at_once([partial(self._restart_controller, name) for name in self._others(self.destruction.member)])
         self._journal.note(HEALED, unsettles=NOTICED_SECONDS)
 
     def _mend_disks(self) -> None:
@@ -392,7 +413,7 @@ class Nemesis:
         if host.is_on():
             self._sandbox.thaw(name, Target.HOST)
             present = host.units()
-            for target in (Target.MYSQLD, Target.CONTROLLER, Target.WATCHDOG):
+            for target in (Target.CONTROLLER, *_ONLY_WITH_DATA):
                 if target.value in present:
                     self._sandbox.thaw(name, target)
         self._sandbox.start(name, Target.HOST)
@@ -404,10 +425,11 @@ class Nemesis:
                 self._post("/v1/resume", {"by": BY})
 
 
-_WITH_TARGET: Final = (Kind.KILL, Kind.FREEZE, Kind.KILL_ALL)
+_WITH_TARGET: Final = (Kind.KILL, Kind.FREEZE, Kind.STOP, Kind.KILL_ALL)
 DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.KILL: Nemesis._kill,
     Kind.FREEZE: Nemesis._freeze,
+    Kind.STOP: Nemesis._stop,
     Kind.KILL_ALL: Nemesis._kill_all,
     Kind.KILL_BOTH: Nemesis._kill_both,
     Kind.RESTART_ALL: Nemesis._restart_all,
@@ -437,6 +459,7 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.ALL_BEHIND: Nemesis._fall_behind,
     Kind.CUT_IN_CATCH_UP: Nemesis._cut_catch_up,
     Kind.CUT_AFTER_CATCH_UP: Nemesis._cut_catch_up,
+    **dict.fromkeys(DESTRUCTIONS, Nemesis._destroy),
     **dict.fromkeys(ZONE_LOSSES, Nemesis._lose_zone),
 }
 

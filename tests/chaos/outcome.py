@@ -24,12 +24,15 @@ from tests.support.stage import Stage
 EQUAL_SECONDS: Final = 120.0
 CATCH_UP_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.2
-_EXIT: Final = re.compile(r"^(\S+) (controller|mysqld|watchdog): ended with (-?\d+)$")
+_EXIT: Final = re.compile(r"^(\S+) (controller|mysqld|watchdog|flusher): ended with (-?\d+)$")
 # a traceback, or the last words of a controller
 _COMPLAINT: Final = re.compile(
     r"^(?:.*Traceback \(most recent call last\).*(?:\n .*)*|(?:error|raftctl: fatal): .*)", re.MULTILINE
 )
-_EXPECTED: Final = {"controller": {0, -9, -15}, "watchdog": {0, -9, -15}, "mysqld": {0, -9, 16}}
+_EXPECTED: Final = {
+    **dict.fromkeys(("controller", "watchdog", "flusher"), frozenset({0, -9, -15})),
+    "mysqld": {0, -9, 16},
+}
 
 
 def wait(probe: Callable[[], str], timeout: float) -> str:
@@ -206,7 +209,7 @@ def copies(history: Sequence[HistoryEntry], *, wall_ahead: float) -> list[str]:
 
 
 def crashes(directory: Path, names: Sequence[str], *, has_jobs: bool = False) -> list[str]:
-    """Return processes that ended by themselves, and the errors that ended them from the controllers' logs.
+    """Return processes that ended by themselves, and the errors that ended them from raftctl's logs.
 
     `has_jobs`: backup jobs write to those logs too, and may end with an error."""
     found = []
@@ -219,6 +222,8 @@ def crashes(directory: Path, names: Sequence[str], *, has_jobs: bool = False) ->
         text = (log / "controller.log").read_text(errors="replace")
         complaints = (one for one in _COMPLAINT.findall(text) if not (has_jobs and one.startswith("error: ")))
         found += [f"{name}: in controller.log: {complaint}" for complaint in complaints]
+        if (path := log / "flusher.log").exists():
+            found += [f"{name}: in flusher.log: {one}" for one in _COMPLAINT.findall(path.read_text(errors="replace"))]
     return found
 
 

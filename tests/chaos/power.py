@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from raftctl.errors import MySQLError
@@ -23,21 +23,30 @@ CALL_SECONDS: Final = 0.5
 
 
 class Power:
-    """`done` counts HOSTS, LOST and each kind of tear."""
+    """`done` counts HOSTS, LOST, each kind of tear, and the moments of the cuts."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
         self.done: Counter[str] = Counter()
 
-    def cut(self, members: Sequence[str], draw: float, *, may_lag: bool = True) -> str:
-        """Cut the power of these members at once. Returns what they have lost."""
+    def cut(
+        self, members: Sequence[str], draw: float, *, may_lag: bool = True, moment: Callable[[], str] | None = None
+    ) -> str:
+        """Cut the power of these members at once. Returns what they have lost.
+
+        `moment` returns when the power is to fail, and says what goes on then."""
+        when: list[str] = []
         tear, lags = TEARS[int(draw * 100 % 1 * len(TEARS))], may_lag and draw * 10 % 1 < 0.5
         with self._appliers_held() if lags else contextlib.nullcontext():
-            losses = cut_power(self._stage, members, dict.fromkeys(members, tear))
+            losses = cut_power(
+                self._stage, members, dict.fromkeys(members, tear), moment=moment and (lambda: when.append(moment()))
+            )
+        self.done.update(f"cuts {text}" for text in when)
         self.done[HOSTS] += len(losses)
         self.done[LOST] += sum(loss.transactions for loss in losses.values())
         self.done.update(f"torn {loss.tear}" for loss in losses.values() if loss.tear is not Tear.NONE)
-        return ", ".join(f"{name} lost {n} transactions (tear: {how})" for name, (n, how) in sorted(losses.items()))
+        lost = [f"{name} lost {n} transactions (tear: {how})" for name, (n, how) in sorted(losses.items())]
+        return ", ".join(when + lost)
 
     @contextlib.contextmanager
     def _appliers_held(self) -> Iterator[None]:

@@ -29,7 +29,7 @@ from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
 from tests.chaos.nemesis import Nemesis, sleep
 from tests.chaos.power import HOSTS, LOST
-from tests.chaos.schedule import ALL_THE_TIME, NOT_IN_A_GROUP, OUTSIDERS, Act, Habit, Round, schedule
+from tests.chaos.schedule import ALL_THE_TIME, NOT_IN_A_GROUP, OUTSIDERS, Act, Habit, Kind, Round, directed, schedule
 from tests.chaos.summary import Result
 from tests.chaos.trials import Trials
 from tests.support import vip
@@ -58,6 +58,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     settings: tuple[str, ...] = ()
     disks: bool = True  # each member has one of its own, which can stall and be slow
     power_cuts: bool = False  # a host that is killed loses what it has not synced; this needs `disks`
+    keep_disks: bool = False  # no power cut destroys one
+    only: tuple[Kind, ...] = ()  # no faults but these destructions; the run ends at the first lost write
     pause: float = 0.03
     habits: tuple[Habit, ...] = tuple(Habit)
     vip: bool = False  # some clients know only a VIP, and controllers stay dead for long
@@ -68,6 +70,20 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_group(self) -> bool:
         return "engine=group" in self.settings
+
+    @property
+    def is_thorough(self) -> bool:
+        return self.minutes >= THOROUGH_MINUTES and not self.only
+
+    @property
+    def has_default_safety(self) -> bool:
+        return not any(setting.startswith(("durability", "failover")) for setting in self.settings)
+
+    @property
+    def destroys(self) -> bool:
+        """Whether the run holds raftctl to its promise: all hosts may lose power, and any one disk may be destroyed."""
+        is_promised = self.has_default_safety and not self.is_group and self.nodes >= 3
+        return self.power_cuts and is_promised and not self.keep_disks
 
     @property
     def possible_habits(self) -> list[Habit]:
@@ -81,6 +97,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--set {setting}" for setting in self.settings]
         words += [] if self.disks else ["--no-disks"]
         words += ["--power-cuts"] if self.power_cuts else []
+        words += ["--keep-disks"] if self.keep_disks else []
+        words += [f"--only {','.join(self.only)}"] if self.only else []
         words += ["--shape production"] if self.production else []
         words += ["--vip"] if self.vip else []
         words += ["--backups"] if self.backups else []
@@ -152,8 +170,7 @@ class _Course:
         self._clients = _clients(plan, made, directory)
         self._at_vip = [client for client in self._clients if client.name.endswith(address.VIP)]
         self._vip_checks = 0
-        default_safety = not any(setting.startswith(("durability", "failover")) for setting in plan.settings)
-        self._trials = Trials(made, self._journal, self._nemesis, self._clients, default_safety=default_safety)
+        self._trials = Trials(made, self._journal, self._nemesis, self._clients, default_safety=plan.has_default_safety)
         self._sightings: list[checker.Sighting] = []
         self._ticks: list[checker.Ticks] = []
         self._rounds = 0
@@ -163,6 +180,8 @@ class _Course:
 
     def run(self) -> Result:
         _prepare(self._made)
+        if self._plan.power_cuts:
+            self._nemesis.destruction.rotate_often()
         if Habit.EVENT in self._plan.habits:
             event.create(self._desk)
         if self._plan.backups:
@@ -194,6 +213,8 @@ class _Course:
             targets=targets,
             habits=self._plan.possible_habits,
             power_cuts=self._plan.power_cuts,
+            destroys=self._plan.destroys,
+            flushers=not self._plan.is_group,
             vip=self._plan.vip,
             backups=self._plan.backups,
             zones=bool(self._plan.zones),
@@ -201,11 +222,11 @@ class _Course:
             production=self._plan.production,
         )
         try:
-            for plan in rounds:
+            for plan in directed(self._plan.seed, self._plan.only) if self._plan.only else rounds:
                 if time.monotonic() > until:
                     break
                 self._play(plan, until)
-            if self._plan.minutes >= THOROUGH_MINUTES:
+            if self._plan.is_thorough:
                 self._make_up(rounds)
         finally:
             self._nemesis.heal()
@@ -249,6 +270,9 @@ class _Course:
             self._await_health()
             self._trials.outlast(*plan.faults)
             return
+        if plan.destroys:
+            self._destroy(plan)
+            return
         if plan.of_zone:
             self._trials.lose_zone(plan.faults, until=until)
             return
@@ -262,6 +286,14 @@ class _Course:
         self._nemesis.strike(plan.faults, until=until)
         self._dba.begin(act for act in plan.acts if act.amid)
         sleep(plan.hold, until)
+
+    def _destroy(self, plan: Round) -> None:
+        if (disk := self._trials.destroy(plan.faults)) is None:
+            return
+        if disk.sighting is None:
+            raise Stuck(f"no writes without the disk of {disk.victim}: {outcome.describe(self._made.status())}")
+        if self._plan.only and checker.check_sighting(disk.sighting, read_operations(self._directory)):
+            raise Stuck(f"acknowledged writes are lost with the disk of {disk.victim}")
 
     def _acknowledged(self) -> int:
         return sum(client.acknowledged for client in self._clients)
@@ -282,7 +314,8 @@ class _Course:
         slow_from = time.monotonic() + HEALTHY_SECONDS / 3
 
         def complaint() -> str:
-            if time.monotonic() > slow_from:  # a member that catches up shares the processors with all clients
+            # A member that is set up or catches up shares the processors with all clients.
+            if self._nemesis.destruction.member or time.monotonic() > slow_from:
                 self._slow_down(SLOWNESS)
             self._nemesis.resume()
             unfinished = self._dba.end_all()
@@ -350,6 +383,7 @@ class _Course:
         deeds, history = read_deeds(directory / "nemesis.jsonl"), self._historian.in_order()
         counts, judged = checker.count(operations), claims.Judged()
         violations += claims.check_claims(self._trials.held, operations, deeds, judged)
+        violations += claims.check_destroyed(self._trials.destroyed, operations, judged)
         violations += [text for seen in self._sightings for text in checker.check_sighting(seen, operations)]
         violations += [text for ticks in self._ticks for text in checker.check_events(ticks)]
         violations += [text for spell in self._trials.spells for text in address.check_spell(spell, operations)]
@@ -362,10 +396,11 @@ class _Course:
         effects = self._effects()
         if not violations:
             proved = effects | {"claims": judged.tolerated} | self._power_effects() | self._backup_effects()
+            proved |= {"destroyed disks": judged.destroyed} if self._plan.destroys else {}
             proved |= {"zone claims": judged.zones} if self._plan.zones else {}
             if self._plan.production:
                 proved[production.BACKLOGS] = self._nemesis.backlogs.done[production.BACKLOGS]
-            required = proved if self._plan.minutes >= THOROUGH_MINUTES else ()
+            required = proved if self._plan.is_thorough else ()
             violations += checker.check_effort(self._dba.tried, proved, required=required)
         excerpt = timeline.write(
             directory / "timeline.txt",

@@ -5,8 +5,9 @@ A fault names a role, not a member. The run decides who has that role."""
 from __future__ import annotations
 
 import enum
+import itertools
 import random
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final, TypeVar
 
 import msgspec
@@ -19,6 +20,7 @@ _T = TypeVar("_T")
 class Kind(enum.StrEnum):
     KILL = "kill"
     FREEZE = "freeze"
+    STOP = "stop"  # a flusher, as by `systemctl stop`
     KILL_ALL = "kill-all"
     KILL_BOTH = "kill-both"  # controller and watchdog of one host
     RESTART_ALL = "restart-all"  # all controllers at the same time
@@ -39,6 +41,12 @@ class Kind(enum.StrEnum):
     SETTINGS = "settings"  # what acknowledgements rest on, changed by hand on the primary
     BLACKOUT = "blackout"  # all hosts lose power, and all but one return at once
     POWER_CYCLE = "power-cycle"  # a host loses power, and returns at once
+    DESTROY = "destroy"  # all hosts lose power, and one its disk
+    DESTROY_IN_SYNC = "destroy-in-sync"  # the same, while no sync of a replica ends
+    DESTROY_IN_ROTATION = "destroy-in-rotation"  # of a relay log
+    DESTROY_IN_SWITCHOVER = "destroy-in-switchover"
+    DESTROY_IN_FAILOVER = "destroy-in-failover"
+    DESTROY_IN_SHRINK = "destroy-in-shrink"  # one replica cannot sync, and the other one has failed
     KILL_JOB = "kill-job"  # the archiver, a base backup, or a program of theirs
     REPOSITORY_AWAY = "repository-away"
     REPOSITORY_HANGS = "repository-hangs"
@@ -110,7 +118,8 @@ class Round(msgspec.Struct, frozen=True):
     Then clients must be able to write. With `until_healthy` the whole cluster must be healthy, and `calm` seconds
     pass. In a round of trials, each fault takes one member away, and tests what `status` claimed before it.
     A round that `outlasts_leases` begins in a healthy cluster, and holds its one fault for more than two leases.
-    A trial `of_zone` ends with the loss of a zone, as soon as `status` claims that it can be lost."""
+    A trial `of_zone` ends with the loss of a zone, as soon as `status` claims that it can be lost.
+    The last fault of a round that `destroys` takes a disk, which is replaced only after writes have resumed."""
 
     faults: tuple[Fault, ...]
     hold: float
@@ -121,6 +130,10 @@ class Round(msgspec.Struct, frozen=True):
     outlasts_leases: bool = False
     of_zone: bool = False
     from_health: bool = False  # it waits for a healthy cluster first
+
+    @property
+    def destroys(self) -> bool:
+        return self.faults[-1].kind in DESTRUCTIONS
 
 
 _WEIGHTS: Final = {
@@ -169,6 +182,16 @@ ZONE_LOSSES: Final = {
     Kind.ZONE_ONE_WAY: 2,
     Kind.ZONE_DEAF: 2,
 }
+DESTRUCTIONS: Final = (
+    Kind.DESTROY,
+    Kind.DESTROY_IN_SYNC,
+    Kind.DESTROY_IN_ROTATION,
+    Kind.DESTROY_IN_SWITCHOVER,
+    Kind.DESTROY_IN_FAILOVER,
+    Kind.DESTROY_IN_SHRINK,
+)
+_WHOSE_DISK: Final = {Whom.PRIMARY: 4, Whom.OTHER: 1, Whom.ANYBODY: 1}
+_OF_FLUSHERS: Final = {Kind.KILL: 2, Kind.FREEZE: 2, Kind.STOP: 1, Kind.KILL_ALL: 2}
 _WHOSE_ZONE: Final = {Whom.PRIMARY: 6, Whom.OTHER: 3, Whom.LEADER: 1, Whom.ANYBODY: 1}
 _ACTS: Final = {0: 3, 1: 5, 2: 2}
 TRIAL_SHARE: Final = 0.3
@@ -177,6 +200,9 @@ CALM_SECONDS: Final = 5.0
 SICK_SHARE: Final = 0.15
 SICK_SECONDS: Final = (20.0, 50.0)  # from just before raftctl moves a slow primary until well after it
 POWER_SHARE: Final = 0.4
+DESTROY_SHARE: Final = 0.7
+FLUSHER_SHARE: Final = 0.25
+FLUSHER_SECONDS: Final = 6.0  # a replica has left its flusher by then, and may be returning
 BEHIND_SHARE: Final = 0.7
 DEATH_SHARE: Final = 0.3
 BACKUP_SHARE: Final = 0.5
@@ -191,6 +217,8 @@ def schedule(
     targets: tuple[Target, ...] = (),
     habits: Collection[Habit] = (),
     power_cuts: bool = False,
+    destroys: bool = False,
+    flushers: bool = False,
     vip: bool = False,
     backups: bool = False,
     zones: bool = False,
@@ -200,7 +228,8 @@ def schedule(
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
     `targets`: more targets than mysqld, controller and host, for example a watchdog.
-    `power_cuts` and `vip` add rounds. With `vip`, one without controllers comes before the first trial.
+    `power_cuts`, `destroys`, `flushers` and `vip` add rounds.
+    With `vip`, one without controllers comes before the first trial.
     `backups` puts a fault of the backups at the start of some rounds.
     `zones` adds rounds in which zones are lost. With `zone_durability`, these also turn that setting off and on.
     `production` adds rounds in which replicas fall behind, and begins with one."""
@@ -210,6 +239,8 @@ def schedule(
     of_zones = _zone_rounds(seed, targets, toggles=zone_durability)
     behind, lags = _behind_rounds(seed, power_cuts=power_cuts), random.Random(f"{seed} lags")
     sick, ails = _sick_rounds(seed), random.Random(f"{seed} ails")
+    destructions, burns = _destroying_rounds(seed), random.Random(f"{seed} burns")
+    of_flushers = random.Random(f"{seed} flushers")
     for number, plan in enumerate(_rounds(seed, targets)):
         if production and (lags.random() < BEHIND_SHARE or not number):
             yield next(behind)
@@ -222,10 +253,21 @@ def schedule(
             yield from _with_acts(trial, next(acts))
         if power_cuts and (power.random() < POWER_SHARE or not number):
             yield _power_round(power)
+        if destroys and (burns.random() < DESTROY_SHARE or not number):
+            yield next(destructions)
+        if flushers and of_flushers.random() < FLUSHER_SHARE:
+            yield _flusher_round(of_flushers)
         hits_backups = backups and (jobs.random() < BACKUP_SHARE or not number)
         yield from _with_acts(_with_backlog(plan, jobs) if hits_backups else plan, next(acts))
         if ails.random() < SICK_SHARE:
             yield next(sick)
+
+
+def directed(seed: int, kinds: Sequence[Kind]) -> Iterator[Round]:
+    """Yield only these kinds of DESTRUCTIONS, in turns and without end. Each takes the primary's disk."""
+    choose = random.Random(f"{seed} directed")
+    for kind in itertools.cycle(kinds):
+        yield _destroying_round(Fault(kind, Whom.PRIMARY, Target.HOST, 0.0, choose.random()))
 
 
 def _with_backlog(plan: Round, choose: random.Random) -> Round:
@@ -267,6 +309,37 @@ def _power_round(choose: random.Random) -> Round:
         pause = choose.choice((0.0, choose.uniform(0, BOOT_SECONDS)))
         faults = (fault(Kind.POWER_CYCLE, Whom.OTHER), fault(Kind.KILL, Whom.PRIMARY, pause))
     return Round(faults, choose.uniform(0, BOOT_SECONDS), until_healthy, calm=0.0)
+
+
+def _destroying_round(*faults: Fault) -> Round:
+    return Round(faults, hold=0.0, until_healthy=True, calm=0.0, from_health=True)
+
+
+def _destroying_rounds(seed: int) -> Iterator[Round]:
+    """Each moment gets its turn. Some find a replica on its way from its flusher to a direct connection, or back."""
+    choose = random.Random(f"{seed} destructions")
+    while True:
+        for kind in choose.sample(DESTRUCTIONS, len(DESTRUCTIONS)):
+            cut = Fault(
+                kind, _pick(choose, _WHOSE_DISK), Target.HOST, choose.uniform(0, FLUSHER_SECONDS), choose.random()
+            )
+            yield _destroying_round(*([_flusher_fault(choose)] if choose.random() < 0.35 else []), cut)
+
+
+def _flusher_fault(choose: random.Random) -> Fault:
+    whom = choose.choice((Whom.OTHER, Whom.ANYBODY))  # the primary's flusher is idle
+    return Fault(
+        _pick(choose, _OF_FLUSHERS), whom, Target.FLUSHER, 0.0, choose.random(), restarts=choose.random() < 0.5
+    )
+
+
+def _flusher_round(choose: random.Random) -> Round:
+    """A flusher fails. In half of these rounds, the primary is then lost."""
+    faults = [_flusher_fault(choose)]
+    if choose.random() < 0.5:
+        loss, target = _pick(choose, _LOSSES)
+        faults.append(Fault(loss, Whom.PRIMARY, target, choose.uniform(0, FLUSHER_SECONDS), choose.random()))
+    return Round(tuple(faults), choose.uniform(0, HOLD_SECONDS), until_healthy=choose.random() < 0.3, calm=0.0)
 
 
 def _sick_rounds(seed: int) -> Iterator[Round]:

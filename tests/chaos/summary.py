@@ -71,6 +71,10 @@ def summary(result: Result, directory: Path) -> str:
             f"zone claims tried: can_be_lost {judged.zones} ({judged.fresh_zones} as soon as it turned true);"
             f" zones lost without that claim {judged.unclaimed_zones}"
         ),
+        (
+            f"disks destroyed in a blackout {judged.destroyed}: acknowledged writes were lost {judged.lost_writes},"
+            f" writes did not resume {judged.stayed_closed}"
+        ),
         "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),
         f"full copies (CLONE) begun: {len(result.copies)}",
         *(f"  {copy}" for copy in result.copies),

@@ -17,9 +17,9 @@ from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus, IssueCode
 from tests.chaos import outcome
 from tests.chaos.address import STOP_SECONDS, Spell, must_go_on
-from tests.chaos.claims import Claim, Trial, shows_survival
+from tests.chaos.claims import Claim, Destroyed, Trial, shows_survival
 from tests.chaos.clients import Client
-from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Journal
+from tests.chaos.journal import DETECTED_SECONDS, NOTICED_SECONDS, Journal, Work
 from tests.chaos.nemesis import Nemesis, sleep
 from tests.chaos.schedule import BOOT_SECONDS, Fault, Kind, Whom
 from tests.support.stage import Stage
@@ -30,6 +30,7 @@ READY_SECONDS: Final = 15.0
 ZONE_READY_SECONDS: Final = 30.0  # for hosts to boot and catch up
 STATUS_SECONDS: Final = 6.0
 WAITS_SECONDS: Final = 6.0  # a cluster that says that it waits gets this long to promote somebody all the same
+ASKS_SECONDS: Final = 20.0  # the same, if that would break a promise
 
 
 class Trials:
@@ -47,6 +48,7 @@ class Trials:
         self._lease_seconds = settings.lease_ttl
         self.from_memory = settings.acknowledge_from == "memory"
         self.held: list[Trial] = []
+        self.destroyed: list[Destroyed] = []
         self.spells: list[Spell] = []
 
     def await_claim(self, until: float) -> None:
@@ -87,6 +89,32 @@ class Trials:
             may_wait=is_blackout and self.from_memory,
         )
         self.held.append(self._watch(trial, until))
+
+    def destroy(self, faults: Sequence[Fault]) -> Destroyed | None:
+        """Cause the faults, of which the last destroys a disk. Return when writes have resumed or had their time."""
+        *before, last = faults
+        self._nemesis.strike(before, until=math.inf)
+        time.sleep(last.after)
+        struck = self._nemesis.cause(last, self._stage.cluster.status(STATUS_SECONDS))
+        if struck is None:
+            return None
+        on_at = time.monotonic()
+        writer = self._await_writer(on_at)
+        self._journal.note("writes go on" if writer else "no writes", writer, f"without the disk of {struck.whom}")
+        sighting = outcome.sighting(self._stage, writer, since=on_at) if writer else None
+        self.destroyed.append(Destroyed(fault=struck.what, victim=struck.whom, failed_at=struck.at, sighting=sighting))
+        return self.destroyed[-1]
+
+    def _await_writer(self, since: float) -> str:
+        """Return the member that has acknowledged a write; "" if the time is up, or status asks for a person."""
+        asks_since = math.inf
+        while (now := time.monotonic()) < min(since + BOOT_SECONDS + RESUME_SECONDS, asks_since + ASKS_SECONDS):
+            for op in (client.latest for client in self._clients):
+                if op and op.work is not Work.TOTAL and op.began > since:
+                    return op.member
+            asks_since = min(asks_since, now) if _waits_for_its_primary(self._stage.status()) else math.inf
+            time.sleep(0.5)
+        return ""
 
     def lose_zone(self, faults: Sequence[Fault], *, until: float) -> None:
         """Like `hold`, for the last fault. The others are orders to the cluster, which status must know at once."""

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from tests.chaos.checker import Sighting
-from tests.chaos.claims import Claim, Judged, Trial, check_claims
+from tests.chaos.claims import Claim, Destroyed, Judged, Trial, check_claims, check_destroyed
 from tests.chaos.journal import HEALED, Happened, Operation, Outcome, Work
 
 replace = msgspec.structs.replace
@@ -42,6 +42,17 @@ def test_after_a_blackout_a_cluster_may_wait_only_with_memory_and_if_it_says_so(
     assert judge(replace(waited, may_wait=True), BEFORE) == (0, Judged(trials=1, waited=1))
     assert judge(waited, BEFORE) == (1, Judged(trials=1, waited=1))
     assert judge(replace(TRIAL, fault="blackout", may_wait=True), BEFORE) == (1, Judged(trials=1, tolerated=1))
+
+
+def test_after_a_destroyed_disk_writes_must_resume_with_every_acknowledged_one() -> None:
+    def judge_disk(numbers: list[int] | None) -> tuple[int, Judged]:
+        sighting = None if numbers is None else Sighting(member="db2", since=10.0, numbers=numbers)
+        disk, judged = Destroyed(fault="destroy", victim="db1", failed_at=9.0, sighting=sighting), Judged()
+        return len(check_destroyed([disk], [BEFORE], judged)), judged
+
+    assert judge_disk([BEFORE.number]) == (0, Judged(destroyed=1))
+    assert judge_disk([]) == (1, Judged(destroyed=1, lost_writes=1))
+    assert judge_disk(None) == (1, Judged(destroyed=1, stayed_closed=1))
 
 
 def test_a_cluster_that_may_wait_and_goes_on_must_have_every_write() -> None:

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from raftctl.sandbox.cluster import Target
 from tests.chaos.habits import STEPS
 from tests.chaos.nemesis import DEEDS
-from tests.chaos.schedule import ALL_THE_TIME, NEED_CALM, ZONE_LOSSES, Habit, Kind, Round, Whom, schedule
+from tests.chaos.schedule import ALL_THE_TIME, DESTRUCTIONS, NEED_CALM, ZONE_LOSSES, Habit, Kind, Round, Whom, schedule
 
 
 def rounds(seed: int, count: int, habits: Collection[Habit] = tuple(Habit)) -> list[Round]:
@@ -20,9 +20,8 @@ def test_a_seed_has_one_schedule() -> None:
 
 
 def test_every_kind_of_fault_comes_and_is_carried_out() -> None:
-    plans = itertools.islice(
-        schedule(1, power_cuts=True, vip=True, backups=True, zones=True, zone_durability=True, production=True), 2000
-    )
+    switches = ("power_cuts", "destroys", "flushers", "vip", "backups", "zones", "zone_durability", "production")
+    plans = itertools.islice(schedule(1, **dict.fromkeys(switches, True)), 2000)
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind) == set(DEEDS)
 
 
@@ -31,6 +30,17 @@ def test_power_cuts_only_add_rounds() -> None:
     others = [plan for plan in plans if plan.faults[0].kind not in (Kind.BLACKOUT, Kind.POWER_CYCLE)]
     assert 50 < len(others) < 90
     assert others == rounds(1, len(others))
+
+
+def test_destructions_and_flushers_only_add_rounds() -> None:
+    plans = list(itertools.islice(schedule(1, habits=tuple(Habit), destroys=True, flushers=True), 100))
+    others = [plan for plan in plans if not plan.destroys and plan.faults[0].target is not Target.FLUSHER]
+    assert others == rounds(1, len(others))
+    destructions = [plan for plan in plans if plan.destroys]
+    assert {plan.faults[-1].kind for plan in destructions[: len(DESTRUCTIONS)]} == set(DESTRUCTIONS)
+    assert all(plan.from_health and plan.until_healthy for plan in destructions)
+    of_flushers = {fault.kind for plan in plans for fault in plan.faults if fault.target is Target.FLUSHER}
+    assert of_flushers == {Kind.KILL, Kind.FREEZE, Kind.STOP, Kind.KILL_ALL}
 
 
 def test_production_shape_only_adds_rounds_and_cuts_no_power_unasked() -> None:
