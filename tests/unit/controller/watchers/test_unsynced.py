@@ -13,8 +13,9 @@ from raftctl.controller.watchers.data import unsynced as module
 from raftctl.controller.watchers.data.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import SANDBOX_BOOT, boot_id
-from raftctl.planner.local.memory import ProbeResult
-from tests.support.builders.planner_builders import a_replica
+from raftctl.planner.local import actions as do
+from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
+from tests.support.builders.planner_builders import a_replica, a_state, gtids
 from tests.support.builders.watched_mysqld import a_mysqld
 
 
@@ -58,9 +59,9 @@ def relay_syncs(server, monkeypatch):
     return syncs
 
 
-def begun(server, boot="first"):
+def begun(server, boot="first", *, flushed=False):
     log = UnsyncedRelayLog(server.directory, boot=boot)
-    log.begin(server, timeout=10)
+    log.begin(server, flushed=flushed, timeout=10)
     return log
 
 
@@ -120,13 +121,107 @@ def test_a_damaged_mark_counts_as_forgotten(server):
     assert forgets(server, "first")
 
 
+def test_a_power_cut_behind_the_flusher_only_makes_the_relay_log_suspect(server):
+    begun(server, flushed=True)
+    assert server.changes == [(10_000, True)]
+    log = begun(server, "second", flushed=True)
+    log.end(server, timeout=10)
+    log.mysqld_stopped(timeout=10)
+    assert (log.forgot, log.is_suspect, forgets(server, "third")) == (False, True, False)
+    log.caught_up()
+    assert not UnsyncedRelayLog(server.directory, boot="second").is_suspect
+
+
+def test_the_flusher_does_not_undo_a_loss_of_memory(server):
+    begun(server)
+    assert (begun(server, "second", flushed=True).forgot, forgets(server), forgets(server, "first")) == (True,) * 3
+
+
+def test_what_was_acknowledged_from_memory_is_synced_before_the_mark_names_the_flusher(server, relay_syncs):
+    log = begun(server)
+    relay_syncs.append(OSError(errno.EMFILE, os.strerror(errno.EMFILE)))
+    with pytest.raises(MySQLError):
+        log.begin(server, flushed=True, timeout=10)
+    assert forgets(server)
+    log.begin(server, flushed=True, timeout=10)
+    assert (len(relay_syncs), forgets(server)) == (1, False)
+    log.begin(server, timeout=10)
+    assert forgets(server)
+
+
+def test_a_failed_sync_behind_the_flusher_makes_it_forget(server, relay_syncs):
+    log = begun(server, flushed=True)
+    relay_syncs.append(OSError(errno.EIO, os.strerror(errno.EIO)))
+    with pytest.raises(MySQLError):
+        log.sync_marked(10)
+    assert (log.forgot, forgets(server, "first"), forgets(server)) == (True, True, True)
+
+
+@pytest.mark.parametrize("by_failed_sync", [False, True])
+def test_a_torn_member_that_forgets_must_catch_up_twice_only_after_a_failed_sync(server, by_failed_sync):
+    begun(server, flushed=True)
+    log = UnsyncedRelayLog(server.directory, boot="second")
+    log.forget(by_failed_sync=by_failed_sync)
+    assert forgets(server)
+    log.caught_up()
+    assert log.forgot == by_failed_sync
+
+
+def test_it_can_forget_without_a_mark(server):
+    UnsyncedRelayLog(server.directory, boot="first").forget()
+    assert forgets(server, "first")
+
+
+def a_watch(server):
+    context = SimpleNamespace(directory=server.directory)
+    mysqld = a_mysqld(context)
+    mysqld.memory = Memory("db2", 0.0)
+    return module.RelayLogWatch(context, mysqld), mysqld
+
+
+@pytest.mark.parametrize(
+    ("flushed", "boot", "expected"),
+    [
+        (True, boot_id(), {"flushed"}),
+        (True, "earlier", {"flushed", "torn"}),
+        (False, boot_id(), {"unsynced"}),
+        (False, "earlier", {"unsynced", "torn", "forgot"}),
+    ],
+    ids=["flushed", "torn", "from memory", "forgot"],
+)
+def test_the_planner_learns_what_the_mark_says(server, flushed, boot, expected):
+    begun(server, boot, flushed=flushed)
+    known = a_watch(server)[0].add_facts(Circumstances(confirmed=True), ProbeResult(1))
+    assert {name for name in ("unsynced", "flushed", "torn", "forgot") if getattr(known, name)} == expected
+
+
+def test_a_sync_proves_only_what_was_observed_before_it(server, monkeypatch):
+    begun(server, boot_id(), flushed=True)
+    watch, mysqld = a_watch(server)
+
+    def in_memory(received):
+        mysqld.last_probe = probe = ProbeResult(1, a_replica(received=received))
+        mysqld.memory.observed(a_state(), probe, watch.add_facts(Circumstances(confirmed=True), probe), 0.0)
+        return mysqld.memory.report.observation.in_memory
+
+    in_memory("A:1-110")
+    with monkeypatch.context() as during_the_sync:
+        during_the_sync.setattr(os, "fsync", lambda _: in_memory("A:1-120"))
+        asyncio.run(watch.check())
+    assert in_memory("A:1-120") == gtids("A:111-120")
+    asyncio.run(watch.check())
+    mysqld.memory.synced.begins(do.DiscardRelayLog())
+    assert in_memory("A:1-120") == gtids("A:101-120")
+    asyncio.run(watch.check())  # although the received set is the same as at the last sync
+    assert not in_memory("A:1-120")
+
+
 def test_the_relay_log_is_synced_unless_nothing_has_arrived(server, relay_syncs, monkeypatch):
     monkeypatch.setattr(module, "SYNC_SECONDS", 5.0)
     seen, counts = [a_replica(received=f"A:1-{n}") if n else None for n in (1, 1, 2, 2, 0, 0, 2)], []
     seen.append(seen[-1])  # an observation that is not renewed proves nothing
     begun(server)
-    context = SimpleNamespace(directory=server.directory)
-    watch = module.RelayLogWatch(context, mysqld := a_mysqld(context))
+    watch, mysqld = a_watch(server)
     for observation in seen:
         mysqld.last_probe = ProbeResult(1, observation)
         asyncio.run(watch.check())

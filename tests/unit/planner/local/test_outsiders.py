@@ -15,7 +15,16 @@ from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.local import decide_local
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import Reader, outsiders
-from tests.support.builders.planner_builders import a_change, a_context, a_replica, a_report, a_source, a_state, a_view
+from tests.support.builders.planner_builders import (
+    a_change,
+    a_context,
+    a_replica,
+    a_report,
+    a_source,
+    a_state,
+    a_view,
+    gtids,
+)
 
 STATE = a_state()
 DB2 = Reader(2, "raftctl_repl_db2", "db2", "uuid-2", acknowledges=True)
@@ -55,11 +64,11 @@ def test_a_server_id_is_given_only_if_it_is_certain():
     assert ids([msgspec.structs.replace(CDC, server_id=99), second], (99, ""), (98, "")) == [99, 98]
 
 
-def look(acks, *readers, waits, owned="", held="A:1-100", now=0.0, state=STATE):
+def look(acks, *readers, waits, owned="", held="A:1-100", in_memory="", now=0.0, state=STATE):
     """Observe the primary. `held`: what both replicas have reported."""
     clients = sum(reader.acknowledges for reader in readers)
     seen = a_source(acks=waits, clients=clients, readers=readers, owned=owned, waiting=int(bool(owned)))
-    replicas = {f"db{n}": a_replica(server_uuid=f"uuid-{n}", received=held) for n in (2, 3)}
+    replicas = {f"db{n}": a_replica(server_uuid=f"uuid-{n}", received=held, in_memory=gtids(in_memory)) for n in (2, 3)}
     reports = {name: a_report(name, state=STATE, seen=replica) for name, replica in replicas.items()}
     return acks.note(state, seen, reports, now)
 
@@ -78,6 +87,14 @@ def test_the_number_falls_only_when_members_have_what_waited():
         assert acks.extra == 1
     look(acks, DB2, waits=2, owned="A:101-102", held="A:1-101", now=3)
     assert acks.extra == 0
+
+
+def test_what_members_have_only_in_memory_does_not_let_it_fall():
+    acks = OutsideAcks()
+    look(acks, DB2, REPORTING, waits=2)
+    for now in range(4):
+        look(acks, DB2, waits=2, owned="A:101", held="A:1-101", in_memory="A:101", now=now)
+    assert acks.extra == 1
 
 
 def test_the_look_that_misses_an_outsider_proves_nothing():

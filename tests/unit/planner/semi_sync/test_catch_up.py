@@ -85,6 +85,15 @@ def test_a_member_that_the_cluster_cannot_lose_keeps_its_fsyncs_or_gets_them_bac
     assert part(**situation | relaxed) is CatchUp.END
 
 
+@pytest.mark.parametrize(
+    ("flusher", "in_memory", "wanted"),
+    [(True, "", CatchUp.BEGIN), (True, "A:5000", CatchUp.DURABLE), (False, "", CatchUp.DURABLE)],
+)
+def test_a_new_primary_relaxes_only_when_its_reserve_has_everything_on_disk(flusher, in_memory, wanted):
+    reserve = replace(behind(), channel=a_channel(flusher=flusher), in_memory=gtids(in_memory), relay_log_synced=False)
+    assert part(PROMOTING, db1=None, db2={"seen": reserve}) is wanted
+
+
 def test_it_begins_late_and_goes_on_nearly_to_the_end():
     assert part(seen=behind(999)) is part(seen=behind(lag=4.0)) is CatchUp.DURABLE
     parts = [part(seen=behind(left, 0.1, changed_settings=RELAXED), own={"relaxed": True}) for left in (100, 99)]

@@ -772,6 +772,15 @@ CASES = {
         (FENCE("a commit on the read-only primary waits for replicas that cannot connect"),),
         a_context(locked=None, commits=Commits.STALLED),
     ),
+    "a replica that cannot apply its torn relay log has forgotten": Case(
+        STEADY,
+        "db2",
+        a_replica(
+            received="A:1-110", channel=a_channel(receiver="OFF", applier_running=False, applier_error_code=13121)
+        ),
+        (do.MarkForgotten(),),
+        a_context(flushed=True, torn=True, has_tried_tear=True, asked_epoch=1, primary_executed=gtids("A:1-110")),
+    ),
     "nothing is done before the bootstrap": Case(ClusterState(), "db1", a_source(), ()),
 }
 
