@@ -109,23 +109,15 @@ def test_a_member_that_also_forgot_must_catch_up():
     assert (do.AskPrimary("db1") in planned, do.CaughtUp() in planned) == (True, False)
 
 
-def test_it_tries_once_to_apply_what_lies_before_the_tear():
-    memory, known = Memory("db2", 0.0), Circumstances(confirmed=True, flushed=True, torn=True)
-    probe, start = ProbeResult(1, a_replica(received="A:1-110", channel=AT_TEAR)), do.StartApplier(up_to_tear=True)
-    assert memory.observed(STEADY, probe, known, 0.0).actions == (start, do.WaitApplied())
-    memory.begins(start, 0.0)
-    assert memory.observed(STEADY, probe, known, 1.0).actions == (do.AskPrimary("db1"),)
-
-
-def test_a_new_primary_applies_what_lies_before_the_tear():
-    state, seen = a_state(phase=Phase.PROMOTING, primary="db2"), a_replica(received="A:1-110", channel=AT_TEAR)
-    assert actions(seen, state, **TORN)[0] == do.StartApplier(up_to_tear=True)
+def test_it_waits_for_the_workers_that_still_apply_what_lies_before_the_tear():
+    seen = a_replica(received="A:1-110", channel=replace(AT_TEAR, applier_running=True))
+    assert actions(seen, **TORN, **ANSWERED) == (do.WaitApplied(),)
 
 
 @pytest.mark.parametrize(
     ("seen", "proofs"),
     [
-        (a_replica(received="A:1-110", channel=AT_TEAR), {"has_tried_tear": True}),
+        (a_replica(received="A:1-110", channel=AT_TEAR), {}),
         (a_replica(channel=replace(STOPPED, applier_running=False)), {"start_failed": True}),
         (a_replica(channel=None), {}),
     ],

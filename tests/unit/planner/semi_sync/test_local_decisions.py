@@ -779,7 +779,7 @@ CASES = {
             received="A:1-110", channel=a_channel(receiver="OFF", applier_running=False, applier_error_code=13121)
         ),
         (do.MarkForgotten(),),
-        a_context(flushed=True, torn=True, has_tried_tear=True, asked_epoch=1, primary_executed=gtids("A:1-110")),
+        a_context(flushed=True, torn=True, asked_epoch=1, primary_executed=gtids("A:1-110")),
     ),
     "nothing is done before the bootstrap": Case(ClusterState(), "db1", a_source(), ()),
 }
