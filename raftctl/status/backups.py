@@ -153,6 +153,8 @@ class _Backups:
         maintained = max(one.base.changed_at + self._now - one.now for one in self._told.values())
         worked = max(self._summary.complete_to if self._summary else self._since, maintained)
         change = [at_ms / 1000 for at_ms in msgspec.structs.astuple(self._state.last_change) if at_ms]
+        if change and max(change) > self._now + SLACK_SECONDS:  # the administrator's clock dates a restore
+            change = []
         if self._summary and change and change[0] - worked > limit:
             return True  # it was so before the primary changed
         # Nobody archives without a primary, and that is another problem.

@@ -87,7 +87,7 @@ def test_a_host_that_may_only_append_can_neither_forget_nor_repair(tmp_path):
     by_size(tmp_path)[-1].unlink()
     with append_only(tmp_path / "repository") as address:
         repository = repository_in(tmp_path, repository=Secret(address))
-        assert reason_of(repository.forget, [copy], patience_seconds=0.0) == "append-only"
+        assert reason_of(repository.forget, [copy], clear(NOTHING), patience_seconds=0.0) == "append-only"
         assert reason_of(repository.repair) == "irreparable"
     assert by_size(tmp_path, "locks/*") == []
 

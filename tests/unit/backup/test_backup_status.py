@@ -164,6 +164,11 @@ def test_a_change_of_primary_neither_raises_nor_hides_a_stall(began, ended, is_s
     assert bool(codes(seen(f.with_state(f.healthy(), last_change=change), summary=STALLED))) is is_stalled
 
 
+def test_a_change_that_a_wrong_clock_has_dated_neither_raises_nor_hides_a_stall():
+    cluster = f.with_state(f.healthy(), last_change=PrimaryChange(T0_MS + 86_400_000, T0_MS - 200_000))
+    assert (bool(codes(seen(cluster))), bool(codes(seen(cluster, summary=STALLED)))) == (False, True)
+
+
 def test_a_lost_primary_is_no_problem_of_backups():
     assert codes(seen(f.cut_off(f.healthy(), "db1"), "db1", summary=STALLED)) == []
 
