@@ -174,6 +174,13 @@
       failed_when: released_vip is failed and released_vip.rc | default(0) != 2
       when: not is_primary and read_only_now.stdout | default('') == '1'
 
+    # This fails if a broken applier has left transactions in the relay log. That host then keeps its flusher, and replicates as before.
+    - name: Connect the replicas directly to their source, and stop the flushers
+      ansible.builtin.command:
+        argv: [/opt/raftctl/raftctl, controller, leave-flusher, --config, "{{ raftctl_directory }}/controller.yaml"]
+        removes: "{{ raftctl_directory }}/state/flusher.json"
+      any_errors_fatal: false
+
     # A host may have no record of the earlier values.
     - name: Look for MySQL's earlier settings
       ansible.builtin.stat:
@@ -226,6 +233,7 @@
         state: absent
       loop:
         - /usr/local/lib/systemd/system/raftctl-watchdog.service
+        - /usr/local/lib/systemd/system/raftctl-flusher.service
         - "/etc/systemd/system/{{ mysql_service }}.d/raftctl.conf"
         - "{{ runtime }}"
         - "/usr/local/lib/systemd/system/{{ controller_unit }}"  # last: it tells the next run where the rest is

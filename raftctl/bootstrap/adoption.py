@@ -138,7 +138,7 @@ class Adoption:
     def _install(self) -> None:
         def work(plan: HostPlan) -> None:
             if plan.host.name in self.new:
-                remove_old_controller(plan.host)
+                remove_old_controller(plan.host, admin_endpoint(plan.host, self.cluster.admin, self.admin_password))
             if server := self._servers.get(plan.host.name):
                 server.begin()
                 undo.record_settings(server.plan, self._primary.before)

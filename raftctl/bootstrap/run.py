@@ -14,7 +14,7 @@ from functools import partial
 import msgspec
 
 from raftctl import __version__
-from raftctl.bootstrap import formation, set_up, version_rise
+from raftctl.bootstrap import flushers, formation, set_up, version_rise
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks import variable_checks
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
@@ -22,7 +22,6 @@ from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_fo
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.reachability import check_replication_addresses
 from raftctl.bootstrap.checks.vip_checks import check_running
-from raftctl.bootstrap.checks.write_rate import check_write_rate
 from raftctl.bootstrap.checks.zone_checks import check_zones
 from raftctl.bootstrap.cluster_plan import find_primary, is_in_use, plan_adoption, plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
@@ -168,7 +167,7 @@ def examine(
     findings = check_cluster(cluster, facts, credentials.secrets, repairs=not has_cluster)
     if not failures(findings):
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
-    findings += check_write_rate(cluster, facts, has_cluster=has_cluster)
+    findings += flushers.check_named_memory(cluster)
     findings += check_zones(cluster, facts, has_cluster=has_cluster)
     findings += check_receivers(cluster)
     findings += check_servers(cluster, _servers_of(facts))
@@ -272,6 +271,7 @@ class _Bootstrap:
             return self._report
         publishing = PublishSurvey(self._cluster, self._cluster.hosts, repairs=True)
         self._accept([*publishing.findings, *check_servers(self._cluster, _servers_of(facts))])
+        self._accept(flushers.check_named_memory(self._cluster))
         state = self._existing(facts)
         if not self._takes_over_name:
             self._accept(publishing.spare_other_clusters(self._credentials.secrets.cluster_id, state))
@@ -285,6 +285,7 @@ class _Bootstrap:
         steps += publishing.steps(self._credentials.secrets.cluster_id, state, self._members, self._report.warnings)
         steps += self._rise(facts, state) if first is None else []
         steps += self._safer_defaults(state) if state else []
+        steps += [Step(self._wait_for_flushers)] if self._cluster.engine.traits.counts_acks else []
         self._note(plan_of(steps))
         if not self._report.dry_run:
             runner.run(steps, self._progress)
@@ -407,6 +408,14 @@ class _Bootstrap:
         if self._cluster.settings.mysqld:
             wait_for_reports(api, self._members, 0)
             self._report.warnings += variable_checks.check_members(formation.read_status(api, self._members))
+
+    def _wait_for_flushers(self) -> None:
+        """This comes last: the version's rise and a safer default may be what lets the replicas use them."""
+        api, members, timeout, progress = api_of(self._cluster), self._members, self._timeout, self._progress
+        self._report.warnings += flushers.wait_until_in_use(api, members, timeout=timeout, progress=progress)
+        tolerated = {(IssueCode.PAUSED, None), *formation.lacking_rows(members)}
+        # The primary reports a replica's new connection a moment later than the replica does.
+        formation.wait_until_healthy(api, members, timeout=timeout, progress=progress, tolerated=tolerated)
 
     @property
     def _members(self) -> dict[str, Member]:
@@ -537,7 +546,7 @@ class _Bootstrap:
 
         def work(plan: HostPlan) -> None:
             if plan.host.name in new:
-                remove_old_controller(plan.host)
+                remove_old_controller(plan.host, admin_endpoint(plan.host, cluster.admin, self._admin_password))
             install(plan, cluster, secrets, self._admin_password, progress=self._progress)
             if server := server_of(plan):
                 server.configure(is_idle=True)  # the controllers do not use the old semi-sync plugins

@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from raftctl.bootstrap import formation
+from raftctl.bootstrap import flushers, formation
 from raftctl.bootstrap.checks.finding import Finding, warning
 from raftctl.client.api import ApiClient
-from raftctl.client.waiting import FIRST_CALL_SECONDS
+from raftctl.client.waiting import FIRST_CALL_SECONDS, wait_for_member
 from raftctl.cluster.request_bodies import SettingsRequest
 from raftctl.cluster.settings.defaults import default_settings
 from raftctl.cluster.settings.timers import asked_for
@@ -23,9 +23,14 @@ from raftctl.errors import NoQuorumError
 from raftctl.inventory.load import changeable
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.log.edge import chosen_before_rise, has_risen
+from raftctl.reports.facts import MemberFacts
 from raftctl.runner.steps import Step
 from raftctl.status.catalogue import IssueCode
 from raftctl.status.model import ClusterStatus
+from raftctl.waiting import ANSWER_SECONDS, Deadline
+
+# A controller that has just restarted reports its flusher a moment later, and a flusher's trouble after 10 s.
+SETTLE_SECONDS: Final = 20.0
 
 
 class Ranking(msgspec.Struct, frozen=True):
@@ -40,6 +45,7 @@ class Ranking(msgspec.Struct, frozen=True):
 
 
 RANKINGS: Final[tuple[Ranking, ...]] = (
+    Ranking("acknowledge_from", ("memory", "disk"), flushers.why_not_all_work),
     Ranking("group.exit_state_action", ("READ_ONLY", "OFFLINE_MODE")),
     Ranking("group.consistency", ("EVENTUAL", "BEFORE_ON_PRIMARY_FAILOVER")),
 )
@@ -110,8 +116,12 @@ class SaferDefaults(msgspec.Struct, frozen=True):
             return []  # then the plan says that it cannot tell
 
     def _move(self, move: Move) -> None:
-        state = formation.wait_for_leader(self.api, self.members, timeout=self.timeout).state
-        if why := why_not_now(move, state, self.cluster.named_settings, formation.read_status(self.api, self.members)):
+        for _ in Deadline(min(self.timeout, SETTLE_SECONDS)).gentle_tries():
+            state = formation.wait_for_leader(self.api, self.members, timeout=self.timeout).state
+            status = formation.read_status(self.api, self.members)
+            if not (why := why_not_now(move, state, self.cluster.named_settings, status)):
+                break
+        else:
             self.changed.remove(str(move))
             what = f"{move.ranking.key} has not moved to its default, {move.new}: {why}"
             self.warnings.append(warning(self.cluster.name, "settings", what, "run `raftctl bootstrap` again later"))
@@ -119,3 +129,9 @@ class SaferDefaults(msgspec.Struct, frozen=True):
         settings = replace(asked_for(state), **{move.field: move.new})
         body = SettingsRequest(by=self.by, replaces=state.settings_number, settings=settings, chosen=())
         self.api.post(self.members, "/v1/settings", body, self.timeout)
+
+        def lacks_it(facts: MemberFacts) -> str:
+            return "" if facts.state.settings_number > state.settings_number else "it has the earlier settings"
+
+        for member in self.members.values():  # so that the next step gets one answer from all of them
+            wait_for_member(self.api, member, timeout=ANSWER_SECONDS, problem=lacks_it)

@@ -275,6 +275,11 @@ class ServerChange:
 
     # --- back ------------------------------------------------------------------------------------------
 
+    def leave_flusher(self) -> None:
+        """Let it replicate directly. Its controller must be stopped."""
+        with self.connect() as conn:
+            replica.leave_flusher(conn, timeout=_STEP_SECONDS)
+
     def put_options_back(self) -> None:
         """Restore raftctl's option file. Start mysqld only if it has not come back from bootstrap's restart."""
         if self.is_copy:

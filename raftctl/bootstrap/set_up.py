@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 from collections.abc import Callable, Mapping
 
@@ -15,18 +16,19 @@ from raftctl.bootstrap.credentials.cluster_ca import KeyPair
 from raftctl.bootstrap.credentials.files import Credentials
 from raftctl.bootstrap.install import system
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
+from raftctl.bootstrap.install.units import flusher_orders
 from raftctl.bootstrap.publishing import publish_files
 from raftctl.bootstrap.receivers import receiver_files
 from raftctl.bootstrap.server_plan import ServerPlan
 from raftctl.bootstrap.vip_on_host import interface_files
-from raftctl.client.mysql_login import admin_endpoint, despite_brief_locks
+from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, despite_brief_locks, log_in
 from raftctl.cluster.names import ADMIN_USER, is_address
 from raftctl.cluster.settings.timers import with_times
 from raftctl.cluster.state import Member, Settings
 from raftctl.controller import kept_files
 from raftctl.controller.watchers.data import emptied
 from raftctl.controller.watchers.health import fitness
-from raftctl.errors import RefusedError
+from raftctl.errors import MySQLError, RefusedError
 from raftctl.hosts.reach import reach, services_of
 from raftctl.hosts.services import Unit
 from raftctl.inventory.model import ClusterInventory, InventoryHost, join_address
@@ -35,7 +37,9 @@ from raftctl.member_files import config as c
 from raftctl.member_files.config import Secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.accounts import create_admin
+from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.profile import profile_for
+from raftctl.mysql.replication.replica import flusher_in_use, leave_flusher
 from raftctl.secret import Secret
 from raftctl.waiting import COMMAND_SECONDS, UNDO_SECONDS
 
@@ -292,10 +296,10 @@ def start_units(host: InventoryHost, *, again: bool = False) -> None:
 
 
 def stop_units(host: InventoryHost, *, timeout: float = COMMAND_SECONDS) -> None:
-    """Stop the controller, the watchdog and the backup jobs; mysqld keeps running. Raises HostError.
+    """Stop the controller, the watchdog and the backup jobs. Raises HostError.
 
     Controller and watchdog restart each other, unless the controller has got far enough to announce its stop.
-    The primary stays where it is."""
+    mysqld and the flusher keep running, so writes go on (rule R14). The primary stays where it is."""
     services, mark = services_of(host), HostLayout(host.directory).restart_pending
     reach(host).run(["touch", mark], timeout=timeout, check=False)  # a new host lacks the directory
     for unit in (Unit.CONTROLLER, *units_of(host)):
@@ -304,10 +308,25 @@ def stop_units(host: InventoryHost, *, timeout: float = COMMAND_SECONDS) -> None
     stop_jobs(host)
 
 
-def remove_old_controller(host: InventoryHost) -> None:
-    """Stop the controller of an earlier member on this host and delete its state.
+def remove_flusher(host: InventoryHost, *, timeout: float = COMMAND_SECONDS) -> None:
+    """Stop the flusher for good. The controller must be stopped, and the channel should be direct. Raises HostError."""
+    if host.has_mysql and reach(host).read_file(orders := flusher_orders(HostLayout(host.directory))) is not None:
+        services_of(host).stop(Unit.FLUSHER, timeout=timeout)  # first: without the file, nobody would try again
+        reach(host).run(["rm", "-f", orders], timeout=timeout)
+        services_of(host).stop(Unit.FLUSHER, timeout=timeout)  # a start of mysqld may have started it meanwhile
 
-    Otherwise the new member could vote with the old member's Raft log, or bring back the old cluster."""
+
+def remove_old_controller(host: InventoryHost, login: Endpoint | None = None) -> None:
+    """Stop the controller of an earlier member on this host and delete its state. Raises HostError.
+
+    Otherwise the new member could vote with the old member's Raft log, or bring back the old cluster.
+    With a `login` to its mysqld, a replica first leaves its flusher, or that of the host from which it was copied."""
+    if login is not None and host.has_mysql:
+        # If this fails, the replica acknowledges nothing until its new controller has repaired the channel.
+        with contextlib.suppress(MySQLError), log_in(login) as conn:
+            if flusher_in_use(conn):
+                stop_units(host)
+                leave_flusher(conn, timeout=CALL_SECONDS)
     _remove_controller(host, COMMAND_SECONDS)
     services_of(host).unmask(Unit.CONTROLLER, timeout=COMMAND_SECONDS)  # `force-members` may have left it masked
 
@@ -317,6 +336,7 @@ def _remove_controller(host: InventoryHost, timeout: float) -> None:
     stop_units(host, timeout=timeout)  # first: systemd would restart a unit for ever that has lost its files
     machine.run(["rm", "-f", layout.config, layout.certificate], timeout=timeout)
     services_of(host).stop(Unit.CONTROLLER, timeout=timeout)  # a start of mysqld may have started it meanwhile
+    remove_flusher(host, timeout=timeout)
     for directory in (layout.directory, layout.state):
         machine.make_dir(directory, mode=0o700)
     # What raftctl has kept may be the only copy of some rows (rule R15). The marks are about mysqld's data.

@@ -20,18 +20,21 @@ from raftctl.bootstrap.set_up import HostPlan, start_units, stop_units, uninstal
 from raftctl.client.mysql_login import log_in
 from raftctl.client.waiting import on_all
 from raftctl.cluster.names import ADMIN_USER
+from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.formats import from_stored, to_stored
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.reach import reach
+from raftctl.hosts.services import Unit, local_services
 from raftctl.member_files.config import ControllerConfig, load, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.client import Connection, Endpoint
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import current_name
 from raftctl.mysql.replication import existing_setup
+from raftctl.mysql.replication.replica import leave_flusher
 from raftctl.mysql.server_config import When
-from raftctl.waiting import ANSWER_SECONDS, Patience, poll
+from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Patience, poll
 
 T = TypeVar("T")
 
@@ -74,6 +77,8 @@ class _Undo:
             advice = "see `raftctl status`, and run the same command again when all servers answer"
             return self._give_up(f"the controllers may have taken over, and run on: {advice}")
         earlier = len(self._problems)
+        if may_be_formed:  # before their flushers go
+            self._each(ServerChange.leave_flusher, self._replicas)
         late = self._each(partial(uninstall, timeout=ANSWER_SECONDS), hosts)
         left = [plan.host.name for plan in late]
         if may_be_formed and (primary.host.name in left or 2 * len(left) > len(hosts)):
@@ -253,6 +258,20 @@ def release_binlogs(config_path: Path) -> None:
             release(conn, Path(config.directory))
 
 
+def give_up_flusher(config_path: Path) -> None:
+    """Let this host's replica connect directly, and then stop its flusher for good. Raises RaftctlError.
+
+    The controller must be stopped. After an error, the flusher goes on. Can be repeated."""
+    if (config := load(config_path)).mysql is None:
+        return
+    with _log_in(config, config.mysql.socket) as conn:
+        leave_flusher(conn, timeout=COMMAND_SECONDS)
+    if (orders := FlusherFiles(config.directory).orders).exists():
+        services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
+        services.stop(Unit.FLUSHER, timeout=COMMAND_SECONDS)
+        orders.unlink()
+
+
 def restore_settings(config_path: Path, *, is_primary: bool) -> None:
     """Restore the DBA's values on this host, whose controller has stopped. Raises RaftctlError.
 
@@ -267,6 +286,7 @@ def restore_settings(config_path: Path, *, is_primary: bool) -> None:
             earlier = from_stored(stored, EarlierValues, name=path)
         except msgspec.DecodeError as error:
             raise UsageError(f"{path} is damaged", causes=[error], hint="delete it to uninstall without it") from None
+    give_up_flusher(config_path)  # first: the DBA may have had a lower `sync_relay_log`
     with _log_in(config, config.mysql.socket) as conn:
         variables = existing_setup.read_state(conn).variables
         wanted = earlier.variables | (earlier.of_primary if is_primary else {})

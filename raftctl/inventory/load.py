@@ -276,8 +276,6 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     checked = _cluster(cluster, tree, path, Fields(section, where))
     relations.check({cluster: checked})
     after = msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
-    if named := checked.named_settings.get("acknowledge_from"):  # only a new cluster with `async` ignores it
-        after = msgspec.structs.replace(after, acknowledge_from=named)
     if [*map(format_duration, times_of(after))] == [*map(format_duration, times_of(running))]:
         return with_times(after, *times_of(running))  # writing and reading a time may change its last digit
     if math.isclose(after.heartbeat_interval, usual := default_heartbeat(after.election_timeout)):
@@ -312,7 +310,7 @@ def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str,
 
 def written_settings(cluster: ClusterInventory) -> dict[str, Any]:
     """Return all settings, with their defaults. Under `mysql`, a value that differs between hosts is left out."""
-    settings = msgspec.structs.replace(cluster.settings, **cluster.named_settings)
+    settings = cluster.settings
     servers = [host for host in cluster.hosts if host.has_mysql]
     mysql = {key: {getattr(host, f"mysql_{key}") for host in servers} for key in ("port", "socket", "service")}
     flat = {
@@ -420,8 +418,6 @@ def _settings(
         **_vip_settings(top),
     )
     named = {field: getattr(settings, field) for name, field in changeable(engine).items() if _is_named(top, name)}
-    if settings.durability == "async":
-        settings = msgspec.structs.replace(settings, acknowledge_from=default.acknowledge_from)
     return settings, named | group
 
 

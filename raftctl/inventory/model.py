@@ -199,8 +199,6 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     def applied_to(self, running: Settings) -> Settings:
         """Return the `running` settings with the values that the inventory names."""
         named = dict(self.named_settings, mysqld=running.mysqld | self.settings.mysqld)
-        if running.durability == "async":
-            named.pop("acknowledge_from", None)  # no replica acknowledges, so neither value has an effect
         return msgspec.structs.replace(running, **named)
 
     def host(self, name: str) -> InventoryHost:

@@ -31,6 +31,7 @@ from raftctl.bootstrap.set_up import (
     PreflightError,
     install,
     plan_host,
+    remove_flusher,
     remove_old_controller,
     start,
     stop_units,
@@ -45,10 +46,10 @@ from raftctl.hosts.reach import located, own_place, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
-from raftctl.mysql.connection.errors import ServerGone
+from raftctl.mysql.connection.errors import NotApplied, ServerGone
 from raftctl.mysql.fencing import set_super_read_only, stay_offline
 from raftctl.mysql.observe.server_facts import ServerFacts
-from raftctl.mysql.replication.replica import stop_replica
+from raftctl.mysql.replication.replica import leave_flusher, stop_replica
 from raftctl.mysql.requirements.equal import SESSION_DEFAULTS
 from raftctl.mysql.requirements.row import Others
 from raftctl.operations.certificate_rotation import refuse_during_recovery
@@ -225,7 +226,7 @@ class Newcomer:
         found = self.found
         uid = state.members[self.host.name].uid
         if found.config is None or found.config.member.uid != uid:
-            remove_old_controller(self.host)
+            remove_old_controller(self.host, admin_endpoint(self.host, self._cluster.admin, self._admin_password))
             found = msgspec.structs.replace(found, config=None, controller_active=False)
         plan = plan_host(
             self._cluster,
@@ -272,10 +273,11 @@ def foreign_data(mysql: ServerFacts, ours: GTIDSet) -> str:
     return ""
 
 
-def retire(cluster: ClusterInventory, name: str) -> bool:
+def retire(cluster: ClusterInventory, name: str, warn: Callable[[str], None] = lambda _: None) -> bool:
     """Permanently stop raftctl on the host of a removed member. Return whether it has closed a mysqld.
 
     That keeps running, read-only and with replication stopped. Its rows grow old, so it serves no application.
+    `warn` is told if its channel cannot name the source itself again.
     Raises RaftctlError, for example if mysqld does not answer. raftctl is stopped even then."""
     host = located(cluster.host(name))  # before its configuration is deleted
     secrets = own_files.prepare(cluster.credentials, cluster.name, now=dt.datetime.now(dt.UTC))[0].secrets
@@ -292,14 +294,26 @@ def retire(cluster: ClusterInventory, name: str) -> bool:
     ]
     reach(host).run(["rm", "-f", *files], timeout=COMMAND_SECONDS)
     try:
-        if host.has_mysql:
-            _close_mysqld(host, secrets)
+        try:
+            if host.has_mysql:
+                _close_mysqld(host, secrets)
+        finally:
+            stop_units(host)
+        # Only now: a controller that has not heard of the removal would open it again.
+        return host.has_mysql and _leave_mysqld(host, secrets, warn)
     finally:
-        stop_units(host)
-    if host.has_mysql:  # only now: a controller that has not heard of the removal would open it again
-        with contextlib.suppress(ServerGone), log_in(own_endpoint(host, secrets)) as conn:
-            stay_offline(conn, timeout=CALL_SECONDS)
-            return True
+        remove_flusher(host)
+
+
+def _leave_mysqld(host: InventoryHost, secrets: Secrets, warn: Callable[[str], None]) -> bool:
+    """Return False if mysqld is down."""
+    with contextlib.suppress(ServerGone), log_in(own_endpoint(host, secrets)) as conn:
+        stay_offline(conn, timeout=CALL_SECONDS)
+        try:
+            leave_flusher(conn, timeout=CALL_SECONDS)
+        except NotApplied as error:
+            warn(f"the channel of {host.name} still names its flusher, and cannot connect: {error}")
+        return True
     return False
 
 

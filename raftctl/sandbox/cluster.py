@@ -18,9 +18,8 @@ from typing import Any
 import msgspec
 
 from raftctl.bootstrap.backups import settings_for
-from raftctl.bootstrap.install.units import NICE
+from raftctl.bootstrap.install.units import NICE, flusher_orders
 from raftctl.client.waiting import on_all
-from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.local import LocalHost
@@ -114,8 +113,8 @@ class Sandbox(AnySandbox):
         units: dict[str, dict[str, Any]] = {Unit.CONTROLLER: {"argv": program("run"), **ours}}
         if not member.witness:
             units[Unit.WATCHDOG] = {"argv": program("watchdog"), **ours}
-            orders = FlusherFiles(HostLayout(str(self.directory / member.name)).state).orders
-            units[Unit.FLUSHER] = {"argv": program("flusher"), **ours, "condition": str(orders)}
+            orders = flusher_orders(HostLayout(str(self.directory / member.name)))
+            units[Unit.FLUSHER] = {"argv": program("flusher"), **ours, "condition": orders}
             # mysqld refuses to start if the pid in its socket's lock file exists, even if another process has it now
             lock = f"{self.layout.place(self.directory, member).socket}.lock"
             units[Unit.MYSQLD] = {

@@ -19,6 +19,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from raftctl.bootstrap.install.units import flusher_orders
 from raftctl.client.waiting import on_all
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.base import CommandResult
@@ -279,9 +280,14 @@ class ContainerHost:
     def configured_units(self, *, timeout: float) -> list[Unit]:
         """Return the units that can be started now.
 
-        raftctl's own units exist only after bootstrap."""
-        there = self.attempt(["test", "-e", HostLayout(DIRECTORY).config], timeout).status == 0
-        return [unit for unit in self._units if there or unit is Unit.MYSQLD]
+        raftctl's own units exist only after bootstrap, and the flusher only once a controller has needed it."""
+        layout = HostLayout(DIRECTORY)
+
+        def is_configured(unit: Unit) -> bool:
+            needed = flusher_orders(layout) if unit is Unit.FLUSHER else layout.config
+            return unit is Unit.MYSQLD or self.attempt(["test", "-e", needed], timeout).status == 0
+
+        return list(filter(is_configured, self._units))
 
     def wait_stopped(self, pid: int, *, timeout: float) -> None:
         waiting = f"until grep -q '^State:.[Tt]' /proc/{pid}/status; do sleep 0.05; done"

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.bootstrap import publishing
+from raftctl.bootstrap import flushers, publishing
 from raftctl.bootstrap.backups import settings_for
 from raftctl.bootstrap.checks.backup_checks import BACKUP_CHECKS
 from raftctl.bootstrap.run import TIMEOUT_SECONDS, bootstrap
@@ -48,7 +48,8 @@ def bring_up(
     """Start and bootstrap a sandbox in `directory`. An existing sandbox keeps its data, and needs no `shape`.
 
     If the shape says so, only the servers start, until somebody has bootstrapped them.
-    `changes`: settings of backups and `publish`, which an existing sandbox can take. `warn` is told about these.
+    `changes`: settings of backups and `publish`, which an existing sandbox can take. `warn` is told about these,
+    and about a replica that cannot use its flusher.
     `timeout` (seconds) applies each time the bootstrap waits, but not while the servers start. Raises RaftctlError."""
     with exclusive(directory):
         before = load(directory) if exists(directory) else None
@@ -80,7 +81,7 @@ def bring_up(
                 open_sandbox(directory).write_inventory()
             raise
         for finding in report.warnings:
-            if finding.check in (*BACKUP_CHECKS, publishing.CHECK):
+            if finding.check in (*BACKUP_CHECKS, publishing.CHECK, flushers.CHECK):
                 warn(f"{finding.host}: {finding.what}; {finding.fix}")
         if not sandbox.option_file.exists():
             _create_application(sandbox, cluster)

@@ -13,7 +13,7 @@ import msgspec
 from raftctl.cluster.rules.maintenance import NO_END, utc
 from raftctl.cluster.settings.zones import by_zone
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole
-from raftctl.reports.facts import FaultTolerance, MemberFacts, MySQLFacts, MySQLState, ZoneTolerance
+from raftctl.reports.facts import FaultTolerance, MemberFacts, MemberReport, MySQLFacts, MySQLState, ZoneTolerance
 from raftctl.reports.group_view import GroupState, GroupView
 from raftctl.reports.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.status.advice import with_next_steps
@@ -27,6 +27,7 @@ from raftctl.status.model import (
     AtRisk,
     ClusterStatus,
     Durability,
+    FlusherState,
     GroupRow,
     Health,
     Issue,
@@ -165,6 +166,8 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdi
         still_seconds=answer.still_seconds,
         relaxed=answer.report.relaxed,
         wait=answer.wait,
+        flusher=_flusher_state(answer.report),
+        flusher_error=answer.report.flusher or None,
     )
     return msgspec.structs.replace(
         row,
@@ -176,6 +179,14 @@ def _member_row(evidence: Evidence, name: str, now_via: Mapping[str, str], verdi
         certificate_days_left=answer.certificate.days_left if answer.certificate else None,
         authority_days_left=answer.certificate.authority_days_left if answer.certificate else None,
     )
+
+
+def _flusher_state(report: MemberReport) -> FlusherState | None:
+    if report.flusher is None:
+        return None
+    if report.flusher:
+        return FlusherState.DOWN
+    return FlusherState.IN_USE if report.observation and report.observation.uses_flusher else FlusherState.READY
 
 
 def _vote(evidence: Evidence, name: str) -> str | None:

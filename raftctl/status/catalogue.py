@@ -480,6 +480,7 @@ class IssueCode(enum.StrEnum):
         "before it acknowledges. No write is at risk, but commits that wait for this member are much slower",
         topics=(Topic.REPLICATION,),
         manual="look for the cause in `raftctl logs`. The member returns to its flusher by itself",
+        is_advisory=True,
     )
     ROWS_MISSING = Entry(
         "rows-missing",

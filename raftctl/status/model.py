@@ -83,6 +83,12 @@ class GroupRow(msgspec.Struct, frozen=True):
     conflicts: int
 
 
+class FlusherState(enum.StrEnum):
+    IN_USE = "in-use"  # the replica's channel goes through it
+    READY = "ready"  # it works, and no channel uses it, as on the primary
+    DOWN = "down"
+
+
 class MySQLRow(msgspec.Struct, frozen=True):
     """The mysqld of one member.
 
@@ -105,7 +111,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `still_seconds`: how long this mysqld has neither reached a new state, nor applied or copied anything.
     `backlog`: how many received transactions it has yet to apply. `backlog_seconds`: how long that takes.
     `relaxed`: it applies them without fsyncs. `starting`: it is down, but in its pre-start check or crash recovery.
-    `applier_running`: whether a replica's SQL thread runs. In a group, it is False after an error, else None."""
+    `applier_running`: whether a replica's SQL thread runs. In a group, it is False after an error, else None.
+    `flusher`: None if the member needs none, or while it starts. `flusher_error`: why it is down."""
 
     address: str
     version: str | None = None
@@ -140,6 +147,8 @@ class MySQLRow(msgspec.Struct, frozen=True):
     relaxed: bool | None = None
     starting: bool | None = None
     wait: Wait | None = None
+    flusher: FlusherState | None = None
+    flusher_error: str | None = None
 
     @property
     def is_stuck(self) -> bool:

@@ -31,11 +31,27 @@ from tests.support.waiting import wait_until
 
 TODAY = Path(raftctl.__file__).parents[1]
 GETS_ITS_FILES = ": writing the controller's files"
-_CHOOSE_PROGRAM = """import os, sys
+_CHOOSE_PROGRAM = """import json, os, sys
 host = os.path.basename(os.environ.get("RAFTCTL_SANDBOX_HOST", ""))
 link = os.path.join(os.path.dirname(__file__), host)
 if os.path.islink(link):
     sys.path.insert(0, os.readlink(link))
+
+
+def add_flusher(event, arguments):
+    # An upgrade installs this unit on a real host. A sandbox's supervisor reads its units only when it starts.
+    if event == "subprocess.Popen" and str(path := arguments[1][-1]).endswith("supervisor.json"):
+        with open(path) as file:
+            config = json.load(file)
+        if watchdog := config["units"].get("watchdog"):
+            config["units"]["flusher"] = json.loads(json.dumps(watchdog).replace("watchdog", "flusher"))
+            config["units"]["flusher"]["condition"] = os.path.join(os.path.dirname(path), "state", "flusher.json")
+        with open(path, "w") as file:
+            json.dump(config, file)
+
+
+if not host:
+    sys.addaudithook(add_flusher)
 """
 
 

@@ -9,12 +9,15 @@ from typing import Final
 from raftctl.bootstrap.checks.finding import Finding, passed, warning
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.checks.reachability import RoundTrips, measure_round_trips
-from raftctl.bootstrap.checks.write_rate import running_state
+from raftctl.client.dial import api_of
+from raftctl.client.mysql_login import CALL_SECONDS
 from raftctl.cluster.settings.zones import LAYOUTS, by_zone
 from raftctl.cluster.state import ClusterState
+from raftctl.errors import RaftctlError
 from raftctl.inventory.load import SETTINGS
 from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.prediction.zone_layout import helpful_settings, judge_layout, settled
+from raftctl.reports.facts import MemberFacts
 from raftctl.status.issues import zone_text
 
 TRIPS_PER_TIMEOUT: Final = 10  # an election takes several round trips, and a busy link is slower than an idle one
@@ -23,7 +26,7 @@ _GROUP_LAYOUTS: Final = "use three zones, each with less than half of the data m
 
 def check_zones(cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, has_cluster: bool) -> list[Finding]:
     """Judge the members and settings of the running cluster, or else those of the inventory."""
-    layout = running_state(cluster, facts) if has_cluster else None
+    layout = _running_state(cluster, facts) if has_cluster else None
     if layout is None or not layout.members:
         layout = ClusterState(cluster.name, cluster.engine, members=cluster.members(), settings=cluster.settings)
     if all(member.vote and not member.zone for member in layout.members.values()):
@@ -33,6 +36,17 @@ def check_zones(cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, ha
         *judge_zones(layout, has_cluster=has_cluster),
         *judge_round_trips(layout, measure_round_trips(hosts), has_cluster=has_cluster),
     ]
+
+
+def _running_state(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> ClusterState | None:
+    """Return the cluster's own members and settings, which the inventory need not show. None if nobody answers."""
+    running = {name: member for name, member in cluster.members().items() if facts[name].controller_active}
+    try:
+        answers = api_of(cluster).fetch_all(running, "/v1/member", CALL_SECONDS, MemberFacts)
+    except RaftctlError:
+        return None
+    states = [answer.state for answer in answers.values() if not isinstance(answer, str)]
+    return max(states, key=lambda state: (state.incarnation, state.version), default=None)
 
 
 def judge_zones(layout: ClusterState, *, has_cluster: bool) -> Iterator[Finding]:

@@ -120,6 +120,11 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
         return self.target is not None or any(file.path.startswith(UNIT_DIRECTORY) for file in self.files)
 
     @property
+    def restarts_flusher(self) -> bool:
+        """Whether a running flusher must get its changed unit. With a new release, its controller restarts it."""
+        return self.target is None and any(file.path == f"{UNIT_DIRECTORY}/{FLUSHER_UNIT}" for file in self.files)
+
+    @property
     def changes(self) -> list[str]:
         lines = []
         if self.target is not None:
@@ -139,7 +144,7 @@ class SystemPlan(msgspec.Struct, frozen=True, kw_only=True):
 def read_platform(machine: Host, host: InventoryHost) -> Platform:
     """Read what is installed on the host. Raises HostError."""
     installation = installed(host)
-    arguments = [host.mysql_service, installation.program, installation.unit, WATCHDOG_UNIT]
+    arguments = [host.mysql_service, installation.program, installation.unit, WATCHDOG_UNIT, FLUSHER_UNIT]
     arguments += [machine.python, str(runtime.PYTHON_MIN[1]), PACKAGE_DIRECTORY, *OPTION_DIRECTORIES]
     return msgspec.structs.replace(run_python(machine, _READ_PLATFORM, arguments, Platform), installation=installation)
 
@@ -253,6 +258,8 @@ def apply(host: InventoryHost, plan: SystemPlan, *, progress: Callable[[str], No
         machine.run(["systemctl", "enable", "--no-reload", *plan.enable], timeout=COMMAND_SECONDS)
     if plan.reload or plan.enable:
         machine.run(["systemctl", "daemon-reload"], timeout=COMMAND_SECONDS)
+    if plan.restarts_flusher:
+        machine.run(["systemctl", "try-restart", FLUSHER_UNIT], timeout=COMMAND_SECONDS)
 
 
 def remove(host: InventoryHost, plan: SystemPlan, timeout: float) -> None:

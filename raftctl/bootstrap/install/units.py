@@ -24,7 +24,7 @@ DROP_IN_DIRECTORY: Final = "/etc/systemd/system"
 # up to about a minute, and on an overloaded host its start alone can take as long.
 STOP_SECONDS: Final = 300
 _LOCAL_PROGRAMS: Final = ("/usr/local/bin", "/usr/local/sbin", "/usr/local/lib", "/usr/local/etc")
-NICE: Final = -10  # CPU priority of the controller, the watchdog and the pre-stop command
+NICE: Final = -10  # CPU priority of the controller, the watchdog, the flusher and the pre-stop command
 # Sets `born` to the start time of the main process, field 22 in proc_pid_stat(5). It forks nothing, and keeps the last
 # value if the file is unreadable: only the proof that the pid belongs to another process may prevent the kill.
 _LOOK: Final = 'look() { read -r stat <"/proc/$$MAINPID/stat"; set -- $${stat##*) }; born=$${20}; }'
@@ -175,6 +175,11 @@ WantedBy=multi-user.target
 """
 
 
+def flusher_orders(layout: HostLayout) -> str:
+    """Return the file without which the flusher does not start. The controller writes it."""
+    return str(FlusherFiles(layout.state).orders)
+
+
 def flusher_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str:
     """Return the flusher's systemd unit file. It starts with mysqld or by the controller, and outlives both (R14)."""
     return f"""\
@@ -182,7 +187,8 @@ def flusher_unit(layout: HostLayout, program: str, needs: Needs = _USUAL) -> str
 Description=raftctl flusher: holds MySQL's acknowledgements until the relay log is on disk
 # in a shutdown, it stops after the controller and mysqld
 Before=raftctl-controller.service
-ConditionPathExists={_text(str(FlusherFiles(layout.state).orders))}
+ConditionPathExists={_text(layout.config)}
+ConditionPathExists={_text(flusher_orders(layout))}
 StartLimitIntervalSec=0
 
 [Service]
@@ -208,7 +214,7 @@ def mysqld_drop_in(layout: HostLayout, program: str, needs: Needs = _USUAL) -> s
     stop = f'test -n "$$MAINPID" || exit 0; {_LOOK}; look; first=$$born; {pre_stop} || {{ {kill}; }}'
     return f"""\
 [Unit]
-After=raftctl-controller.service network-online.target
+After=raftctl-controller.service raftctl-flusher.service network-online.target
 Wants=raftctl-controller.service raftctl-flusher.service
 # The pre-start check may wait for the network, so multi-user.target must not wait for this unit (systemd.target(5)).
 # A service's usual dependencies are named instead.

@@ -134,6 +134,14 @@ def restore_settings(
     restore(config, is_primary=primary)
 
 
+@app.command("leave-flusher", hidden=True)
+def leave_flusher(config: Config) -> None:
+    """Connect a replica directly to its source, and stop the flusher. The controller must be stopped."""
+    from raftctl.bootstrap.undo import give_up_flusher
+
+    give_up_flusher(config)
+
+
 @app.command("release-binlogs", hidden=True)
 def release_binlogs(config: Config) -> None:
     """Let MySQL purge expired binary logs again. The controller must be stopped."""

@@ -14,7 +14,7 @@ from raftctl.cli.app import App, Output
 from raftctl.cli.commands import maintenance
 from raftctl.cli.commands.bootstrap import show_findings
 from raftctl.cli.commands.maintenance import Name
-from raftctl.cli.confirmation import DryRun, Yes, approved, run_approved
+from raftctl.cli.confirmation import DryRun, Yes, approved, run_approved, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
@@ -95,6 +95,7 @@ def add(
 
     Example: raftctl member add db4
     """
+    from raftctl.bootstrap import flushers
     from raftctl.bootstrap.set_up import PreflightError
     from raftctl.client.lookup import managed_cluster
     from raftctl.cluster.request_bodies import AddRequest
@@ -118,6 +119,10 @@ def add(
     with shown() as progress:  # without the lock: the controllers do the rest, which can take hours
         request.wait(lambda s: name not in s.joining, lambda s: name in s.members, SEEDING_SECONDS, progress)
         request.wait_for_rows(SEEDING_SECONDS, progress)
+        late = flushers.wait_until_in_use(
+            request.cluster.api, request.state().members, timeout=flushers.WAIT_SECONDS, progress=progress, only=name
+        )
+    show_findings(late)
     _report(options, request, f"{name} is now a member of {inventory.name}")
 
 
@@ -145,7 +150,7 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
         _carry_out(request, lambda s: name not in s.members, lambda s: s.leaving == name, REMOVAL_SECONDS)
     try:
         note = f"remove {name} from the inventory, or add it again with `raftctl member add {name}`"
-        if retire(request.cluster.inventory, name):
+        if retire(request.cluster.inventory, name, warn):
             note = f"its mysqld refuses applications until you run SET PERSIST offline_mode = OFF there. Now {note}"
         elif request.cluster.inventory.host(name).has_mysql:
             note = f"its mysqld is down, and would serve old rows: if it starts, run this command again. Then {note}"

@@ -39,8 +39,8 @@ def bundle(path: str) -> Optional[Dict[str, str]]:
 
 
 def main() -> None:
-    mysqld, link, *own_units = sys.argv[1:5]
-    python, program, oldest = sys.version_info[:2], sys.argv[5], int(sys.argv[6])
+    mysqld, link, *own_units = sys.argv[1:6]
+    python, program, oldest = sys.version_info[:2], sys.argv[6], int(sys.argv[7])
     if not shutil.which(program):
         program = sys.executable
     if bundle(os.path.dirname(sys.prefix)):  # this Python is not the host's own
@@ -56,12 +56,12 @@ def main() -> None:
                 "program": program,
                 "machine": platform.machine(),
                 "libc": libc(),
-                "bundles": list(filter(None, map(bundle, [sys.argv[7], os.path.dirname(os.path.realpath(link))]))),
+                "bundles": list(filter(None, map(bundle, [sys.argv[8], os.path.dirname(os.path.realpath(link))]))),
                 "release": os.path.basename(os.path.dirname(os.path.realpath(link))) if os.path.exists(link) else "",
                 "mysqld_unit": show(mysqld, "LoadState"),
                 "enabled": [unit for unit in own_units if show(unit, "UnitFileState") == "enabled"],
                 "outdated": [unit for unit in (mysqld, *own_units) if show(unit, "NeedDaemonReload") == "yes"],
-                "option_directory": next((path for path in sys.argv[8:] if os.path.isdir(path)), ""),
+                "option_directory": next((path for path in sys.argv[9:] if os.path.isdir(path)), ""),
             }
         )
     )

@@ -24,6 +24,7 @@ from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.file_waits import not_measured
 from raftctl.mysql.observe.readers import read_all
 from raftctl.mysql.replication.clone import is_cloning
+from raftctl.mysql.replication.flusher_address import source_behind
 from raftctl.mysql.replication.replica import replica_status
 from raftctl.mysql.server_config import METADATA_LOCKS
 from raftctl.mysql.sources.threads import IS_SOURCE
@@ -49,7 +50,7 @@ _STATUS = """('Ssl_server_not_after', 'Innodb_redo_log_enabled',
   'Rpl_semi_sync_replica_status', 'Rpl_semi_sync_slave_status')"""
 _PLUGINS = """SELECT PLUGIN_NAME AS name, PLUGIN_TYPE AS kind, PLUGIN_LIBRARY AS `library`
 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"""
-_CHANNELS = f"""SELECT CHANNEL_NAME, HOST, PORT, COALESCE(DESIRED_DELAY, 0), COALESCE(SOURCE_UUID, '')
+_CHANNELS = f"""SELECT CHANNEL_NAME, HOST, PORT, PUBLIC_KEY_PATH, COALESCE(DESIRED_DELAY, 0), COALESCE(SOURCE_UUID, '')
 FROM performance_schema.replication_connection_configuration
 LEFT JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)
 LEFT JOIN performance_schema.replication_connection_status USING (CHANNEL_NAME)
@@ -179,6 +180,11 @@ def bare_facts(version: str, variables: dict[str, str]) -> ServerFacts:
     )
 
 
+def _channel(name: str, host: str, port: int, note: str, delay_seconds: int, source_uuid: str) -> ReplicationChannel:
+    host, port = source_behind(host, port, note) or (host, port)
+    return ReplicationChannel(name, host, port, delay_seconds, source_uuid)
+
+
 def _read(conn: Connection, *, is_admin: bool, own_account: bool, advances: Callable[[], object]) -> ServerFacts:
     variables = global_variables(conn)
     # The scans come first: they may take long, and the GTIDs must be fresh.
@@ -187,7 +193,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool, advances: Call
     outside_directories = _outside_directories(conn, variables["datadir"], advances)
     status = pairs(conn, f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}")
     plugins = {row["name"]: Plugin(row["kind"], row["library"] or "") for row in conn.query(_PLUGINS)}
-    channels = tuple(ReplicationChannel(*row.values()) for row in conn.query(_CHANNELS))
+    channels = tuple(_channel(*row.values()) for row in conn.query(_CHANNELS))
     versions = variables["tls_version"].lower()
     tls = bool(status["Ssl_server_not_after"]) and ("tlsv1.2" in versions or "tlsv1.3" in versions)
     certificate = read_certificate(conn.endpoint, None, timeout=conn.timeout) if tls else ServerCertificate(b"")

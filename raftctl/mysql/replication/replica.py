@@ -5,6 +5,7 @@ Each statement names the default channel: without that, it would act on all chan
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
@@ -17,7 +18,7 @@ from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.erasing import NOTHING, Clearance, clear, erase
 from raftctl.mysql.replication import flusher_address
-from raftctl.mysql.replication.relay_log import sync_relay_logs
+from raftctl.mysql.replication.relay_log import sync_each_event, sync_relay_logs
 from raftctl.reports.error_texts import applier_failure
 from raftctl.secret import Secret
 from raftctl.waiting import Deadline
@@ -126,6 +127,47 @@ def flusher_in_use(conn: Connection) -> tuple[str, tuple[str, int]] | None:
     return None
 
 
+def leave_flusher(conn: Connection, *, timeout: float) -> None:
+    """Connect directly to the source behind the flusher, on a server whose controller has stopped. Can be repeated.
+
+    mysqld syncs each event from before the change (rule R13). The relay log and the login stay, and so does each
+    thread that runs. Raises NotApplied if the relay log would go (rule R5); the channel is then as it was."""
+    if (in_use := flusher_in_use(conn)) is None:
+        return
+    sync_each_event(conn, on=True, timeout=timeout)
+    was_receiving, was_applying = receiver_state(conn) != "OFF", applier_state(conn) == "ON"
+    if not was_applying and (was_receiving or unapplied(conn)) and not replica_status(conn)["Last_SQL_Errno"]:
+        with contextlib.suppress(MySQLError):  # if it stops at the first transaction, that shows below
+            start_applier(conn, timeout=timeout)
+            wait_applied(conn, unapplied(conn), timeout=_WAIT_SLICE_SECONDS)
+    conn.execute(STOP_RECEIVER, timeout=timeout)  # this syncs the relay log
+    try:
+        _go_direct(conn, in_use[1], timeout=timeout)
+    finally:
+        if was_receiving and conn.is_open:
+            start_receiver(conn, timeout=timeout)
+    if not was_applying:
+        end_applier(conn, timeout=timeout)
+
+
+def _go_direct(conn: Connection, source: tuple[str, int], *, timeout: float) -> None:
+    backlog = unapplied(conn)
+    if backlog and applier_state(conn) != "ON":
+        raise NotApplied(
+            f"{conn.endpoint}: the applier has stopped, so a change of the source would delete the relay log",
+            causes=[_applier_error(conn)],
+            hint="fix what stops the applier, and start it. Or give up the relay log with STOP REPLICA; RESET REPLICA",
+        )
+    options = "SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_PUBLIC_KEY_PATH = ''"
+    erase(conn, clear(NOTHING), f"CHANGE REPLICATION SOURCE TO {options} FOR CHANNEL ''", source, timeout=timeout)
+    _require_kept(conn, backlog)
+
+
+def _require_kept(conn: Connection, backlog: GTIDSet) -> None:
+    if dropped := backlog - unapplied(conn) - gtid_executed(conn):
+        raise NotVerified(f"{conn.endpoint}: the applier stopped, and MySQL deleted {dropped.count()} transactions")
+
+
 def stop_replica(conn: Connection, *, timeout: float) -> None:
     """Stop receiving and applying. In a failover, use `stop_receiver` instead (rule R3).
 
@@ -218,8 +260,7 @@ def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> No
         raise NotApplied(f"{conn.endpoint}: SOURCE_AUTO_POSITION is off, and stays so until the relay log is applied")
     backlog = unapplied(conn)
     _change_source(conn, clear(NOTHING), source, configured, _RECEIVER_OPTIONS, timeout=timeout)
-    if dropped := backlog - unapplied(conn) - gtid_executed(conn):
-        raise NotVerified(f"{conn.endpoint}: the applier stopped, and MySQL deleted {dropped.count()} transactions")
+    _require_kept(conn, backlog)
 
 
 def discard_relay_log(conn: Connection, elsewhere: GTIDSet, *, timeout: float) -> None:

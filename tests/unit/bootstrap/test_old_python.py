@@ -9,7 +9,6 @@ import os
 import pkgutil
 import re
 import shutil
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -17,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from raftctl.bootstrap.checks.host_facts import measure, own_addresses
-from raftctl.bootstrap.checks.write_rate import measure_fsync
 from raftctl.hosts import programs
 from raftctl.hosts.base import python_command
 from raftctl.hosts.local import LocalHost
@@ -58,16 +56,11 @@ def test_a_script_uses_nothing_newer(name: str) -> None:
 
 
 @pytest.mark.skipif(not OLD, reason="no Python 3.6: run `make older`, or set RAFTCTL_TEST_PYTHON_3_6")
-def test_they_run_with_a_real_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftctl.bootstrap.checks.write_rate.WAITING_SECONDS", 8.0)  # for a busy machine
+def test_they_run_with_a_real_one(tmp_path: Path) -> None:
     machine = LocalHost("db1", python=OLD)
     for script in SCRIPTS.values():  # this runs imports and annotations, but not main()
         machine.run(python_command(OLD, "import sys; exec(sys.argv[1], {})", script), timeout=30)
     assert measure(machine, [str(tmp_path)]).spaces[0].total_bytes > 0
-    with socket.socket(socket.AF_UNIX) as server:
-        server.bind(str(tmp_path / "s"))
-        server.listen()
-        assert measure_fsync(machine, str(tmp_path / "s"), str(tmp_path)) > 0
     assert own_addresses(machine, "127.0.0.1", []) == ()
     host = parse_inventory(b"c: {vars: {raftctl: {}}, hosts: {db1: {}}}").cluster().host("db1")
     (tmp_path / "mysqld").symlink_to(shutil.which("sh"))
