@@ -6,11 +6,20 @@ import json
 
 import pytest
 
+from raftctl.hosts.services import FLUSHER_UNIT, UNIT_DIRECTORY
 from tests.support.hosts.container_hosts import ContainerHosts
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
+
+# The same program, under the name of another release.
+ANOTHER_RELEASE = """set -e
+cd /opt/raftctl
+cp -a "$(dirname "$(readlink -f raftctl)")" 1.6.0-0
+ln -sfn 1.6.0-0/raftctl raftctl
+systemctl restart raftctl-controller
+"""
 
 
 def primary_of(stage: Stage) -> str:
@@ -148,6 +157,55 @@ def test_controller_and_watchdog_of_the_primary_that_are_killed_come_back(hosts:
             )
         assert writer.wait_for(20, 120), orders.story()
     orders.verify(writer)
+
+
+def wait_for_flusher(hosts: ContainerHosts, name: str, *, other_than: str = "0") -> str:
+    """Return the pid of the flusher through which this replica receives."""
+
+    def in_use() -> str | None:
+        pid = hosts.main_pid(name, FLUSHER_UNIT)
+        return pid if pid not in ("0", other_than) and hosts.goes_through_flusher(name) else None
+
+    return wait_until(in_use, what=f"{name} receives through its flusher", timeout=120)
+
+
+def test_a_flusher_comes_back_after_a_kill_a_freeze_and_a_reboot(hosts: ContainerHosts, orders: Stage) -> None:
+    primary = primary_of(orders)
+    replica, other = (name for name in ("db1", "db2", "db3") if name != primary)
+    wait_for_flusher(hosts, other)
+    with orders.writing(patience=30) as writer:
+        for signal in ("KILL", "STOP"):
+            before = wait_for_flusher(hosts, replica)
+            hosts.sh(replica, f"kill -{signal} {before}")
+            wait_for_flusher(hosts, replica, other_than=before)
+        hosts.reboot(replica)
+        hosts.wait_for_units(replica, "ssh", "mysql")
+        wait_for_flusher(hosts, replica)
+        hosts.sh(other, "systemctl stop mysql", timeout=300)  # now each commit needs that flusher
+        assert writer.wait_for(20, 120), orders.story()
+        hosts.sh(other, "systemctl start mysql", timeout=300)
+    orders.verify(writer)
+    assert (primary_of(orders), writer.errors) == (primary, [])
+    lines = json.loads(hosts.raftctl("logs", replica, "--since", "20m", "-o", "json"))
+    assert "flusher" in {line["unit"] for line in lines}
+
+
+def test_bootstrap_replaces_a_flusher_with_another_unit_or_release(hosts: ContainerHosts, orders: Stage) -> None:
+    primary = primary_of(orders)
+    replica = next(name for name in ("db2", "db3") if name != primary)
+    with orders.writing(patience=30) as writer:
+        before = wait_for_flusher(hosts, replica)
+        hosts.sh(replica, f"echo '# edited' >> {UNIT_DIRECTORY}/{FLUSHER_UNIT}")
+        hosts.raftctl("bootstrap", "--yes")
+        before = wait_for_flusher(hosts, replica, other_than=before)
+
+        hosts.sh(replica, ANOTHER_RELEASE, timeout=200)
+        before = wait_for_flusher(hosts, replica, other_than=before)
+        hosts.raftctl("bootstrap", "--yes")
+        assert hosts.main_pid(replica, FLUSHER_UNIT) != before
+        assert {row.name: row.mysql.flusher for row in orders.status().members}[replica] == "in-use"
+    orders.verify(writer)
+    assert (primary_of(orders), writer.errors) == (primary, [])
 
 
 def test_a_host_whose_network_is_cut_is_failed_over_and_comes_back(hosts: ContainerHosts, orders: Stage) -> None:

@@ -136,6 +136,8 @@ def test_uninstall_leaves_plain_replication(installed: ContainerHosts) -> None:
     kept = sorted(f"/var/lib/raftctl/state/{name}/copy" for name in kept_files.WITH_ROWS)
     for path in kept:
         installed.sh(primary, f"mkdir -p {path}/empty && touch {path}/rows")
+    for name in set(MEMBERS) - {primary}:
+        wait_until(lambda name=name: installed.goes_through_flusher(name), what=f"the flusher of {name}", timeout=120)
     installed.play("uninstall.yml", uninstall_confirm="orders")
     assert installed.play("uninstall.yml", uninstall_confirm="orders") == 0
     left = sorted(installed.sh(primary, "find /var/lib/raftctl -type f -o -empty").split())
@@ -145,8 +147,9 @@ def test_uninstall_leaves_plain_replication(installed: ContainerHosts) -> None:
         files = "/usr/bin/raftctl /opt/raftctl /var/lib/raftctl /etc/systemd/system/mysql.service.d/*"
         left = installed.sh(name, f"ls -d {files} 2>&1 || true")
         assert left.count("No such file") == 4, left
-        units = installed.sh(name, "systemctl is-active raftctl-controller raftctl-watchdog || true")
-        assert units.split() == ["inactive"] * 2
+        units = installed.sh(name, "systemctl is-active raftctl-controller raftctl-watchdog raftctl-flusher || true")
+        assert units.split() == ["inactive"] * 3
+        assert installed.sh(name, "find /usr/local/lib/systemd -name 'raftctl*'") == ""
         installed.sh(name, "systemctl restart mysql")
     installed.sql(primary, "CREATE DATABASE later")
     for name in MEMBERS:

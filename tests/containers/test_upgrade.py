@@ -75,6 +75,9 @@ def test_a_half_upgraded_cluster_fails_over_and_the_upgrade_goes_on(tmp_path):
             assert writer.wait_for(20, 120), stage.story()
             assert (undisturbed(hosts, stage), writer.errors[errors:]) == (before, [])
         assert (running(stage), stage.status().cluster_version) == (dict.fromkeys(MEMBERS, NEW), CLUSTER_VERSION)
+        now = stage.status()
+        assert now.durability.acknowledge_from == "disk"
+        assert [name for name in MEMBERS if not hosts.goes_through_flusher(name)] == [now.primary]
         assert history_of(stage)[: len(history)] == history
         assert bootstrap(stage.cluster.inventory, dry_run=True).changed == []
         assert stage.verify(writer).acknowledged >= 60

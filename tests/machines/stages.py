@@ -14,10 +14,37 @@ CONTAINER = CONTAINERS[0]
 def protections_are_in_force(life: Life) -> None:
     sh = life.hosts.machine.sh
     assert sh("uname -r").startswith("6.1.")
-    for unit in ("raftctl-controller", "raftctl-watchdog"):
+    for unit in ("raftctl-controller", "raftctl-watchdog", "raftctl-flusher"):
         inside = f"nsenter --mount --target {life.hosts.main_pid(MACHINE, unit)}"
         assert sh(f"{inside} findmnt -no OPTIONS --target /etc").startswith("ro,")
         assert sh(f"{inside} ls -A /root") == ""
+
+
+def replica_behind_its_flusher(life: Life) -> None:
+    """If the policy kept mysqld from its flusher, it would connect directly, and no other check would fail."""
+    life.make_primary(CONTAINER)
+    _wait_for_flusher(life)
+    before = life.hosts.main_pid(MACHINE, "raftctl-flusher")
+    life.hosts.machine.sh(f"kill -KILL {before}")
+    _wait_for_flusher(life, other_than=before)
+    received = life.hosts.sql(MACHINE, "SELECT @@gtid_executed")
+    wait_until(
+        lambda: life.hosts.sql(MACHINE, "SELECT @@gtid_executed") != received,
+        what="a write arrives",
+        timeout=SECONDS,
+        pause_max=3.0,
+    )
+    assert life.hosts.goes_through_flusher(MACHINE)
+
+
+def _wait_for_flusher(life: Life, *, other_than: str = "0") -> None:
+    hosts = life.hosts
+    wait_until(
+        lambda: hosts.main_pid(MACHINE, "raftctl-flusher") != other_than and hosts.goes_through_flusher(MACHINE),
+        what="the machine receives through its flusher",
+        timeout=SECONDS,
+        pause_max=3.0,
+    )
 
 
 def backup(life: Life) -> None:
@@ -82,6 +109,7 @@ def reboot_as_primary(life: Life) -> None:
     known = len(life.cluster.history())
     life.hosts.machine.reboot()
     assert life.healthy().primary != MACHINE
+    _wait_for_flusher(life)
     kinds = {entry.kind for entry in life.cluster.history()[known:]}
     assert kinds & {"begin-switchover", "begin-failover", "watchdog-down"} == {"begin-switchover"}, life.cluster.story()
 
@@ -94,6 +122,7 @@ def power_cut_as_primary(life: Life) -> None:
     life.hosts.machine.power_on()
     life.hosts.machine.wait_for_login()
     assert life.healthy().primary == new
+    _wait_for_flusher(life)
 
 
 def force_members(life: Life) -> None:
@@ -121,6 +150,7 @@ def uninstall(life: Life) -> None:
 
 STAGES = (
     protections_are_in_force,
+    replica_behind_its_flusher,
     backup,
     restore_beside_the_member,
     rebuild_as_recipient,

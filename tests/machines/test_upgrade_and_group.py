@@ -61,3 +61,5 @@ def test_an_upgrade_from_the_last_release_disturbs_no_write(hosts, tmp_path):
     last.run("-i", str(hosts.inventory), "bootstrap", "--yes", timeout=COMMAND_SECONDS)
     with writing(hosts) as life:
         life.check_stage(upgrade)
+        assert life.healthy().durability.acknowledge_from == "disk"
+        life.check_stage(stages.replica_behind_its_flusher)

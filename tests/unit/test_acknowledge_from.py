@@ -35,8 +35,8 @@ def inventory(tmp_path):
 @pytest.mark.parametrize(
     ("written", "shown"),
     [
-        ("", "memory"),
-        ("acknowledge_from: disk", "disk"),
+        ("", "disk"),
+        ("acknowledge_from: memory", "memory"),
         ("engine: group", None),
         ("engine: group, acknowledge_from: memory", None),
         ("durability: async", "disk"),

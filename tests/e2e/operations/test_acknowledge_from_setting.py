@@ -1,4 +1,4 @@
-"""A cluster that keeps `disk` gets `memory` on request."""
+"""A cluster on `disk` gets `memory` on request."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ def test_the_setting_changes_on_request_and_can_be_undone(distribution: MySQLDis
         for key in ("acknowledge_from", "failover"):
             del document["all"]["children"][CLUSTER]["vars"]["raftctl"][key]
         stage.sandbox.inventory.write_text(yaml.safe_dump(document, sort_keys=False))
-        chosen = ["acknowledge_from", "failover.when_slow"]  # a person had named them, so they differ from the defaults
+        chosen = ["failover.when_slow"]  # a person had named it, and it differs from the default
         assert (now(), answer("config", "show")["differs"]) == ("disk", chosen)
         answer("config", "set", "acknowledge_from=memory", "--yes")
+        assert answer("config", "show")["differs"] == ["acknowledge_from", *chosen]
         assert answer("bootstrap", "--dry-run")["plan"] == [f"nothing to do: {CLUSTER} is set up"]
         assert now() == "memory"
 

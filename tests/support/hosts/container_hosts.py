@@ -20,6 +20,7 @@ import yaml
 from raftctl.cli.options import Options
 from raftctl.client.cluster import open_cluster
 from raftctl.mysql.connection.client import Endpoint, unverified_tls
+from raftctl.mysql.replication import flusher_address
 from raftctl.sandbox.cluster import AnySandbox
 from raftctl.sandbox.up import create_application
 from raftctl.secret import Secret
@@ -229,6 +230,15 @@ class ContainerHosts:
 
     def main_pid(self, name: str, unit: str) -> str:
         return self.sh(name, f"systemctl show --property=MainPID --value {unit}")
+
+    def goes_through_flusher(self, name: str) -> bool:
+        """Whether mysqld receives at the flusher's port, and leaves the syncs to it."""
+        query = (
+            "SELECT PORT, SERVICE_STATE, @@sync_relay_log > 1"
+            " FROM performance_schema.replication_connection_configuration"
+            " JOIN performance_schema.replication_connection_status USING (CHANNEL_NAME) WHERE CHANNEL_NAME = ''"
+        )
+        return self.sql(name, query).split() == [str(flusher_address.PORT), "ON", "1"]
 
     def reboot(self, name: str) -> None:
         """Reboot: systemd stops every unit, then starts again."""
