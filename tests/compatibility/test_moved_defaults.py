@@ -9,7 +9,10 @@ import yaml
 
 from raftctl.bootstrap import safer_defaults
 from raftctl.bootstrap.safer_defaults import Ranking
+from raftctl.sandbox.base import Target
+from tests.support.as_root import roles
 from tests.support.backups import answer
+from tests.support.flushers import FROM_MEMORY, THROUGH_FLUSHER, wait_for_way
 from tests.support.old_clusters import sandbox_of
 from tests.support.releases import LAST_RELEASE
 
@@ -41,3 +44,22 @@ def test_only_a_value_that_nobody_has_chosen_moves(tmp_path: Path, monkeypatch: 
 
         answer(old.stage, "config", "set", "failover.when_slow=warn", "--yes")
         assert (old.upgrade().changed, values()) == ([], ("warn", False))
+
+
+def test_a_cluster_moves_to_disk_once_every_flusher_works(tmp_path: Path) -> None:
+    with sandbox_of(LAST_RELEASE, tmp_path) as old:
+        stage = old.stage
+        primary, replicas = roles(stage)
+        stage.sandbox.kill(primary, Target.FLUSHER, restart=False)
+        with stage.writing(patience=60) as writer:
+            assert [one.check for one in old.upgrade().warnings].count("settings") == 1
+            assert stage.wait_healthy().durability.acknowledge_from == "memory"
+            wait_for_way(stage, replicas, FROM_MEMORY)
+
+            stage.sandbox.start(primary, Target.FLUSHER)
+            assert [line.partition(":")[0] for line in old.upgrade().changed] == ["acknowledge_from"]
+            flushers = {row.name: row.mysql.flusher for row in stage.status().members}
+            assert flushers == {primary: "ready"} | dict.fromkeys(replicas, "in-use")
+            wait_for_way(stage, replicas, THROUGH_FLUSHER)
+        assert writer.errors == []
+        stage.verify(writer)

@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1800)]
 
 MEMBERS, OPERATOR = ("db1", "db2", "db3"), "db4"
-UNITS = ("mysql", "raftctl-controller", "raftctl-watchdog")
+UNITS = ("mysql", "raftctl-controller", "raftctl-watchdog", "raftctl-flusher")
 TRACES = "find /opt /var/lib /run /etc/mysql /etc/systemd -name '*raftctl*' -prune ! -path '/var/lib/dpkg/*'"
 HOOK = b"#!/bin/sh\ncat >> /root/events\n"
 LIBRARY = "lib/msgspec/_core*.so"

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.support.flushers import SECONDS, THROUGH_FLUSHER, wait_for_way
 
 from raftctl.bootstrap.install.units import flusher_orders
 from raftctl.bootstrap.run import bootstrap
@@ -19,6 +18,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.replication.flusher_address import PORT
 from raftctl.sandbox.base import Target
 from tests.support.as_root import roles, sql
+from tests.support.flushers import SECONDS, THROUGH_FLUSHER, wait_for_way
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 

@@ -101,7 +101,7 @@ def test_from_nothing_to_healthy_and_then_nothing_to_do(sandbox: Sandbox) -> Non
     report = run_two_at_once(sandbox)
     assert report.changed == planned.changed
     assert report.changed[-2].endswith("writes stop (durability_policy: strict)")
-    assert report.changed[-1].endswith("(acknowledge_from: memory)")
+    assert report.changed[-1].endswith("(acknowledge_from: disk)")
     assert (report.primary, planned.primary) == ("db1", "db1")
     again = run(sandbox)
     assert (again.changed, again.primary) == ([], "db1")

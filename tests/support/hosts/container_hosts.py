@@ -176,6 +176,7 @@ class ContainerHosts:
             "journal": journal,
             "controller.log": f"{journal} --unit raftctl-controller",
             "watchdog.log": f"{journal} --unit raftctl-watchdog",
+            "flusher.log": f"{journal} --unit raftctl-flusher",
         }
         readers = {
             f"{name}/{log}": functools.partial(self.sh, name, script, timeout=20.0)

@@ -82,7 +82,7 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
     written = as_written(RUNNING)
     assert written == {
         "durability": "majority",
-        "acknowledge_from": "memory",
+        "acknowledge_from": "disk",
         "durability_policy": "strict",
         "failover.automatic": True,
         "failover.cooldown": "30s",

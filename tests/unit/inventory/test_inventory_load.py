@@ -85,7 +85,7 @@ def test_the_comments_of_the_example_file_are_the_defaults(engine: Engine) -> No
 
 def test_an_empty_raftctl_mapping_is_a_cluster_with_defaults() -> None:
     cluster = only_cluster("orders: {vars: {raftctl: }, hosts: {db1: }}")
-    assert cluster.settings == Settings(acknowledge_from="memory", when_slow="switchover")
+    assert cluster.settings == Settings(acknowledge_from="disk", when_slow="switchover")
     host = cluster.host("db1")
     assert (host.address, host.mysql_port, host.raft_port, host.api_port) == ("db1", 3306, 8007, 8008)
     assert (host.directory, host.services, host.role) == ("/var/lib/raftctl", "", MemberRole.DATA)
@@ -146,7 +146,7 @@ orders:
         failover_cooldown=90.0,
         election_timeout=2.0,
         heartbeat_interval=0.05,
-        acknowledge_from="memory",
+        acknowledge_from="disk",
         when_slow="switchover",
     )
     assert (cluster.engine, cluster.log_batch_size, cluster.monitoring) == (Engine.SEMI_SYNC, 7, False)
