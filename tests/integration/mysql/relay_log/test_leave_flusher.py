@@ -45,7 +45,7 @@ def test_the_backlog_stays_whatever_the_applier_does(mysqld_factory, tmp_path):
             return replica.receiver_state(admin) != "OFF", replica.applier_state(admin) == "ON"
 
         backlog = behind_flusher("INSERT INTO t.t VALUES (1, 1)")
-        (channel,) = mysql_facts(dba, is_admin=False, own_account=True).channels
+        (channel,) = mysql_facts(admin, is_admin=False, own_account=True).channels
         assert (channel.source_host, channel.source_port) == true_source
         assert (leave(), replica.unapplied(admin)) == ((False, True), backlog)
         dba.execute("UNLOCK TABLES")
