@@ -154,8 +154,8 @@ def _go_direct(conn: Connection, source: tuple[str, int], *, timeout: float) -> 
     backlog = unapplied(conn)
     if backlog and applier_state(conn) != "ON":
         raise NotApplied(
-            f"{conn.endpoint}: the applier has stopped, so a change of the source would delete the relay log",
-            causes=[_applier_error(conn)],
+            f"{conn.endpoint}: MySQL would delete the relay log, because the applier has stopped: "
+            + _applier_error(conn),
             hint="fix what stops the applier, and start it. Or give up the relay log with STOP REPLICA; RESET REPLICA",
         )
     options = "SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_PUBLIC_KEY_PATH = ''"

@@ -76,7 +76,8 @@ def test_servers_with_flushers_are_adopted_anew_and_given_back(cluster: Stage) -
 
     shutil.rmtree(inventory.credentials)
     for host in inventory.hosts:
-        Path(HostLayout(host.directory).config).unlink()
+        Path((layout := HostLayout(host.directory)).config).unlink()
+        Path(layout.certificate).unlink()
     report = bootstrap(inventory)
     assert (report.primary, [source_port(cluster, name) for name in replicas]) == (primary, [PORT, PORT])
 

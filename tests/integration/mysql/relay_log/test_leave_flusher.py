@@ -51,11 +51,14 @@ def test_the_backlog_stays_whatever_the_applier_does(mysqld_factory, tmp_path):
         dba.execute("UNLOCK TABLES")
         replica.start_receiver(admin, timeout=DEADLINE_S)
 
-        behind_flusher("INSERT INTO t.t VALUES (2, 2)")
-        replica.end_applier(admin, timeout=DEADLINE_S)
+        replica.wait_applied(admin, backlog, timeout=DEADLINE_S)
+        replica.set_delay(admin, 3600, timeout=DEADLINE_S)
+        backlog = behind_flusher("INSERT INTO t.t VALUES (2, 2)")
+        admin.execute("STOP REPLICA SQL_THREAD")
         dba.execute("UNLOCK TABLES")
-        assert (leave(), values(db2)) == ((False, False), [1, 2])
-        dba.execute("START REPLICA")
+        assert (leave(), replica.unapplied(admin)) == ((False, False), backlog)
+        replica.start_receiver(admin, timeout=DEADLINE_S)
+        replica.clear_delay(admin, timeout=DEADLINE_S)
 
         dba.execute("SET sql_log_bin = 0")
         dba.execute("SET GLOBAL super_read_only = OFF")
