@@ -179,7 +179,7 @@ def test_a_flusher_comes_back_after_a_kill_a_freeze_and_a_reboot(hosts: Containe
             hosts.sh(replica, f"kill -{signal} {before}")
             wait_for_flusher(hosts, replica, other_than=before)
         hosts.reboot(replica)
-        hosts.wait_for_units(replica, "ssh", "mysql")
+        hosts.wait_for_mysqld(replica)
         wait_for_flusher(hosts, replica)
         hosts.sh(other, "systemctl stop mysql", timeout=300)  # now each commit needs that flusher
         assert writer.wait_for(20, 120), orders.story()
