@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from raftctl.cluster.state import ClusterState, Phase
@@ -24,6 +24,7 @@ from tests.support.faults.power_cuts import power_on, syncs_delayed
 from tests.support.stage import Stage
 
 RELAY_LOG_BYTES: Final = 32 << 10  # the clients fill a file in about a second
+LULL_SECONDS: Final = 0.3
 HANG_SECONDS: Final = 0.7  # before the cut, so that clients get their answers
 ROTATION_SYNC_SECONDS: Final = 0.02
 ROTATION_SYNCS: Final = 6  # of mysqld and of the flusher, after the new file exists
@@ -45,7 +46,7 @@ class Destruction:
         self._power = power
         self._state = state
         self._switch_over = switch_over
-        self._slowness = contextlib.ExitStack()  # ends after the cut
+        self._until_cut = contextlib.ExitStack()
         self.member = ""
 
     def rotate_often(self) -> None:
@@ -65,14 +66,14 @@ class Destruction:
         share = fault.draw * 1000 % 1
         moments: dict[Kind, Callable[[], str]] = {
             Kind.DESTROY: lambda: "under load",
-            Kind.DESTROY_IN_SYNC: lambda: self._in_sync(replicas),
+            Kind.DESTROY_IN_SYNC: lambda: self._in_sync(primary, replicas),
             Kind.DESTROY_IN_ROTATION: lambda: self._in_rotation(replicas, share),
             Kind.DESTROY_IN_SWITCHOVER: lambda: self._in_switchover(victim if victim in replicas else None, share),
             Kind.DESTROY_IN_FAILOVER: lambda: self._in_failover(primary, share),
             Kind.DESTROY_IN_SHRINK: lambda: self._in_shrink(*replicas[:2]),
         }
         may_lag = fault.kind in (Kind.DESTROY, Kind.DESTROY_IN_ROTATION)
-        with self._slowness:
+        with self._until_cut:
             detail = self._power.cut(names, fault.draw, may_lag=may_lag, moment=moments[fault.kind])
         self._destroy(victim)
         power_on(stage, [name for name in names if name != victim])
@@ -96,9 +97,14 @@ class Destruction:
 
     # --- the moments. Each returns when the power is to fail, and says what goes on then -----------------
 
-    def _in_sync(self, replicas: list[str]) -> str:
-        """No sync of a replica ends any more. Whatever is acknowledged from now on has one copy."""
-        self._slowness.enter_context(syncs_delayed(self._stage, replicas))
+    def _in_sync(self, primary: str, replicas: list[str]) -> str:
+        """No sync of a replica ends any more. Whatever is acknowledged from now on has one copy.
+
+        That begins in a lull, so that no sync covers the next write by chance. That write adds a row."""
+        self._until_cut.enter_context(self._session(primary, "LOCK TABLES registers READ"))
+        with self._session(primary, "LOCK TABLES appended READ, accounts READ"):
+            time.sleep(LULL_SECONDS)
+            self._until_cut.enter_context(syncs_delayed(self._stage, replicas))
         time.sleep(HANG_SECONDS)
         return "in the replicas' syncs"
 
@@ -106,7 +112,7 @@ class Destruction:
         def newest() -> list[str]:
             return [max(map(str, self._stage.data_directory(one).glob(_RELAY_LOGS)), default="") for one in replicas]
 
-        self._slowness.enter_context(syncs_delayed(self._stage, replicas, ROTATION_SYNC_SECONDS))
+        self._until_cut.enter_context(syncs_delayed(self._stage, replicas, ROTATION_SYNC_SECONDS))
         before = newest()
         if all(newest() == before for _ in Deadline(MOMENT_SECONDS).tries(ROTATION_SYNC_SECONDS / 4)):
             return "under load"
@@ -133,11 +139,19 @@ class Destruction:
 
     def _in_shrink(self, trailing: str, acknowledging: str) -> str:
         """One replica receives what it cannot sync. The one that has acknowledged that fails, and must stay counted."""
-        self._slowness.enter_context(syncs_delayed(self._stage, [trailing]))
+        with self._session(trailing, "SET GLOBAL max_relay_log_size = 0"):  # a rotation would wait for a sync
+            self._until_cut.enter_context(syncs_delayed(self._stage, [trailing]))
         time.sleep(HANG_SECONDS)
         self._stage.sandbox.kill(acknowledging, Target.MYSQLD, restart=False)
         has_left = self._await(lambda state: acknowledging not in state.sync_set)
         return f"{'after' if has_left else 'before'} a shrink of the sync set"
+
+    @contextlib.contextmanager
+    def _session(self, member: str, statement: str) -> Iterator[None]:
+        with connect(root_of(self._stage, member), connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
+            conn.execute(f"USE `{self._stage.database}`")
+            conn.execute(statement)
+            yield
 
     def _await(self, condition: Callable[[ClusterState], bool]) -> ClusterState | None:
         for _ in Deadline(MOMENT_SECONDS).tries(0.02):

@@ -44,6 +44,7 @@ class Scene:
     """A healthy cluster with the tables `gate`, `scanned` and `added`."""
 
     def __init__(self, stage):
+        stage.acknowledge_from("disk")
         self.stage, self.primary = stage, stage.healthy_primary()
         self.first, self.second = (name for name in NAMES if name != self.primary)
         self._since = stage.history()[-1].index
@@ -94,6 +95,8 @@ class Scene:
             yield locks
 
     def relaxed_replica(self):
+        """With `disk`, a replica of the sync set skips no fsync."""
+        self.stage.acknowledge_from("memory")
         with self.backlog_on(self.first):
             wait_until(lambda: self.seen(self.first).apply_lag_seconds > 5, what="it lags", timeout=WAIT_SECONDS)
             wait_until(
@@ -243,6 +246,9 @@ def test_after_a_blackout_in_a_promotion_the_other_replica_takes_over(stage, sce
         cut_power(stage, NAMES)
     power_on(stage, [scene.first, scene.second])
     scene.wait_for_appliers(lambda s: s.primary not in (None, chosen) and s.phase == "steady", "writes resume")
+    other = scene.second if chosen == scene.first else scene.first
+    wait_until(lambda: stage.takes_a_write(other), what="a write is acknowledged", timeout=BACKLOG_SECONDS)
+    assert scene.sql(other, "SELECT SUM(n) FROM added") == str(UPDATES)
     power_on(stage, [scene.primary])
     scene.verify(rebuilt=[chosen])
 

@@ -7,22 +7,23 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import pytest
 
 from raftctl.cluster.events import Event
-from raftctl.mysql.connection.client import connect
-from raftctl.mysql.replication.relay_log import UNSYNCED_EVENTS
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.writer import Writer
 from raftctl.status.model import ClusterStatus, IssueCode
+from tests.support.as_root import roles, sql
 from tests.support.faults.disk import can_be_had
 from tests.support.faults.locks import appliers_held
 from tests.support.faults.power import unavailable
-from tests.support.faults.power_cuts import Loss, cut_power, power_on
+from tests.support.faults.power_cuts import Loss, cut_power, power_on, syncs_delayed
 from tests.support.faults.torn_relay_log import RelayLog, Tear
+from tests.support.flushers import FROM_MEMORY, THROUGH_FLUSHER, wait_for_way
 from tests.support.stage import CALM, Stage, start_stage
 from tests.support.waiting import wait_until
 
@@ -41,46 +42,63 @@ def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
         yield made
 
 
-def sync_relay_log(stage: Stage, member: str) -> int:
-    with connect(stage.own_endpoint(member), connect_timeout=10.0, timeout=10.0) as conn:
-        return conn.scalar("SELECT @@GLOBAL.sync_relay_log")
-
-
 def acknowledging_from(stage: Stage, mode: str) -> tuple[str, list[str]]:
     """Change the mode if necessary. Returns the primary and the replicas of the healthy cluster."""
-    primary = stage.healthy_primary()
-    replicas = [name for name in NAMES if name != primary]
     stage.acknowledge_from(mode)
-    if mode == "memory":  # `disk` must hold as soon as the command returns
-        wait_until(lambda: all(sync_relay_log(stage, name) != 1 for name in replicas), what="no sync for each event")
+    primary, replicas = roles(stage)
+    wait_for_way(stage, replicas, FROM_MEMORY if mode == "memory" else THROUGH_FLUSHER)
     return primary, replicas
 
 
-def unsynced_from_now(stage: Stage, replicas: Sequence[str]) -> dict[str, RelayLog]:
-    """Mark the relay logs that mysqld does not sync after each event. The controllers must be frozen."""
-    return {name: RelayLog(stage.data_directory(name)) for name in replicas if sync_relay_log(stage, name) != 1}
+def relay_logs_now(stage: Stage, replicas: Sequence[str]) -> dict[str, RelayLog]:
+    """Return `unsynced_after` for `cut_power`. From now on, nothing must be able to sync these relay logs."""
+    return {name: RelayLog(stage.data_directory(name)) for name in replicas}
 
 
 @contextlib.contextmanager
-def last_writes_in_relay_logs(stage: Stage, writer: Writer, replicas: Sequence[str]) -> Iterator[dict[str, RelayLog]]:
-    """Have writes acknowledged that these replicas do not apply, and that their controllers do not sync.
-
-    Yields `unsynced_after` for `cut_power`."""
+def only_receiving(stage: Stage, replicas: Sequence[str]) -> Iterator[None]:
+    """These replicas apply nothing, and their controllers sync nothing. Cut their power before the end."""
     with appliers_held(stage, *replicas):
         for name in replicas:
             stage.sandbox.freeze(name, Target.WATCHDOG)  # it would start a new controller after a few seconds
             stage.sandbox.freeze(name, Target.CONTROLLER)
-        marks = unsynced_from_now(stage, replicas)
+        yield
+
+
+@contextlib.contextmanager
+def last_writes_in_memory(stage: Stage, writer: Writer, replicas: Sequence[str]) -> Iterator[dict[str, RelayLog]]:
+    """Have writes acknowledged from the memory of these replicas. Yields `unsynced_after` for `cut_power`."""
+    with only_receiving(stage, replicas):
+        marks = relay_logs_now(stage, replicas)
         assert writer.wait_for(LAST_WRITES, SECONDS)
         yield marks
 
 
 def black_out(stage: Stage, writer: Writer, replicas: Sequence[str], *tears: Tear) -> list[Loss]:
-    """Cut the power of all hosts, with one tear for each replica. Returns what the replicas have lost."""
-    with last_writes_in_relay_logs(stage, writer, replicas) as marks:
-        losses = cut_power(stage, NAMES, dict(zip(replicas, tears, strict=True)), marks)
-    assert tuple(losses[name].tear for name in replicas) == tears
-    return [losses[name] for name in replicas]
+    """With `memory`, cut the power of all hosts, with one tear for each replica. Returns what these have lost."""
+    with last_writes_in_memory(stage, writer, replicas) as marks:
+        return cut_all(stage, dict(zip(replicas, tears, strict=True)), marks)
+
+
+def cut_all(stage: Stage, tears: Mapping[str, Tear], marks: Mapping[str, RelayLog]) -> list[Loss]:
+    losses = cut_power(stage, NAMES, tears, marks)
+    assert {name: losses[name].tear for name in tears} == tears
+    return [losses[name] for name in tears]
+
+
+def wait_for_arrival(stage: Stage, replicas: Sequence[str]) -> None:
+    """Wait until each of these replicas has received a transaction that began after this call."""
+
+    def received(name: str) -> int:
+        ((gtids,),) = sql(
+            stage, name, "SELECT RECEIVED_TRANSACTION_SET FROM performance_schema.replication_connection_status"
+        )
+        return GTIDSet.parse(gtids).count()
+
+    before = {name: received(name) for name in replicas}
+    wait_until(
+        lambda: all(received(name) > before[name] + 1 for name in replicas), what="a write arrives", timeout=SECONDS
+    )
 
 
 def have_forgotten(losses: Sequence[Loss]) -> bool:
@@ -119,7 +137,7 @@ def test_a_replica_recovers_from_a_torn_relay_log_and_counts_again(stage: Stage)
     primary, replicas = acknowledging_from(stage, "memory")
     with without_clone(stage, replicas), stage.writing() as writer:
         for tear, replica in zip((Tear.HOLE, Tear.LYING_DISK), replicas, strict=True):
-            with last_writes_in_relay_logs(stage, writer, [replica]) as marks:
+            with last_writes_in_memory(stage, writer, [replica]) as marks:
                 loss = cut_power(stage, [replica], {replica: tear}, marks)[replica]
             assert (loss.tear, loss.transactions > 0) == (tear, True)
             power_on(stage, [replica])
@@ -194,39 +212,73 @@ def test_a_person_goes_on_without_the_forgotten_writes(stage: Stage) -> None:
 # --- disk ------------------------------------------------------------------------------------------------
 
 
-def test_the_mode_changes_under_load_and_with_disk_the_replicas_go_on_after_a_blackout(stage: Stage) -> None:
-    """The cut follows the change at once, and tears the event that each replica was writing."""
+def goes_on_without(stage: Stage, writer: Writer, primary: str) -> None:
+    power_on(stage, [name for name in NAMES if name != primary])
+    assert not forgotten(stage.wait_new_primary(primary))
+    assert writer.wait_for(20, SECONDS), stage.story()
+
+
+def has_lost_nothing(stage: Stage, writer: Writer, old_primary: str) -> None:
+    """The old primary returns only afterwards, for the next test."""
+    chosen = stage.wait_new_primary(old_primary).primary
+    assert chosen
+    assert lost_on(stage, writer, chosen) == 0
+    power_on(stage, [old_primary])
+    stage.verify(writer)
+
+
+@pytest.mark.parametrize(
+    "tears", [(Tear.NONE, Tear.MID_EVENT), (Tear.ZEROS, Tear.HOLE), (Tear.EMPTY_FILE, Tear.MISSING_FILE)], ids="-".join
+)
+def test_after_a_blackout_a_replica_takes_over_with_every_write(stage: Stage, tears: tuple[Tear, Tear]) -> None:
+    """Only the flushers have synced the last acknowledged writes. The tears are in those that they could not sync."""
+    primary, replicas = acknowledging_from(stage, "disk")
+    with without_clone(stage, replicas):
+        with stage.writing() as writer:
+            with only_receiving(stage, replicas):
+                assert writer.wait_for(LAST_WRITES, SECONDS)
+                with syncs_delayed(stage, replicas):
+                    errors = len(writer.errors)
+                    wait_until(lambda: len(writer.errors) > errors, what="a write hangs", timeout=SECONDS)
+                    marks = relay_logs_now(stage, replicas)
+                    wait_for_arrival(stage, replicas)
+                    losses = cut_all(stage, dict(zip(replicas, tears, strict=True)), marks)
+            assert all(loss.transactions for loss in losses)
+            goes_on_without(stage, writer, primary)
+        has_lost_nothing(stage, writer, primary)
+
+
+def test_the_mode_changes_under_load_and_disk_holds_at_once(stage: Stage) -> None:
+    """The cut finds the replicas wherever they are on their way to the flushers."""
     primary, replicas = acknowledging_from(stage, "memory")
     with without_clone(stage, replicas):
         with stage.writing(patience=30.0) as writer:
             for mode in ("disk", "memory"):
                 acknowledging_from(stage, mode)
                 assert writer.wait_for(20, SECONDS)
-            acknowledging_from(stage, "disk")
+            stage.acknowledge_from("disk")
             assert writer.errors == []
-            losses = black_out(stage, writer, replicas, Tear.MID_EVENT, Tear.ZEROS)
-            assert [loss.transactions for loss in losses] == [0, 0]
-            power_on(stage, replicas)
-            chosen = stage.wait_new_primary(primary).primary
-            assert writer.wait_for(20, SECONDS), stage.story()
-        assert chosen
-        assert lost_on(stage, writer, chosen) == 0
-        power_on(stage, [primary])  # for the next test
-        stage.verify(writer)
+            with appliers_held(stage, *replicas):
+                assert writer.wait_for(LAST_WRITES, SECONDS)
+                cut_power(stage, NAMES, dict(zip(replicas, (Tear.MID_EVENT, Tear.ZEROS), strict=True)))
+            goes_on_without(stage, writer, primary)
+        has_lost_nothing(stage, writer, primary)
 
 
-def test_without_its_sync_disk_would_lose_acknowledged_writes(stage: Stage) -> None:
-    """It ruins the cluster. It proves that the test above can fail."""
+def test_without_its_flusher_disk_would_lose_acknowledged_writes(stage: Stage) -> None:
+    """It ruins the cluster. It proves that the tests above can fail."""
     primary, replicas = acknowledging_from(stage, "disk")
+    source = stage.endpoint(primary)
+    direct = f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{source.host}', SOURCE_PORT = {source.port}"
     with stage.writing() as writer:
-        with last_writes_in_relay_logs(stage, writer, replicas):
+        with only_receiving(stage, replicas):
             for name in replicas:
-                with connect(stage.own_endpoint(name), connect_timeout=10.0, timeout=10.0) as conn:
-                    conn.execute("SET GLOBAL sync_relay_log = %s", (UNSYNCED_EVENTS,))
-            marks = unsynced_from_now(stage, replicas)
+                sql(stage, name, "STOP REPLICA IO_THREAD", direct, "START REPLICA IO_THREAD")
+                wait_for_way(stage, [name], FROM_MEMORY)
+            assert writer.wait_for(5, SECONDS)  # by then each receiver has begun its new file, and synced that
+            marks = relay_logs_now(stage, replicas)
             assert writer.wait_for(LAST_WRITES, SECONDS)
-            losses = cut_power(stage, NAMES, unsynced_after=marks)
-        assert have_forgotten([losses[name] for name in replicas])
+            assert have_forgotten(cut_all(stage, dict.fromkeys(replicas, Tear.NONE), marks))
         power_on(stage, replicas)
         chosen = stage.wait_new_primary(primary).primary
     assert chosen

@@ -92,7 +92,8 @@ SHARDS = (
     Shard(17, "zones and sources", ("e2e/zones/*", "e2e/sources/*")),
     Shard(18, "the other faults", ("e2e/*",)),
     # The observer runs five commands at once, every few seconds.
-    Shard(19, "the observer at faults that last", ("chaos/*",), workers=2),
+    Shard(19, "the observer at faults that last", ("chaos/test_[!d]*",), workers=2),
+    Shard(20, "destroyed disks, also with broken copies of raftctl", ("chaos/*",), workers=2),
 )
 
 
