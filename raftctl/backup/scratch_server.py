@@ -38,6 +38,8 @@ Progress = Callable[[str, float | None], None]  # a phase, and how much of it is
 
 SOCKET_BYTES_MAX: Final = 107
 SERVER_STALL_SECONDS: Final = Patience(1800.0)
+KILLED: Final = "it was killed. If memory runs out, the kernel kills it first: see `dmesg` on that host"
+_CONFINED: Final = "AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-keyring"
 _CALL_SECONDS: Final = 600.0
 _PIPE_BYTES: Final = 1 << 20
 _EARLY_ERRORS: Final = "mysqld.err.early"  # SELinux lets mysqld inherit no file in memory
@@ -177,7 +179,7 @@ class ScratchServer:
         argv = [*self.command([*options, "--initialize-insecure"]), f"--datadir={fresh}"]
         with self._process(argv) as server:
             if server.wait(stall_seconds=SERVER_STALL_SECONDS) != 0:
-                raise self._failure("cannot be initialized", server.errors)
+                raise self._failure("cannot be initialized", server.errors, server)
         with self.as_owner():
             for path in fresh.iterdir():
                 path.rename(self.data / path.name)
@@ -199,12 +201,12 @@ class ScratchServer:
                     yield conn
                     copies.drop_account(conn)
                 except MySQLError as error:
-                    raise error if conn.is_open else self._failure("has ended", str(error)) from None
+                    raise error if conn.is_open else self._failure("has ended", str(error), self.server) from None
             if not keeps_data:
                 return
             self.server.process.send_signal(signal.SIGTERM)
             if self.server.wait(stall_seconds=SERVER_STALL_SECONDS) != 0:
-                raise self._failure("did not shut down cleanly", self.server.errors)
+                raise self._failure("did not shut down cleanly", self.server.errors, self.server)
         with self.as_owner():
             init_file.unlink()
             (self.directory / _EARLY_ERRORS).unlink()
@@ -275,7 +277,7 @@ class ScratchServer:
             require_room(self.directory)
             with contextlib.suppress(ConnectFailed):
                 return connect(endpoint, connect_timeout=10.0, timeout=_CALL_SECONDS)
-        raise self._failure("does not start", server.errors)
+        raise self._failure("does not start", server.errors, server)
 
     def _dial(self, timeout: float) -> socket.socket:
         """This works with a path of any length."""
@@ -291,14 +293,14 @@ class ScratchServer:
             os.close(place)
         return connection
 
-    def _failure(self, what: str, otherwise: str) -> ServerFailed:
+    def _failure(self, what: str, otherwise: str, server: Child | None = None) -> ServerFailed:
         errors = re.findall(r"\[ERROR\] (.*)", self.read(self.log).decode(errors="replace"))
         lines = list(dict.fromkeys(errors))[:4] or otherwise.splitlines()[-3:]
         full_texts.keep("; ".join(lines))  # the copy goes, with its error log
         return ServerFailed(
             f"the mysqld on the copy in {self.directory} {what}",
             causes=[without_data(line)[:300] for line in lines],
-            hint="AppArmor and SELinux let mysqld use only some directories, such as /var/lib/mysql-keyring",
+            hint=KILLED if server and server.process.poll() == -signal.SIGKILL else _CONFINED,
         )
 
     def _lend_keyring(self) -> list[str]:

@@ -169,6 +169,14 @@ def test_a_server_that_fails_or_hangs_at_its_start_is_an_error(tmp_path, monkeyp
         ScratchServer(tmp_path, mysqld).start_for_good(())
 
 
+@pytest.mark.parametrize(("script", "is_killed"), [("exit 1", False), ("kill -KILL $$", True)])
+def test_a_killed_server_is_told_from_one_that_fails(tmp_path, script, is_killed):
+    mysqld = Mysqld(command=(a_program(tmp_path, script),), version=ServerVersion(8, 4, 0), owner=os.geteuid())
+    with pytest.raises(scratch_server.ServerFailed) as failed:
+        ScratchServer(tmp_path / "copy", mysqld).initialize(())
+    assert (failed.value.hint == scratch_server.KILLED) is is_killed
+
+
 def test_a_directory_with_files_is_not_given_to_mysqld(tmp_path):
     (tmp_path / "theirs").touch()
     tmp_path.chmod(0o755)
