@@ -36,7 +36,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.publish import program_in
 from raftctl.mysql.accounts import is_for_group
 from raftctl.mysql.connection.client import Connection, Endpoint
-from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.errors import AccessDenied, ConnectionLost, LockWaitTimeout, StatementTimeout
 from raftctl.mysql.observe.server_facts import (
     ServerFacts,
     awaits_router_privileges,
@@ -367,3 +367,5 @@ def _read_mysql(
     except MySQLError as error:
         found.mysql_error, found.mysql_hint = str(error), error.hint
         found.mysql_denied = isinstance(error, AccessDenied)
+        if isinstance(error, ConnectionLost | LockWaitTimeout | StatementTimeout):
+            found.mysql = None  # without its `state`, it would pass the checks and get no plan

@@ -6,6 +6,7 @@ import http.server
 import tempfile
 import threading
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 import pytest
@@ -21,6 +22,7 @@ from raftctl.inventory.model import ClusterInventory
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.accounts import create_admin
 from raftctl.mysql.connection.client import Endpoint, connect
+from raftctl.mysql.connection.errors import StatementTimeout
 from raftctl.sandbox.host import SandboxHost
 from raftctl.secret import Secret
 from tests.support.builders.bootstrap_builders import configuration
@@ -80,6 +82,13 @@ def test_a_member_as_it_should_be_passes(module_mysqld_factory: MySQLFactory, tm
     assert found.services_error, "there is no supervisor"
     assert "mysql_clone.so" in (found.mysql.plugin_files or ())
     assert gather_members(cluster.hosts, SECRETS) == {}, "without raftctl's account, it is no member"
+
+
+def test_a_server_that_stops_answering_midway_fails(module_mysqld_factory: MySQLFactory, tmp_path: Path) -> None:
+    cluster = cluster_of(module_mysqld_factory("slow"), tmp_path)
+    with mock.patch("raftctl.bootstrap.checks.host_facts.read_state", side_effect=StatementTimeout("no answer")):
+        found = look(cluster)
+    assert [finding.check for finding in failures(complaints(cluster, found))] == ["mysql"]
 
 
 def test_raftctls_accounts_and_the_users_tables_are_seen(mysqld_factory: MySQLFactory, tmp_path: Path) -> None:
