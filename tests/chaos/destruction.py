@@ -74,7 +74,9 @@ class Destruction:
         }
         may_lag = fault.kind in (Kind.DESTROY, Kind.DESTROY_IN_ROTATION)
         with self._until_cut:
-            detail = self._power.cut(names, fault.draw, may_lag=may_lag, moment=moments[fault.kind])
+            detail = self._power.cut(
+                names, fault.draw, may_lag=may_lag, may_tear=fault.tears, moment=moments[fault.kind]
+            )
         self._destroy(victim)
         power_on(stage, [name for name in names if name != victim])
         return detail

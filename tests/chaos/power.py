@@ -30,13 +30,20 @@ class Power:
         self.done: Counter[str] = Counter()
 
     def cut(
-        self, members: Sequence[str], draw: float, *, may_lag: bool = True, moment: Callable[[], str] | None = None
+        self,
+        members: Sequence[str],
+        draw: float,
+        *,
+        may_lag: bool = True,
+        may_tear: bool = True,
+        moment: Callable[[], str] | None = None,
     ) -> str:
         """Cut the power of these members at once. Returns what they have lost.
 
         `moment` returns when the power is to fail, and says what goes on then."""
         when: list[str] = []
-        tear, lags = TEARS[int(draw * 100 % 1 * len(TEARS))], may_lag and draw * 10 % 1 < 0.5
+        tear = TEARS[int(draw * 100 % 1 * len(TEARS))] if may_tear else Tear.NONE
+        lags = may_lag and draw * 10 % 1 < 0.5
         with self._appliers_held() if lags else contextlib.nullcontext():
             losses = cut_power(
                 self._stage, members, dict.fromkeys(members, tear), moment=moment and (lambda: when.append(moment()))

@@ -101,6 +101,7 @@ class Fault(msgspec.Struct, frozen=True):
     after: float
     draw: float
     restarts: bool = True  # a killed mysqld, by its service manager
+    tears: bool = True  # a destruction may leave a part of what was not synced; else all of that is lost
 
 
 class Act(msgspec.Struct, frozen=True):
@@ -264,10 +265,10 @@ def schedule(
 
 
 def directed(seed: int, kinds: Sequence[Kind]) -> Iterator[Round]:
-    """Yield only these kinds of DESTRUCTIONS, in turns and without end. Each takes the primary's disk."""
+    """Yield only these DESTRUCTIONS, in turns and without end. Each takes the primary's disk, and all unsynced data."""
     choose = random.Random(f"{seed} directed")
     for kind in itertools.cycle(kinds):
-        yield _destroying_round(Fault(kind, Whom.PRIMARY, Target.HOST, 0.0, choose.random()))
+        yield _destroying_round(Fault(kind, Whom.PRIMARY, Target.HOST, 0.0, choose.random(), tears=False))
 
 
 def _with_backlog(plan: Round, choose: random.Random) -> Round:
@@ -320,9 +321,8 @@ def _destroying_rounds(seed: int) -> Iterator[Round]:
     choose = random.Random(f"{seed} destructions")
     while True:
         for kind in choose.sample(DESTRUCTIONS, len(DESTRUCTIONS)):
-            cut = Fault(
-                kind, _pick(choose, _WHOSE_DISK), Target.HOST, choose.uniform(0, FLUSHER_SECONDS), choose.random()
-            )
+            whom, after = _pick(choose, _WHOSE_DISK), choose.uniform(0, FLUSHER_SECONDS)
+            cut = Fault(kind, whom, Target.HOST, after, choose.random(), tears=choose.random() < 0.7)
             yield _destroying_round(*([_flusher_fault(choose)] if choose.random() < 0.35 else []), cut)
 
 
