@@ -2,10 +2,10 @@
 
 The decisions are the production code.
 
-It covers changes of the sync set and of k, acknowledgements, crashes, power cuts, failovers and zones. A server is only
-a few fields. The random model (`cluster.world`) covers the rest: torn relay logs, reordered messages, abandoned
-statements, time. All delays are as bad as possible: a member that takes no step is slow, a lease never ends, and every
-waiting time is over at once.
+It covers changes of the sync set and of k, acknowledgements, crashes, power cuts, flushers, failovers and zones. A
+server is only a few fields. The random model (`cluster.world`) covers the rest: torn relay logs, reordered messages,
+abandoned statements, time. All delays are as bad as possible: a member that takes no step is slow, a lease never ends,
+and every waiting time is over at once.
 
 A state is a tuple of small values, so that equal states are recognized. `Tables` stores decisions and observations once
 and gives each a number.
@@ -46,7 +46,9 @@ UUIDS = tuple(f"{i:08x}-0000-0000-0000-000000000001" for i in range(1, len(NAMES
 NOBODY = -1
 LONG = 1e6
 STEPS_MAX = 8
-UNMARKED, MARKED, FORGOT = range(3)
+UNMARKED, MARKED, FORGOT, FLUSHED, TORN = range(5)
+_AFTER_A_POWER_CUT = {MARKED: FORGOT, FLUSHED: TORN}
+_AFTER_CATCHING_UP = {FORGOT: MARKED, TORN: FLUSHED}
 _T = TypeVar("_T")
 
 
@@ -74,6 +76,8 @@ class Server(NamedTuple):
     unsynced: int = 0  # the part of `relay` that a loss of power may take
     from_memory: bool = False  # it does not sync each event, although it acknowledges
     mark: int = UNMARKED  # rule R13
+    has_flusher: bool = False  # one that works
+    uses_flusher: bool = False  # its channel goes through it
     knows_login: bool = True
     proofs: int = 0  # what the controller has proven, as a number in `Tables`; 0: nothing
     state: int = NOBODY
@@ -110,11 +114,13 @@ class Model(NamedTuple):
 class Tables:
     """Stores what each number stands for, and caches the production code's answers.
 
-    A person may ask for a switchover to one of `targets` ("": to any member), or give one of `orders`."""
+    A person may ask for a switchover to one of `targets` ("": to any member), or give one of `orders`.
+    `two_disks`: every acknowledged write must be on two disks."""
 
     rules: Rules
     targets: tuple[str, ...] = ("",)
     orders: Mapping[str, Callable[[ClusterState], AnyCommand]] = dataclasses.field(default_factory=dict)
+    two_disks: bool = False
     states: list[ClusterState] = dataclasses.field(default_factory=list)
     reports: list[MemberReport] = dataclasses.field(default_factory=list)
     proofs: list[Proofs] = dataclasses.field(default_factory=lambda: [Proofs()])
@@ -200,17 +206,21 @@ class Tables:
 
     def _look(self, number: int, me: int, server: Server, clients: int) -> tuple[int, LocalPlan]:
         state, name = self.states[number], NAMES[me]
-        mark = {"unsynced": server.mark != UNMARKED, "forgot": server.mark == FORGOT}
+        mark = {"unsynced": server.mark in (MARKED, FORGOT), "forgot": server.mark == FORGOT}
         if not server.alive:
             report = MemberReport(name, 1, state.version, state.epoch, mysql=MySQLFacts(MySQLState.DOWN), **mark)
             return self.report_number(report, (me, number, server.mark)), LocalPlan()
         seen = observation(me, server, clients)
+        flusher = server.has_flusher and state.settings.acknowledge_from == "disk" and not state.is_async
         context = LocalContext(
             authority=Authority.LEASED,
             proofs=replace(self.proofs[server.proofs].in_epoch(state.epoch), accounts=state.accounts),
             commits=Commits.STALLED if server.waiting else Commits.FLOWING,
             epoch_seconds=LONG,
             password_in_use=server.knows_login,
+            flusher=flusher,
+            flushed=server.mark in (FLUSHED, TORN),
+            torn=server.mark == TORN,
             **mark,
         )
         plan = self.rules.decide_local(state, name, seen, context)
@@ -260,6 +270,7 @@ def observation(me: int, server: Server, clients: int) -> MySQLObservation:
             applier_running=True,
             receiver_error_code=REFUSED if server.purged else 0,
             receiver_error="the source purged required binary logs" if server.purged else "",
+            flusher=server.uses_flusher,
         )
     return MySQLObservation(
         server_uuid=UUIDS[me],
@@ -283,7 +294,13 @@ def observation(me: int, server: Server, clients: int) -> MySQLObservation:
             replica_status=server.acknowledges and server.receiving,
         ),
         relay_log_synced=server.acknowledges and not server.from_memory,
+        in_memory=gtids(unproven(server)),
     )
+
+
+def unproven(server: Server) -> int:
+    """Return what a power cut may take from a member that will not say that it has forgotten."""
+    return server.unsynced if server.mark in (FLUSHED, TORN) else 0
 
 
 # --- steps ------------------------------------------------------------------------------------------
@@ -309,6 +326,8 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
             yield f"{NAMES[i]} crashes", crashed(model, i)._replace(crashes=model.crashes - 1)
         if server.alive and server.relay:
             yield f"{NAMES[i]} applies", _with(model, i, server._replace(relay=0, unsynced=0))
+        if server.has_flusher:
+            yield from _steps_of_flusher(model, i)
         if model.cuts:
             yield f"{NAMES[i]} loses power", rebooted(model, i, lost=server.unsynced)
             if server.unsynced:
@@ -317,6 +336,16 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
     for label, wish in _wishes(model, tables) if model.wishes else ():
         yield f"a person {label}", led(model, tables, wish)._replace(wishes=model.wishes - 1)
     yield from _losses(model, tables)
+
+
+def _steps_of_flusher(model: Model, me: int) -> Iterator[tuple[str, Model]]:
+    """A flusher that dies counts as a crash. It stays dead."""
+    server = model.servers[me]
+    if unproven(server):
+        yield f"{NAMES[me]} syncs its relay log", _with(model, me, server._replace(unsynced=0))
+    if model.crashes and server.uses_flusher:
+        without = _with(model, me, server._replace(has_flusher=False, receiving=False))
+        yield f"{NAMES[me]}'s flusher dies", without._replace(crashes=model.crashes - 1)
 
 
 def _wishes(model: Model, tables: Tables) -> Iterator[tuple[str, AnyCommand]]:
@@ -421,13 +450,16 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
             server = server._replace(receiving=False, unsynced=0 if tables.rules.syncs_when_fenced else server.unsynced)
         case do.StartReceiver():
             source = model.servers[server.source]
-            if source.alive and not server.purged and not source.locked >> me & 1:
+            has_way = server.has_flusher or not server.uses_flusher
+            if has_way and source.alive and not server.purged and not source.locked >> me & 1:
                 server = server._replace(receiving=True)
         case do.ForgetSource():
-            server = server._replace(source=NOBODY, receiving=False)
-        case do.PointTo(primary):
-            server = server._replace(source=NAMES.index(primary), receiving=False, knows_login=True)
-        case do.DiscardRelayLog() | do.SyncRelayLog() | do.CaughtUp() | do.WaitApplied():
+            server = server._replace(source=NOBODY, receiving=False, uses_flusher=False)
+        case do.PointTo(primary, flusher=flusher):
+            server = server._replace(
+                source=NAMES.index(primary), receiving=False, knows_login=True, uses_flusher=flusher
+            )
+        case do.DiscardRelayLog() | do.SyncRelayLog() | do.MarkForgotten() | do.CaughtUp() | do.WaitApplied():
             server = _with_relay_log_changed(server, action, tables.rules)
         case do.AskPrimary(primary):
             asked = model.servers[NAMES.index(primary)]
@@ -455,7 +487,8 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
         case do.Rebuild(donor):
             source = model.servers[NAMES.index(donor)]
             if source.alive and not source.waiting and not source.relay:
-                return _with(model, me, Server(has=source.has, mark=server.mark, state=server.state))
+                copy = Server(has=source.has, mark=server.mark, has_flusher=server.has_flusher, state=server.state)
+                return _with(model, me, copy)
         case do.StartApplier() | do.DisableOfflineMode():
             pass
         case _:
@@ -465,20 +498,28 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
 
 
 def _with_relay_log_changed(server: Server, action: Action, rules: Rules) -> Server:
+    is_suspect = server.mark in (FORGOT, TORN)
     match action:
         case do.WaitApplied():
             return server._replace(relay=0, unsynced=0)
         case do.DiscardRelayLog():
             kept = server.has & ~server.relay
             return server._replace(has=kept, relay=0, unsynced=0, receiving=False, knows_login=False)
+        case do.SyncRelayLog(each_event=False, flushed=True):
+            syncs = server.mark in (MARKED, FORGOT) and rules.syncs_before_unmarking
+            mark = server.mark if is_suspect else FLUSHED
+            return server._replace(from_memory=True, mark=mark, unsynced=0 if syncs else server.unsynced)
         case do.SyncRelayLog(each_event=False):
-            return server._replace(from_memory=True, mark=max(server.mark, MARKED if rules.writes_mark else UNMARKED))
+            mark = FORGOT if is_suspect else MARKED if rules.writes_mark else UNMARKED
+            return server._replace(from_memory=True, mark=mark)
         case do.SyncRelayLog(each_event=True):
-            mark = FORGOT if server.mark == FORGOT else UNMARKED
+            mark = server.mark if is_suspect else UNMARKED
             unsynced = 0 if rules.syncs_before_unmarking else server.unsynced
             return server._replace(from_memory=False, unsynced=unsynced, mark=mark)
+        case do.MarkForgotten():
+            return server._replace(mark=FORGOT)
         case do.CaughtUp():
-            return server._replace(mark=min(server.mark, MARKED))
+            return server._replace(mark=_AFTER_CATCHING_UP.get(server.mark, server.mark))
     raise AssertionError(action)
 
 
@@ -516,6 +557,8 @@ def crashed(model: Model, me: int) -> Model:
         relay=model.servers[me].relay,
         unsynced=model.servers[me].unsynced,
         mark=model.servers[me].mark,
+        has_flusher=model.servers[me].has_flusher,
+        uses_flusher=model.servers[me].uses_flusher,
         knows_login=model.servers[me].knows_login,
         state=model.servers[me].state,
     )
@@ -539,7 +582,7 @@ def rebooted(model: Model, me: int, *, lost: int) -> Model:
         has=server.has & ~lost,
         relay=server.relay & ~lost,
         unsynced=0,
-        mark=UNMARKED if server.mark == UNMARKED else FORGOT,
+        mark=_AFTER_A_POWER_CUT.get(server.mark, server.mark),
         state=NOBODY if server.state == NOBODY else model.state,
     )
     return _with(model, me, server)._replace(cuts=model.cuts - 1)
@@ -553,7 +596,9 @@ def written(model: Model, tables: Tables, me: int) -> Model:
 
 
 def received(model: Model, tables: Tables, me: int, *, acknowledges: bool) -> Model:
-    """Receive everything that the source has. The acknowledgement may get lost."""
+    """Receive everything that the source has. The acknowledgement may get lost.
+
+    A flusher syncs only for an acknowledgement, and a source asks for one only while a commit waits."""
     server = model.servers[me]
     source = model.servers[server.source]
     if not source.alive:
@@ -562,6 +607,8 @@ def received(model: Model, tables: Tables, me: int, *, acknowledges: bool) -> Mo
     if model.lags:
         syncs = server.acknowledges and not server.from_memory
         server = server._replace(relay=server.relay | new, unsynced=server.unsynced | (0 if syncs else new))
+    if acknowledges and server.uses_flusher and source.waiting and tables.rules.syncs_before_replying:
+        server = server._replace(unsynced=0)
     model = _with(model, me, server._replace(has=server.has | new))
     if not acknowledges:
         return model
@@ -598,10 +645,14 @@ def check(model: Model, tables: Tables) -> None:
     server = model.servers[NAMES.index(primary)]
     if missing := model.acknowledged & ~(server.has & ~server.unsynced):
         raise Violation("primary-disk", f"{gtids(missing)} is not on the disk of {primary}")
+    for t in range(model.acknowledged.bit_length() if tables.two_disks else 0):
+        if model.acknowledged >> t & 1 and sum((s.has & ~s.unsynced) >> t & 1 for s in model.servers) < 2:
+            raise Violation("two-disks", f"{gtids(1 << t)} is on one disk")
     for t in range(model.acknowledged.bit_length()):
         if not model.acknowledged >> t & 1 or state.required_gtids.has(UUIDS[0], t + 1):
             continue
-        holders = {name for name, s in zip(NAMES, model.servers, strict=False) if s.has >> t & 1 or s.mark == FORGOT}
+        servers = zip(NAMES, model.servers, strict=False)
+        holders = {name for name, s in servers if (s.has & ~unproven(s)) >> t & 1 or s.mark == FORGOT}
         if len(holders.intersection(acknowledgers(state))) < state.required_acks:
             raise Violation("ack-set", f"{gtids(1 << t)} is only on {holders}; {acknowledgers(state)} acknowledge")
         check_two_zones(state, holders)

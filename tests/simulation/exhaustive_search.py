@@ -47,7 +47,7 @@ class Start:
     `purged`: the primary has purged binary logs that the others need; they hold what it has acknowledged since its
     promotion. `wiped`: the others have no data. `dead`: members that do not run.
     `cuts`: how many hosts may lose power. `after`: steps that lead from there to the start, and use up no allowance.
-    `targets`, `orders`: as in `Tables`."""
+    `flushers`: every member has one. `targets`, `orders`: as in `Tables`."""
 
     name: str
     data: int = 3
@@ -63,9 +63,17 @@ class Start:
     wiped: bool = False
     dead: tuple[str, ...] = ()
     cuts: int = 0
+    flushers: bool = False
     after: tuple[str, ...] = ()
     targets: tuple[str, ...] = ("",)
     orders: dict[str, Callable[[ClusterState], AnyCommand]] = dataclasses.field(default_factory=dict)
+
+    def tables(self, rules: Rules) -> Tables:
+        return Tables(rules, self.targets, self.orders, two_disks=self._uses_flushers)
+
+    @property
+    def _uses_flushers(self) -> bool:
+        return self.flushers and self.settings.acknowledge_from == "disk"
 
     def model(self, tables: Tables) -> Model:
         model = self._steady(tables)
@@ -83,7 +91,7 @@ class Start:
         held = 7 if self.purged and not self.wiped else 3
         proven = tables.proofs_number(Proofs(locked=state.locked, source_acks=acks))
         compared = tables.proofs_number(Proofs(asked_epoch=state.epoch, primary_executed=gtids(held)))
-        primary = Server(held, writable=True, waits_for=acks, locked=locked, proofs=proven)
+        primary = Server(held, writable=True, waits_for=acks, locked=locked, has_flusher=self.flushers, proofs=proven)
         replicas = [
             Server(
                 0 if self.wiped else 1 if self.behind else held,
@@ -92,6 +100,8 @@ class Start:
                 receiving=name not in state.locked and not self.purged,
                 purged=self.purged,
                 acknowledges=acks > 0 and (name in state.acknowledgers or self.outsiders),
+                has_flusher=self.flushers,
+                uses_flusher=self._uses_flushers,
                 proofs=compared,
             )
             for name in NAMES[1 : self.data]
@@ -139,7 +149,7 @@ class Explored:
 
 def explore(start: Start, *, depth: int, states_max: int, rules: Rules | None = None) -> Explored:
     """Search all that can happen in `depth` steps, but at most `states_max` states."""
-    tables = Tables(rules or Rules(), start.targets, start.orders)
+    tables = start.tables(rules or Rules())
     first = start.model(tables)
     ways: dict[int, tuple[int, str]] = {hash(first): (0, "")}
     level = [first]
@@ -169,7 +179,7 @@ def settle(start: Start) -> tuple[Model, ClusterState]:
     """Write once, then let all members finish their work. Return the end.
 
     There are no faults. The write has no acknowledgement at first."""
-    tables = Tables(Rules(), start.targets, start.orders)
+    tables = start.tables(Rules())
     model = written(start.model(tables), tables, 0)
     for _ in range(ROUNDS):
         for me in range(start.data):
@@ -210,10 +220,20 @@ _DB3_LEAVES = (
 )
 
 
+# db3 trails: the source has committed the write, and asks it for no reply.
+_TRAILS = (*_ACKED, "db3 receives")
+_DB2_LEAVES = ("db2 crashes", *_REPORTED, "the leader decides")
+_DB3_SWITCH = ("a person asks for a switchover to db3", "db2 takes all its steps", "the leader decides")
+
+
 def _with_cuts(name: str, *after: str, settings: Settings = _MEMORY, **more: Any) -> Start:
     """Return a start for power cuts. Other faults are allowed only where they matter, to keep the search short."""
     allowed: dict[str, Any] = {"cuts": 1, "crashes": 0, "silences": 0, "writes": 1}
     return Start(name=name, settings=settings, after=after, **(allowed | more))
+
+
+def _with_flushers(name: str, *after: str, **more: Any) -> Start:
+    return _with_cuts(name, *after, **({"settings": some_settings(), "flushers": True, "writes": 0} | more))
 
 
 STARTS = (
@@ -249,4 +269,9 @@ STARTS = (
     _with_cuts("memory, db3 leaves while db2 refills", *_REFILLS, *_DB3_LEAVES, writes=0),
     _with_cuts("memory to disk", *_ACKED, _TO_DISK, writes=0),
     _with_cuts("memory, two, available", *_FORGOT, data=2, settings=_MEMORY_AVAILABLE),
+    _with_flushers("flushers", writes=1, crashes=1),
+    _with_flushers("flushers, db2 leaves while db3 trails", *_TRAILS, *_DB2_LEAVES),
+    _with_flushers("flushers, switchover to db3, which trails", *_TRAILS, *_REPORTED, *_DB3_SWITCH, targets=("db3",)),
+    _with_flushers("flushers, db2 is torn, db1 is down", *_TRAILS, "db2 loses power", "db1 crashes", "db1 looks"),
+    _with_flushers("memory to flushers", *_ACKED, _TO_DISK, settings=_MEMORY),
 )

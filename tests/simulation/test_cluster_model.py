@@ -7,6 +7,7 @@ Checks:
 - `old-primary`: a replaced primary acknowledges a transaction that its successor does not have
 - `ack-set`: an acknowledged transaction is neither in the required GTIDs nor on k members of S besides the primary (R6)
   (a member that has forgotten counts, and so does the memory of one with a mark on disk: R13)
+- `two-disks`: with `acknowledge_from: disk`, an acknowledged transaction is on one disk only (R13)
 - `promise`: a member that reported itself fenced receives from the previous primary, or writes (R3)
 - `R5`: received transactions were thrown away
 - `liveness`: the healed cluster does not recover by itself, or a member has still forgotten
@@ -57,6 +58,11 @@ Checks:
     DiscardsInSyncSet         R13   ack-set
     SwitchoverUnsynced        R13   liveness
     FencedUnsynced            R13   liveness
+    RepliesUnsynced           R13   two-disks
+    DirectWithoutSyncs        R13   two-disks
+    TakesReceivedForSynced    R13   ack-set
+    LeavesTheFlusherConnected R14   promise
+    KeepsTheTear              R13   two-disks
     OverlooksShorterRelayLog  R16   lost-write
     StoresNothing             R16   lost-write
     OverlooksReset            R16   lost-write

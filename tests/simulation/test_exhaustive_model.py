@@ -6,6 +6,7 @@ prove that the search finds the shortest way to a violation.
 Checks:
 - `ack-set`: an acknowledged transaction is neither in the required GTIDs nor on k members of S besides the primary (R6)
 - `primary-disk`: an acknowledged transaction is not on the primary's disk (R2, R13)
+- `two-disks`: with flushers, an acknowledged transaction is on one disk only (R13)
 - `lost-write`: a new primary accepts writes without an acknowledged transaction
 - `old-primary`: a replaced primary acknowledges a transaction that its successor does not have, so two acknowledge
 
@@ -55,6 +56,10 @@ BROKEN = {
     r13.ShrinkOnWhoForgot: "memory, db3 leaves while db2 refills",
     r13.SwitchoverUnsynced: "memory, switchover begun",
     r13.FencedUnsynced: "memory, failover begun",
+    r13.RepliesUnsynced: "flushers",
+    r13.TakesReceivedForSynced: "flushers, db2 leaves while db3 trails",
+    r13.PromotesWhatIsReceived: "flushers, switchover to db3, which trails",
+    r13.FlushedWithoutSync: "memory to flushers",
 }
 
 
@@ -87,7 +92,7 @@ def test_a_broken_rule_is_found(rules: type[Rules]) -> None:
     start = next(s for s in STARTS if s.name == BROKEN[rules])
     explored = explore(start, depth=12, states_max=150_000, rules=rules())
     assert explored.violation is not None, rules.__doc__
-    assert explored.violation.check in ("ack-set", "primary-disk", "lost-write", "old-primary")
+    assert explored.violation.check in ("ack-set", "primary-disk", "two-disks", "lost-write", "old-primary")
 
 
 def test_the_search_reaches_all_kinds_of_changes() -> None:

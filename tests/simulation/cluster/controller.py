@@ -14,15 +14,20 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.controller.watchers.replication.flusher import ANSWER_TIMEOUTS
+from raftctl.migrations.log.edge import has_risen
 from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
+from raftctl.planner.local.flusher import FlusherFacts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.step import LocalStep, Turn
+from raftctl.planner.local.synced import Sync
 from raftctl.planner.primary.failsafe import Permit, Terms
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import Fitness, MemberReport, MySQLState
+from tests.simulation.cluster.flusher import FlusherWatch
 from tests.simulation.cluster.mark import HeldFile, Mark
 
 if TYPE_CHECKING:
@@ -51,6 +56,8 @@ class Controller:
         self._rng = rng
         self.mysqld: Mysqld = mysqld or world.mysqlds[name]
         self.mark = Mark(self.mysqld, world.rules)
+        self.mysqld.stops_early = world.config.stops_early
+        self.mysqld.flusher.alive = self.mysqld.flusher.can_start = world.config.flushers
         self.held_file = HeldFile()
         self.knows_login = True  # on disk: that replication has the current password
         self.terms: Terms | None = None  # on disk
@@ -81,6 +88,10 @@ class Controller:
         self.book = ReportBook(self._world.now)
         self.heard: dict[str, int] = {}  # the newest report's number, because the simulated network reorders reports
         self.version_since = self._world.now
+        self.flusher_watch = FlusherWatch(self.mysqld.flusher, self.mark)
+        self.mark.forgot_again = False
+        self._sync: Sync | None = None
+        self._synced_at = now
 
     def kill(self) -> None:
         if self.alive:
@@ -106,22 +117,35 @@ class Controller:
         """Abandon a statement that was sent.
 
         The server may execute it at any time, unless its session is ended."""
+        if self._is_refused(task.actions[0]):
+            return
         self._before_statement(task.actions[0])
         self._world.stray.append((self.name, task.starts, task.actions[0], task.state.epoch))
+
+    def _is_refused(self, action: Action) -> bool:
+        """Whether the executor finds that it must not lower `sync_relay_log` for the flusher."""
+        needs_flusher = isinstance(action, do.SyncRelayLog) and action.flushed and self._world.rules.verifies_flusher
+        return needs_flusher and not (self.mysqld.uses_flusher and self.mysqld.flusher.passes)
 
     def _before_statement(self, action: Action) -> None:
         """Write what the executor writes to its own files before it sends the statement."""
         match action:
-            case do.SyncRelayLog(each_event=False):
-                self.mark.write()
+            case do.SyncRelayLog(each_event=False, flushed=flushed):
+                self.mark.write(flushed=flushed)
             case do.DiscardRelayLog():
                 self.knows_login = False
 
     def _after_statement(self, action: Action) -> None:
         """Do what the executor does itself when mysqld has answered. An abandoned statement lacks this part."""
         match action:
-            case do.StopReceiver() if self._world.rules.syncs_when_fenced:
-                self.mysqld.sync_relay_log()
+            case do.StopReceiver():
+                if self._world.rules.syncs_when_fenced:
+                    self.mysqld.sync_relay_log()
+                if self._world.rules.hangs_up:
+                    flusher = self.mysqld.flusher
+                    (flusher.kill if flusher.frozen else flusher.hang_up)()
+            case do.MarkForgotten():
+                self.mark.forget(by_failed_sync=False)
             case do.SyncRelayLog(each_event=True):
                 self.mark.sync_and_remove()
             case do.CaughtUp():
@@ -153,7 +177,9 @@ class Controller:
         """Take the next action of the running plan; without one, observe, report and plan."""
         now = self._world.now
         self.book.attend(now, gap_max=GAP_SECONDS)
-        self.held_file.keep_saved(self.memory.high_water.held, now)
+        self.held_file.keep_saved(self._world.rules.to_store(self.memory.high_water), now)
+        self.flusher_watch.check(now, ANSWER_TIMEOUTS * self.state.settings.election_timeout)
+        self._keep_synced(now)
         self._watch(now)
         if self.task is not None and self.task.actions:
             self._act(self.task)
@@ -166,11 +192,23 @@ class Controller:
         probe = ProbeResult(self.mysqld.starts, self._world.observe(self.mysqld))
         plan = self.local.observed(self.state, probe, self.circumstances(), self.state, now)
         if self.state.phase is not Phase.UNINITIALIZED:
-            self.held_file.looked_at(self.mysqld)
+            self.held_file.looked_at(self.mysqld, flushed=self.mark.flushed)
         actions = list(plan.actions)
         self._world.outsiders.looked(self, actions)
         self.send()
         self.task = Task(actions, self.state, self.mysqld.starts)
+
+    def _keep_synced(self, now: float) -> None:
+        """Do what `RelayLogWatch` does, but only behind the flusher: with `memory`, safety must not depend on it.
+
+        A sync covers only what had arrived when it began, and the controller may learn much later that it is done."""
+        if self._sync is not None:
+            if self._world.flusher_rng.random() < 0.3:
+                self.memory.synced.sync_done(self._sync)
+                self._sync, self._synced_at = None, now
+        elif self.mark.flushed and now - self._synced_at >= self._world.config.sync_seconds:
+            self._sync = self.memory.synced.sync_begins()
+            self.mysqld.sync_relay_log()
 
     def _watch(self, now: float) -> None:
         """Do what has tasks of its own in a controller: the failsafe, the drain, and fencing."""
@@ -201,8 +239,11 @@ class Controller:
             confirmed=self.confirmed,
             reports=self.book.all_latest(),
             password_in_use=self.knows_login,
-            unsynced=self.mark.exists,
+            unsynced=self.mark.unsynced,
             forgot=self.mark.forgot,
+            flushed=self.mark.flushed,
+            torn=self.mark.is_suspect,
+            flusher=FlusherFacts(self.flusher_watch.trouble, is_allowed=has_risen(self.state)),
             fitness=Fitness(emptied=("shop.legacy",) if self.mysqld.uuid in self._world.emptied else ()),
         )
 
@@ -255,6 +296,10 @@ class Controller:
                     return
             case do.PointTo(keeps_relay_log=True) if not self.mysqld.applier_running:
                 self.local.failed(action, "the applier has stopped")
+                self.task = None
+                return
+            case do.SyncRelayLog() if self._is_refused(action):
+                self.local.failed(action, "the flusher is not in use")
                 self.task = None
                 return
             case do.Fence() if self._rng.random() < 0.3:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from raftctl.cluster.state import Phase
+from raftctl.controller.watchers.data.unsynced import SYNC_SECONDS
 from raftctl.reports.observation import ReceiverState
 
 if TYPE_CHECKING:
@@ -43,6 +44,11 @@ class Config:
     apply_rate: float = 1.0  # a loss of power takes only what is not applied yet
     power_cut_rate: float = 0.0  # more power cuts, while the primary or S changes or a member has forgotten
     tear_probability: float = 0.0  # that a power cut tears the relay log
+    stops_early: bool = False  # the applier gives up some whole transactions before a tear, like MySQL 8.0
+    flushers: bool = False  # they can start. Without them, `disk` means a sync of each event
+    flusher_fault_rate: float = 0.0
+    failed_syncs: bool = False  # are among those faults
+    sync_seconds: float = SYNC_SECONDS  # between two syncs of the controller; longer on a slow disk
     setback_rate: float = 0.0  # resets and restores that take transactions from a member (rule R16)
     has_operator: bool = False  # a person accepts a loss if the cluster asks for that after the faults have ended
     zones: str = ""  # for `ZoneWorld`: a letter for each data member, and one more if there is a witness
@@ -51,7 +57,7 @@ class Config:
     change_rate: float = 0.0  # of the durability, its policy, or a member's zone
 
     @classmethod
-    def drawn(cls, rng: random.Random, power_rng: random.Random) -> Config:
+    def drawn(cls, rng: random.Random, power_rng: random.Random, flusher_rng: random.Random) -> Config:
         members, acks = rng.choice(((3, 1), (3, 1), (3, 1), (5, 2), (5, 2), (4, 2), (2, 1), (3, 2), (5, 1), (3, 0)))
         return cls(
             members=members,
@@ -71,11 +77,21 @@ class Config:
             apply_rate=power_rng.choice((1.0, 0.1)),
             power_cut_rate=power_rng.choice((0.0, 0.03, 0.1)),
             tear_probability=power_rng.choice((0.0, 0.5)),
+            flushers=flusher_rng.random() < 0.85,
+            flusher_fault_rate=flusher_rng.choice((0.0, 0.02, 0.1)),
+            failed_syncs=flusher_rng.random() < 0.5,
+            sync_seconds=flusher_rng.choice((SYNC_SECONDS, 5.0)),
         )
 
 
-# A `focus` for runs that are about something else than power cuts.
-STEADY_POWER = {"setting_rate": 0.0, "apply_rate": 1.0, "power_cut_rate": 0.0, "tear_probability": 0.0}
+# A `focus` for runs that are about something else than power cuts and flushers.
+STEADY_POWER = {
+    "setting_rate": 0.0,
+    "apply_rate": 1.0,
+    "power_cut_rate": 0.0,
+    "tear_probability": 0.0,
+    "flushers": False,
+}
 # A `focus` for rule R16, with enough writes to lose. Nothing tears: the model's person cannot repair the last copy.
 SETBACKS = {
     "setback_rate": 0.06,
@@ -107,13 +123,37 @@ class Faults:
             world.acknowledge_from("disk" if world.state.settings.acknowledge_from == "memory" else "memory")
         if world.power_rng.random() < world.config.power_cut_rate and self._is_delicate():
             world.power_rng.choice((self.kill_host, self.kill_host, self.reboot_host, self.kill_everything))()
+        if world.config.flushers and world.flusher_rng.random() < world.config.flusher_fault_rate:
+            self._trouble_a_flusher()
         if name := world.setbacks.draw():
             self._later(lambda: self._restart(name))
+
+    def _trouble_a_flusher(self) -> None:
+        world, rng = self._world, self._world.flusher_rng
+        mysqld = rng.choice(list(world.mysqlds.values()))
+        flusher = mysqld.flusher
+        how = rng.choice(("dies", "cannot start", "freezes", "freezes", *["fails to sync"] * world.config.failed_syncs))
+        match how:
+            case "dies":
+                flusher.kill()
+            case "cannot start":
+                flusher.kill()
+                flusher.can_start = False
+                self._later(lambda: setattr(flusher, "can_start", True))
+            case "freezes" if flusher.alive:
+                flusher.frozen = True
+                self._later(lambda: setattr(flusher, "frozen", False))
+            case "fails to sync" if flusher.passes and flusher.connection and mysqld.unsynced:
+                mysqld.is_spoiled = True
+                flusher.fail()
+            case _:
+                return
+        world.trace(lambda: f"FAULT the flusher of {mysqld.name} {how}")
 
     def _is_delicate(self) -> bool:
         """Whether the primary or S is changing, or a member that has forgotten is receiving again."""
         state = self._world.state
-        refills = any(c.mark.forgot and c.mysqld.dump and c.mysqld.alive for c in self._world.controllers.values())
+        refills = any(c.mark.is_suspect and c.mysqld.dump and c.mysqld.alive for c in self._world.controllers.values())
         return state.phase is not Phase.STEADY or bool(set(state.locked) & set(state.sync_set)) or refills
 
     def _later(self, undo: Callable[[], None]) -> None:

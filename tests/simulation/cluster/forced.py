@@ -85,7 +85,7 @@ class ForcedWorld(MemberWorld):
         told = MySQLFacts(MySQLState.FENCED, seen, incomplete=member in self.incomplete)
         mark = self.controllers[member].mark
         report = MemberReport(
-            member, 1, state.version, state.epoch, mysql=told, unsynced=mark.exists, forgot=self.has_forgotten(member)
+            member, 1, state.version, state.epoch, mysql=told, unsynced=mark.unsynced, forgot=self.has_forgotten(member)
         )
         raft = RaftFacts("follower", 1, "", 0, 0, 0, self.voters, self.learners)
         facts = MemberFacts(node=member, version="", raft=raft, report=report, state=state)

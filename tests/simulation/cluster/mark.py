@@ -12,42 +12,62 @@ if TYPE_CHECKING:
     from tests.simulation.cluster.mysqld import Mysqld, Transaction
     from tests.simulation.cluster.world import Rules
 
+LOST = -1  # no boot has the memory that the mark stands for
+
 
 class Mark:
-    """It says: mysqld may have acknowledged writes that are not on disk.
+    """It says: the relay log may have transactions that are not on disk. If `flushed`, none of them is acknowledged.
 
-    It stands for `watchers/data/unsynced.py`, without the sync once a second: safety must not depend on that."""
+    It stands for `UnsyncedRelayLog` in `watchers/data/unsynced.py`."""
 
     def __init__(self, mysqld: Mysqld, rules: Rules) -> None:
         self._mysqld = mysqld
         self._rules = rules
         self._boot: int | None = None
+        self.flushed = False
+        self.forgot_again = False  # not on disk
 
     @property
     def exists(self) -> bool:
         return self._boot is not None
 
     @property
-    def forgot(self) -> bool:
+    def unsynced(self) -> bool:
+        return self.exists and not self.flushed
+
+    @property
+    def is_suspect(self) -> bool:
         return self._boot is not None and self._boot != self._mysqld.boot
 
-    def write(self) -> None:
-        if self._boot is None and self._rules.writes_mark:
-            self._boot = self._mysqld.boot
+    @property
+    def forgot(self) -> bool:
+        return self.is_suspect and (self._boot == LOST or not self.flushed)
+
+    def write(self, *, flushed: bool = False) -> None:
+        if not self._rules.writes_mark:
+            return
+        if flushed and self.unsynced and self._rules.syncs_before_unmarking:
+            self._mysqld.sync_relay_log()
+        self._boot = LOST if self.forgot else self._mysqld.boot if self._boot is None else self._boot
+        self.flushed = flushed
 
     def sync_and_remove(self) -> None:
         if self._rules.syncs_before_unmarking:
             self._mysqld.sync_relay_log()
-        if not self.forgot:
-            self._boot = None
+        if not self.is_suspect:
+            self._boot, self.flushed = None, False
+
+    def forget(self, *, by_failed_sync: bool = True) -> None:
+        self.forgot_again, self._boot = by_failed_sync and self.is_suspect, LOST
 
     def caught_up(self) -> None:
-        if self.exists:
+        if self.exists and not self.forgot_again:
             self._boot = self._mysqld.boot
+        self.forgot_again = False
 
     def answers_for(self, transaction: Transaction) -> bool:
         """Whether no failover can rely on this member and miss the transaction, even after a loss of power."""
-        return self.forgot or self._mysqld.has(transaction, in_memory=self.exists)
+        return self.forgot or self._mysqld.flusher.has_failed or self._mysqld.has(transaction, in_memory=self.unsynced)
 
 
 class HeldFile:
@@ -64,8 +84,10 @@ class HeldFile:
         self._saved_at, self._seen = now, self.witnessed
         return self._held
 
-    def looked_at(self, mysqld: Mysqld) -> None:
-        self._seen = mysqld.executed_set | mysqld.received_set if mysqld.acknowledging else mysqld.executed_set
+    def looked_at(self, mysqld: Mysqld, *, flushed: bool) -> None:
+        """Behind the flusher, a received transaction is stored only some time after a sync."""
+        counts_received = mysqld.acknowledging and not flushed
+        self._seen = mysqld.executed_set | mysqld.received_set if counts_received else mysqld.executed_set
 
     def keep_saved(self, held: Held, now: float) -> None:
         if now - self._saved_at >= SAVE_SECONDS:

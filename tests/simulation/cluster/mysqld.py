@@ -15,12 +15,14 @@ from collections.abc import Callable, Iterable
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.names import RELAXED
 from raftctl.reports.observation import Channel, MySQLObservation, Reader, ReceiverState, SemiSync
+from tests.simulation.cluster.flusher import Flusher
 
 REFUSED = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG
 UNREACHABLE = 2003  # CR_CONN_HOST_ERROR
 LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
 UNREADABLE = 13121  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE
 NO_ROWS = 0  # no transaction has this content
+WORKERS = 2  # MySQL 8.0 gives up the transactions of its workers when it reads a tear
 
 
 class Violation(AssertionError):
@@ -82,6 +84,8 @@ class Mysqld:
         self.boot = 0  # of its host
         self.alive = False
         self.frozen = False
+        self.flusher = Flusher()
+        self.stops_early = False  # before a tear, like MySQL 8.0
         self.renew_uuid()
         # On disk.
         self.binlog: list[Transaction] = []
@@ -90,10 +94,12 @@ class Mysqld:
         self.purged = GTIDSet()
         self.relay: list[Transaction] = []
         self.unsynced: list[Transaction] = []  # received, but lost if the host loses power
+        self.is_spoiled = False  # a sync has failed, and the later ones succeed without making the relay log durable
         self.unflushed: list[Transaction] = []  # applied without fsyncs: a loss of power leaves only their GTIDs
         self.tear: int | None = None  # the applier can read only so many more transactions of the relay log
         self.received_set = GTIDSet()
         self.channel: Mysqld | None = None
+        self.uses_flusher = False
         self.locked: set[str] = set()
         self.dropped: set[str] = set()  # hosts without an account here, because they are no members
         self.waiting: list[Commit] = []
@@ -124,6 +130,7 @@ class Mysqld:
         self.heard_at: float | None = None
         self.applier_running = False
         self.applier_error = 0
+        self.applies_until: GTIDSet | None = None
         self.dump: Dump | None = None
         self.readers: dict[str, Reader] = {}  # the outsiders that are connected
         self.gone: frozenset[str] = frozenset()
@@ -146,6 +153,7 @@ class Mysqld:
         `tears`: if the receiver was writing, the relay log ends in half an event. The applier cannot get past it."""
         was_writing = bool(self.unsynced) or (self.alive and self.dump is not None)
         self.kill()
+        self.flusher.kill()
         self.boot += 1
         self.executed |= {transaction.gtid: NO_ROWS for transaction in self.unflushed}
         self.unflushed = []
@@ -153,7 +161,7 @@ class Mysqld:
             if transaction in self.relay:
                 self.relay.remove(transaction)
             self.received_set -= transaction.gtids
-        self.unsynced = []
+        self.unsynced, self.is_spoiled = [], False
         if tears and was_writing and self.tear is None:
             self.tear = len(self.relay)
 
@@ -278,10 +286,14 @@ class Mysqld:
         if not self.answers or self.receiver is ReceiverState.OFF or source is None:
             return
         ok = source.answers and reachable(self.name, source.name)
+        if self._waits_for_flusher:
+            return
         if self.dump is not None:
-            if not ok or self.dump.source_starts != source.starts or self.name in source.gone:
+            is_cut = self.uses_flusher and self.flusher.connection is not self.dump
+            if is_cut or not ok or self.dump.source_starts != source.starts or self.name in source.gone:
                 self.dump, self.receiver = None, ReceiverState.CONNECTING
             return
+        ok = ok and (self.flusher.passes or not self.uses_flusher)
         if not ok or self.name in source.locked | source.dropped:
             self.receiver_error = LOCKED if ok else UNREACHABLE
             return
@@ -293,9 +305,20 @@ class Mysqld:
         source.gone -= {self.name}
         self.dump = Dump(source, source.starts, self.acknowledging, 0)
         self.receiver, self.receiver_error = ReceiverState.ON, 0
+        if self.flusher.connection and self.flusher.connection.source is source:
+            self.flusher.hang_up()  # a source ends the earlier connection of the same replica
+        if self.uses_flusher:
+            self.sync_relay_log()
+            self.flusher.connection, self.flusher.reply = self.dump, None
+
+    @property
+    def _waits_for_flusher(self) -> bool:
+        return self.uses_flusher and self.flusher.frozen
 
     def hear(self, reachable: Callable[[str, str], bool], now: float) -> None:
         """Receive the source's heartbeat."""
+        if self.uses_flusher and (self.flusher.frozen or self.flusher.connection is not self.dump):
+            return
         if self.dump is not None and self.dump.source.answers and reachable(self.name, self.dump.source.name):
             self.heard_at = now
 
@@ -305,7 +328,7 @@ class Mysqld:
         Like MySQL, ignore those that this server wrote itself."""
         self.connect(reachable)
         dump = self.dump
-        if dump is None or not self.answers or not dump.source.answers:
+        if dump is None or not self.answers or not dump.source.answers or self._waits_for_flusher:
             return None
         got = False
         while dump.position < len(dump.source.binlog) and count:
@@ -318,8 +341,9 @@ class Mysqld:
             ):
                 continue
             self.relay.append(transaction)
-            if not self.syncs_each_event:
-                self.unsynced.append(transaction)
+            self.unsynced.append(transaction)
+            if self.syncs_each_event:
+                self.sync_relay_log()
             self.received_set |= transaction.gtids
             got = True
             count -= 1
@@ -331,7 +355,10 @@ class Mysqld:
         If semi-sync source is on, wait for acknowledgements."""
         if not self.answers or not self.applier_running:
             return
-        if self.tear == 0:
+        if self.applies_until is not None and self.applies_until <= self.executed_set:
+            self.applier_running = False
+            return
+        if self.tear is not None and self.tear <= WORKERS * (self.stops_early and self.applies_until is None):
             self.applier_running, self.applier_error = False, UNREADABLE
             return
         if not self.relay:
@@ -352,9 +379,12 @@ class Mysqld:
         self.receiver, self.dump = ReceiverState.OFF, None
 
     def sync_relay_log(self) -> None:
-        self.unsynced = []
+        if not self.is_spoiled:
+            self.unsynced = []
 
-    def start_applier(self) -> None:
+    def start_applier(self, *, up_to_tear: bool = False) -> None:
+        if not self.applier_running:
+            self.applies_until = self.received_set if up_to_tear else None
         self.applier_running, self.applier_error = self.channel is not None, 0
 
     def discard_relay_log(self) -> None:
@@ -365,25 +395,26 @@ class Mysqld:
         if self.channel is not None and self.receiver is ReceiverState.OFF:
             self.receiver, self.receiver_error = ReceiverState.CONNECTING, 0
 
-    def point_to(self, source: Mysqld, *, keeps_relay_log: bool = False) -> None:
+    def point_to(self, source: Mysqld, *, keeps_relay_log: bool = False, flusher: bool = False) -> None:
         if keeps_relay_log and self.applier_running:
             self.stop_receiver()
         elif keeps_relay_log:  # the applier has stopped at the last moment
             self.discard_relay_log()
         else:
             self._lose_relay_log("repointed")
-        self.channel = source
+        self.channel, self.uses_flusher = source, flusher
         self.receiver_error = 0
 
     def forget_source(self) -> None:
         self._lose_relay_log("its source forgotten")
-        self.channel = None
+        self.channel, self.uses_flusher = None, False
 
     def _lose_relay_log(self, how: str) -> None:
         if self.relay:
             raise Violation("R5", f"{self.name} {how} with {len(self.relay)} unapplied transactions")
         self.stop_receiver()
         self.received_set, self.unsynced, self.tear, self.applier_error = GTIDSet(), [], None, 0
+        self.is_spoiled = False
 
     def set_acknowledging(self, on: bool) -> None:
         """Set the flag.
@@ -438,6 +469,7 @@ class Mysqld:
         self.binlog, self.executed, self.executed_set = [], {}, GTIDSet()
         self.purged, self.received_set, self.relay, self.channel = GTIDSet(), GTIDSet(), [], None
         self.unsynced, self.unflushed, self.tear = [], [], None
+        self.uses_flusher = self.is_spoiled = False
         if renew_uuid:
             self.renew_uuid()
 
@@ -447,7 +479,7 @@ class Mysqld:
         Its replication channel is in tables, so it is copied too."""
         self.executed, self.executed_set = dict(donor.executed), donor.executed_set
         self.purged = donor.executed_set
-        self.channel = donor.channel
+        self.channel, self.uses_flusher = donor.channel, donor.uses_flusher
 
     # --- observing ------------------------------------------------------------------------------------
 
@@ -494,6 +526,7 @@ class Mysqld:
             receiver_error="the source purged required binary logs" if self.receiver_error == REFUSED else "",
             apply_lag_seconds=0.0 if not self.relay else None,
             heard_seconds=None if self.heard_at is None else now - self.heard_at,
+            flusher=self.uses_flusher,
         )
 
 

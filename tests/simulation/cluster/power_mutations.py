@@ -8,6 +8,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.high_water import Held, HighWater
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.semi_sync.leader import decide
@@ -127,3 +128,73 @@ class FencedUnsynced(Rules):
     """R13: let a fenced replica report transactions that are only in its memory."""
 
     syncs_when_fenced = False
+
+
+# --- the flusher --------------------------------------------------------------------------------------
+
+
+class RepliesUnsynced(Rules):
+    """R13: let the flusher pass a reply on without a sync."""
+
+    syncs_before_replying = False
+
+
+class FlushedWithoutSync(UnmarksUnsynced):
+    """R13: change the mark of `memory` into that of the flusher without syncing the relay log."""
+
+
+class DirectWithoutSyncs(Rules):
+    """R13: leave the flusher before mysqld syncs each event."""
+
+    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+        plan = decide_local(state, me, seen, context)
+        if not any(isinstance(action, do.PointTo) for action in plan.actions):
+            return plan
+        return replace(plan, actions=tuple(one for one in plan.actions if not isinstance(one, do.SyncRelayLog)))
+
+
+class TakesReceivedForSynced(Rules):
+    """R13: let the leader count what a trailing replica has only in its memory."""
+
+    def decide(self, state: ClusterState, view: ClusterView) -> Verdict:
+        def trusted(report: MemberReport) -> MemberReport:
+            if report.observation is None:
+                return report
+            seen = replace(report.observation, in_memory=GTIDSet())
+            return replace(report, mysql=replace(report.mysql, observation=seen))
+
+        return decide(state, _with_reports(view, trusted))
+
+
+class PromotesWhatIsReceived(TakesReceivedForSynced):
+    """R13: the same for the target of a switchover."""
+
+
+class KeepsTheTear(Rules):
+    """R13: let a member that has used its flusher go on receiving into the relay log of the last boot."""
+
+    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+        proofs = replace(context.proofs, relay_log_replaced=context.proofs.relay_log_replaced or context.torn)
+        return decide_local(state, me, seen, replace(context, proofs=proofs))
+
+
+class StoresWhatIsReceived(Rules):
+    """R16: store transactions that a power cut may take, so that a trailing replica seems to have forgotten."""
+
+    def to_store(self, high_water: HighWater) -> Held:
+        return high_water.held
+
+
+class ReadsTheTear(Rules):
+    """R13: let the applier of MySQL 8.0 run into the tear again and again."""
+
+    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
+        plan = decide_local(state, me, seen, context)
+        plain = (do.StartApplier() if isinstance(action, do.StartApplier) else action for action in plan.actions)
+        return replace(plan, actions=tuple(plain))
+
+
+class LeavesTheFlusherConnected(Rules):
+    """R14: report as fenced while a frozen flusher goes on confirming the old primary's bytes."""
+
+    hangs_up = False

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftctl.cluster.commands import BeginSwitchover
+from raftctl.cluster.commands import BeginFailover, BeginSwitchover, Cause
 from raftctl.cluster.state import Phase
+from raftctl.reports.observation import ReceiverState
 from tests.simulation.cluster.waiting import steady, ticks, until
 from tests.simulation.cluster.world import World
 
@@ -124,3 +125,73 @@ def blackout_after_a_failover(world: World) -> Iterator[None]:
     world.mysqlds["db1"].kill()
     yield from until(world, lambda: world.state.primary not in ("", "db1"))
     _blackout(world)
+
+
+# --- the flusher --------------------------------------------------------------------------------------
+
+
+def uses_its_flusher(world: World, name: str) -> bool:
+    mysqld = world.mysqlds[name]
+    return (
+        mysqld.dump is not None and mysqld.uses_flusher and mysqld.from_memory and world.controllers[name].mark.flushed
+    )
+
+
+def _through_flushers(world: World) -> Iterator[None]:
+    yield from steady(world)
+    yield from until(world, lambda: uses_its_flusher(world, "db2") and uses_its_flusher(world, "db3"))
+
+
+def _paused_once_it_receives(world: World, name: str) -> Iterator[None]:
+    """Its controller cannot make up for a step that it has left out."""
+    yield from until(world, lambda: world.mysqlds[name].receiver is not ReceiverState.OFF)
+    world.controllers[name].paused_until = world.now + 1.0
+
+
+def flusher_cannot_start(world: World) -> Iterator[None]:
+    """The only replica that acknowledges must do without its flusher for a while, and then returns to it."""
+    yield from _through_flushers(world)
+    yield from only_db2_receives(world)
+    db2 = world.mysqlds["db2"]
+    db2.flusher.kill()
+    db2.flusher.can_start = False
+    yield from until(world, lambda: not db2.uses_flusher)
+    yield from _paused_once_it_receives(world, "db2")
+    before = len(world.acknowledged)
+    yield from until(world, lambda: len(world.acknowledged) > before + 6, ticks_max=80)
+    db2.flusher.can_start = True
+    yield from until(world, lambda: uses_its_flusher(world, "db2"))
+
+
+def flusher_freezes_before_a_failover(world: World) -> Iterator[None]:
+    """The old primary's mysqld lives on."""
+    yield from _through_flushers(world)
+    world.commit(BeginFailover(based_on=world.state.version, cause=Cause.HOST_SILENT))
+    world.controllers["db1"].kill()
+    world.mysqlds["db2"].flusher.frozen = True
+    yield from until(world, lambda: bool(world.state.primary))
+
+
+def acker_leaves_while_the_other_trails(world: World) -> Iterator[None]:
+    """db3 receives the last writes only when they are committed, and applies none."""
+    yield from _through_flushers(world)
+    yield from only_db2_receives(world)
+    db1, db2, db3 = world.mysqlds.values()
+    world.writes = False
+    yield from until(world, lambda: not (db1.running or db1.waiting))
+    db2.kill()
+    world.receive_rate["db3"], world.apply_rate["db3"] = 1.0, 0.0
+    yield from until(world, lambda: bool(db3.unsynced))
+    yield from until(world, lambda: "db2" not in world.state.sync_set)
+    world.writes = True
+
+
+def flushed_relay_log_is_torn(world: World) -> Iterator[None]:
+    """db2 returns from a power cut, and acknowledges more writes before it has applied the earlier ones."""
+    yield from _through_flushers(world)
+    yield from only_db2_receives(world)
+    world.cut_power("db2", tears=True)
+    world.boot("db2")
+    world.apply_rate["db2"] = 0.1
+    before = len(world.acknowledged)
+    yield from until(world, lambda: len(world.acknowledged) > before + 6)

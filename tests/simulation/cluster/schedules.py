@@ -291,7 +291,8 @@ _CALM: dict[str, Any] = {
     "controller_steps": 4,
 }
 MEMORY: dict[str, Any] = _THREE | _CALM | {"acknowledge_from": "memory"}
-DISK: dict[str, Any] = _THREE | _CALM | {"acknowledge_from": "disk"}
+DISK: dict[str, Any] = _THREE | _CALM | {"acknowledge_from": "disk"}  # without flushers
+FLUSHERS: dict[str, Any] = DISK | {"flushers": True, "sync_seconds": 20.0}
 
 MUTATIONS = (
     _mutation(
@@ -376,6 +377,11 @@ MUTATIONS = (
     _mutation(r13.DiscardsInSyncSet, "ack-set", script=power.applier_reaches_the_tear, **DISK),
     _mutation(r13.SwitchoverUnsynced, "liveness", script=power.blackout_after_a_switchover, **MEMORY),
     _mutation(r13.FencedUnsynced, "liveness", script=power.blackout_after_a_failover, **MEMORY),
+    _mutation(r13.RepliesUnsynced, "two-disks", script=power.flusher_cannot_start, **FLUSHERS),
+    _mutation(r13.DirectWithoutSyncs, "two-disks", script=power.flusher_cannot_start, **FLUSHERS),
+    _mutation(r13.TakesReceivedForSynced, "ack-set", script=power.acker_leaves_while_the_other_trails, **FLUSHERS),
+    _mutation(r13.LeavesTheFlusherConnected, "promise", script=power.flusher_freezes_before_a_failover, **FLUSHERS),
+    _mutation(r13.KeepsTheTear, "two-disks", script=power.flushed_relay_log_is_torn, **FLUSHERS),
     _mutation(r16.OverlooksShorterRelayLog, "lost-write", script=setback.relay_log_is_reset, **MEMORY),
     _mutation(r16.StoresNothing, "lost-write", script=setback.relay_log_is_reset, **MEMORY),
     _mutation(r16.OverlooksReset, "lost-write", script=setback.relay_log_is_reset_between_two_looks, **MEMORY),

@@ -83,6 +83,7 @@ class Setbacks:
     def _taking(self, name: str, how: str) -> Iterator[Mysqld]:
         mysqld = self._world.mysqlds[name]
         before = mysqld.transactions
+        self._world.two_disks.destroyed(mysqld)
         yield mysqld
         taken = before - mysqld.transactions
         self._world.trace(lambda: f"FAULT {how}: {name} loses {len(taken)} transactions, keeps {mysqld.executed_set}")

@@ -21,8 +21,9 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Member, MemberRole, Phase
+from raftctl.migrations.log.edge import has_risen
 from raftctl.planner import semi_sync
-from raftctl.planner.evidence.high_water import Held
+from raftctl.planner.evidence.high_water import Held, HighWater
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Memory
@@ -41,6 +42,7 @@ from tests.simulation.cluster.faults import Config, Faults
 from tests.simulation.cluster.haste import Haste
 from tests.simulation.cluster.mysqld import Dump, Mysqld, Transaction, Violation
 from tests.simulation.cluster.outsiders import Outsiders
+from tests.simulation.cluster.promise import TwoDisks
 from tests.simulation.cluster.setbacks import Operator, Setbacks
 from tests.simulation.cluster.zone_checks import acknowledgers, check_not_passive
 from tests.support.builders.settings import some_settings
@@ -65,6 +67,9 @@ class Rules:
     fences_between_probes = True
     syncs_before_unmarking = True
     syncs_when_fenced = True
+    syncs_before_replying = True
+    verifies_flusher = True
+    hangs_up = True
 
     def apply(self, state: ClusterState, command: c.AnyCommand, index: int) -> ClusterState:
         return apply(state, command, index)[0]
@@ -82,6 +87,9 @@ class Rules:
         """Return what a primary answers to AskPrimary."""
         return holdings(seen)
 
+    def to_store(self, high_water: HighWater) -> Held:
+        return high_water.to_store
+
     needs_lease = True
     describe = staticmethod(semi_sync.describe)
     proven_acks = staticmethod(semi_sync.proven_acks)
@@ -98,7 +106,8 @@ class World:
     def __init__(self, seed: int, *, rules: Rules | None = None, focus: Mapping[str, Any] | None = None) -> None:
         self.rng = random.Random(seed)
         self.power_rng = random.Random(f"power {seed}")  # its own, so that a seed's other faults do not depend on it
-        self.config = dataclasses.replace(Config.drawn(self.rng, self.power_rng), **(focus or {}))
+        self.flusher_rng = random.Random(f"flusher {seed}")
+        self.config = dataclasses.replace(Config.drawn(self.rng, self.power_rng, self.flusher_rng), **(focus or {}))
         self.rules = rules or Rules()
         shell = random.Random(f"shell {seed}")
         self.drain_seconds = shell.choice((0.0, 0.0, 0.5, 3.0))  # until the last session of a switchover has gone
@@ -128,6 +137,7 @@ class World:
         self._opened: dict[str, int] = {}
         self._promised: dict[str, int] = {}
         self._haste = Haste(self)
+        self.two_disks = TwoDisks(self)
         self.outsiders = Outsiders(self, seed)
         self.setbacks = Setbacks(self, seed)
         self.operator = Operator(self)
@@ -322,17 +332,21 @@ class World:
         return self.rules.answer(self.observe(mysqld))
 
     def observe(self, mysqld: Mysqld) -> MySQLObservation:
-        dumps = [m.dump for m in self.mysqlds.values() if m.dump is not None]
+        dumps = [dump for m in self.mysqlds.values() if (dump := m.dump or m.flusher.connection)]
         mine = [d for d in dumps if d.source is mysqld and d.source_starts == mysqld.starts and d.acknowledging]
         donates = any(donor == mysqld.name for _, donor in self.cloning.values())
         return mysqld.observe(now=self.now, clients=len(mine), donates=donates)
 
     def look_at(self, mysqld: Mysqld) -> Look:
-        """Return what the failsafe sees. A replica's host confirms bytes whenever it has heard a heartbeat."""
+        """Return what the failsafe sees. A replica's host confirms bytes whenever a heartbeat has reached it."""
         receivers = [
-            Receiver(one.uuid, one.dump.acknowledging, one.name.encode(), int(100 * (one.heard_at or 0)))
+            Receiver(one.uuid, dump.acknowledging, one.name.encode(), int(100 * (at or 0)))
             for one in self.mysqlds.values()
-            if one.dump and (one.dump.source, one.dump.source_starts) == (mysqld, mysqld.starts)
+            for dump, at in (
+                (one.flusher.connection, one.flusher.confirmed_at),
+                (None if one.uses_flusher else one.dump, one.heard_at),
+            )
+            if dump and (dump.source, dump.source_starts) == (mysqld, mysqld.starts)
         ]
         return Look(self.now, mysqld.wait_for, [*receivers, *(Receiver(name, True) for name in mysqld.readers)])
 
@@ -344,12 +358,12 @@ class World:
                 mysqld.stop_receiver()
             case do.StartReceiver():
                 mysqld.start_receiver()
-            case do.StartApplier():
-                mysqld.start_applier()
+            case do.StartApplier(up_to_tear):
+                mysqld.start_applier(up_to_tear=up_to_tear)
             case do.ForgetSource():
                 mysqld.forget_source()
-            case do.PointTo(primary, keeps_relay_log):
-                mysqld.point_to(self.mysqlds[primary], keeps_relay_log=keeps_relay_log)
+            case do.PointTo(primary, keeps_relay_log, flusher):
+                mysqld.point_to(self.mysqlds[primary], keeps_relay_log=keeps_relay_log, flusher=flusher)
             case do.DiscardRelayLog():
                 mysqld.discard_relay_log()
             case do.SyncRelayLog(each_event):
@@ -386,9 +400,12 @@ class World:
             case do.Rebuild(donor) if self._has_lost_required(self.mysqlds[donor]):
                 pass  # the rebuilder refuses such a donor
             case do.Rebuild(donor):
+                self.two_disks.destroyed(mysqld)
                 mysqld.wipe(renew_uuid=self.rules.rebuild_renews_uuid)
                 self.cloning[mysqld.name] = (self.now + self.rng.choice((0.5, 3.0)), donor)
-            case do.WaitApplied() | do.AskPrimary() | do.CaughtUp() | do.KeepAccounts() | do.CheckAccounts():
+            case do.CaughtUp() | do.MarkForgotten():
+                pass  # they change only the controller's mark
+            case do.WaitApplied() | do.AskPrimary() | do.KeepAccounts() | do.CheckAccounts():
                 pass
             case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() | do.EndQueries() | do.KeepSettings():
                 pass  # the model has no such locks and settings
@@ -432,6 +449,8 @@ class World:
         self.mysqlds[name].cloned_from(donor)
 
     def _work_of_mysqld(self, mysqld: Mysqld) -> None:
+        if mysqld.flusher.connection is not None:
+            self._work_of_flusher(mysqld, mysqld.flusher.connection)
         if not mysqld.answers:
             return
         hears = (lambda me, source: self.passes(source, me)) if mysqld.dump else self.reachable
@@ -445,12 +464,35 @@ class World:
             if dump is not None:
                 if dump.source.waiting:
                     check_not_passive(self.state, mysqld.name, dump.source.name)
-                delay = self.rng.choice((0.25, 2.0)) if self.rng.random() < self.config.ack_delay_rate else 0.0
-                self._acks.append((self.now + delay, dump, mysqld.name, dump.position))
+                if not mysqld.uses_flusher:
+                    self._send_reply(mysqld, dump, dump.position)
+                elif any(commit.position <= dump.position for commit in dump.source.waiting):
+                    mysqld.flusher.reply = dump.position  # a source asks for no reply to what it has committed
+                    self._work_of_flusher(mysqld, dump)
         for _ in range(3):
             if self.rng.random() < self.apply_rate[mysqld.name]:
                 mysqld.apply()
         mysqld.settle()
+
+    def _work_of_flusher(self, mysqld: Mysqld, dump: Dump) -> None:
+        flusher, source = mysqld.flusher, dump.source
+        if not source.alive or source.starts != dump.source_starts or mysqld.name in source.gone:
+            flusher.hang_up()
+            return
+        if flusher.passes and flusher.reply is not None and self.flusher_rng.random() < 0.7:
+            if self.rules.syncs_before_replying:
+                mysqld.sync_relay_log()
+            self._send_reply(mysqld, dump, flusher.reply)
+            flusher.reply = None
+        if flusher.passes and (mysqld.dump is not dump or not mysqld.alive):
+            flusher.hang_up()
+        elif source.answers and self.passes(source.name, mysqld.name):
+            flusher.confirmed_at = self.now
+            self._check_promise(mysqld, source)
+
+    def _send_reply(self, mysqld: Mysqld, dump: Dump, position: int) -> None:
+        delay = self.rng.choice((0.25, 2.0)) if self.rng.random() < self.config.ack_delay_rate else 0.0
+        self._acks.append((self.now + delay, dump, mysqld.name, position))
 
     def _work_of_clients(self, mysqld: Mysqld) -> None:
         if self.writes and mysqld.writable and mysqld.running < 3 and self.rng.random() < 0.5:
@@ -517,6 +559,7 @@ class World:
         self.trace(lambda: f"{mysqld.name} acknowledges {transaction.uuid[:8]}:{transaction.number}")
         self.acknowledged.append(transaction)
         self._not_yet_required.append(transaction)
+        self.two_disks.acknowledged(mysqld, transaction)
         outdated = self._opened.get(mysqld.name, 0) < self._newest_open
         # Some last acknowledgements may have been on their way. Transactions that the newer primary had are not lost.
         if self.config.acks and outdated and not self.state.required_gtids.has(*transaction.gtid):
@@ -545,6 +588,10 @@ class World:
         may_write = state.primary == controller.name and self.now < controller.lease_until
         if isinstance(action, do.EnableWrites) and not may_write:
             raise Violation("gate", f"{controller.name} opens without being the primary with a lease")
+        if isinstance(action, do.PointTo) and action.flusher and not has_risen(controller.task.state):
+            raise Violation(
+                "gate", f"{controller.name} uses its flusher, although a leader may take received for synced"
+            )
         if isinstance(action, do.StartReceiver) and state.phase is Phase.FAILOVER:
             channel = self.observe(controller.mysqld).channel
             source = channel.source_host if channel else ""
@@ -572,6 +619,7 @@ class World:
         state = self.state
         if not self.config.acks:
             return
+        self.two_disks.check()
         self._not_yet_required = [t for t in self._not_yet_required if not state.required_gtids.has(*t.gtid)]
         replicas = acknowledgers(state)
         marks = [self.controllers[m].mark for m in replicas]
@@ -651,12 +699,16 @@ class World:
         state = self.state
         for name in (name for name, member in state.members.items() if member.mysql):
             mysqld, mark = self.mysqlds[name], self.controllers[name].mark
-            if mark.forgot or mysqld.tear is not None:
+            if mark.is_suspect or mysqld.tear is not None or mysqld.flusher.has_failed:
                 return f"{name} has not recovered from its loss of power"
             if self.controllers[name].memory.high_water.held.forgot:
                 return f"{name} has not recovered from going backwards"
-            wanted = name in state.passive or (mysqld.acknowledging and state.settings.acknowledge_from == "memory")
-            if mark.exists != wanted or (mysqld.from_memory != wanted and name not in state.passive):
+            unsynced = name in state.passive or (mysqld.acknowledging and state.settings.acknowledge_from == "memory")
+            wanted = unsynced or (mysqld.acknowledging and mysqld.uses_flusher)
+            if mysqld.uses_flusher and state.settings.acknowledge_from == "memory":
+                return f"{name} still uses its flusher"
+            is_marked_well = (mark.exists, mark.unsynced) == (wanted, unsynced)
+            if not is_marked_well or (mysqld.from_memory != wanted and name not in state.passive):
                 return f"{name}: marked={mark.exists}, from_memory={mysqld.from_memory}, wanted={wanted}"
         return ""
 
