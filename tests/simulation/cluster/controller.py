@@ -56,7 +56,6 @@ class Controller:
         self._rng = rng
         self.mysqld: Mysqld = mysqld or world.mysqlds[name]
         self.mark = Mark(self.mysqld, world.rules)
-        self.mysqld.stops_early = world.config.stops_early
         self.mysqld.flusher.alive = self.mysqld.flusher.can_start = world.config.flushers
         self.held_file = HeldFile()
         self.knows_login = True  # on disk: that replication has the current password

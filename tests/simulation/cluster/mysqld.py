@@ -22,7 +22,7 @@ UNREACHABLE = 2003  # CR_CONN_HOST_ERROR
 LOCKED = 3118  # ER_ACCOUNT_HAS_BEEN_LOCKED
 UNREADABLE = 13121  # ER_SERVER_REPLICA_RELAY_LOG_READ_FAILURE
 NO_ROWS = 0  # no transaction has this content
-WORKERS = 2  # MySQL 8.0 gives up the transactions of its workers when it reads a tear
+WORKERS = 2  # the applier reads so many transactions ahead, so it shows the error of a tear while it still runs
 
 
 class Violation(AssertionError):
@@ -85,7 +85,6 @@ class Mysqld:
         self.alive = False
         self.frozen = False
         self.flusher = Flusher()
-        self.stops_early = False  # before a tear, like MySQL 8.0
         self.renew_uuid()
         # On disk.
         self.binlog: list[Transaction] = []
@@ -130,7 +129,6 @@ class Mysqld:
         self.heard_at: float | None = None
         self.applier_running = False
         self.applier_error = 0
-        self.applies_until: GTIDSet | None = None
         self.dump: Dump | None = None
         self.readers: dict[str, Reader] = {}  # the outsiders that are connected
         self.gone: frozenset[str] = frozenset()
@@ -355,13 +353,9 @@ class Mysqld:
         If semi-sync source is on, wait for acknowledgements."""
         if not self.answers or not self.applier_running:
             return
-        if self.applies_until is not None and self.applies_until <= self.executed_set:
-            self.applier_running = False
-            return
-        if self.tear is not None and self.tear <= WORKERS * (self.stops_early and self.applies_until is None):
-            self.applier_running, self.applier_error = False, UNREADABLE
-            return
-        if not self.relay:
+        if self.tear is not None and self.tear <= WORKERS:
+            self.applier_running, self.applier_error = self.tear > 0, UNREADABLE
+        if not self.relay or not self.applier_running:
             return
         transaction = self.relay[0]
         if any(c.transaction.gtid == transaction.gtid for c in self.waiting):
@@ -382,9 +376,7 @@ class Mysqld:
         if not self.is_spoiled:
             self.unsynced = []
 
-    def start_applier(self, *, up_to_tear: bool = False) -> None:
-        if not self.applier_running:
-            self.applies_until = self.received_set if up_to_tear else None
+    def start_applier(self) -> None:
         self.applier_running, self.applier_error = self.channel is not None, 0
 
     def discard_relay_log(self) -> None:

@@ -185,15 +185,6 @@ class StoresWhatIsReceived(Rules):
         return high_water.held
 
 
-class ReadsTheTear(Rules):
-    """R13: let the applier of MySQL 8.0 run into the tear again and again."""
-
-    def decide_local(self, state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
-        plan = decide_local(state, me, seen, context)
-        plain = (do.StartApplier() if isinstance(action, do.StartApplier) else action for action in plan.actions)
-        return replace(plan, actions=tuple(plain))
-
-
 class LeavesTheFlusherConnected(Rules):
     """R14: report as fenced while a frozen flusher goes on confirming the old primary's bytes."""
 

@@ -358,8 +358,8 @@ class World:
                 mysqld.stop_receiver()
             case do.StartReceiver():
                 mysqld.start_receiver()
-            case do.StartApplier(up_to_tear):
-                mysqld.start_applier(up_to_tear=up_to_tear)
+            case do.StartApplier():
+                mysqld.start_applier()
             case do.ForgetSource():
                 mysqld.forget_source()
             case do.PointTo(primary, keeps_relay_log, flusher):
