@@ -58,7 +58,6 @@ def survive(world: World) -> None:
 
 
 def _can_lose_any_member(world: World) -> bool:
-    """Whether the log promises that. After a change of S, the required GTIDs may be on the primary alone."""
     state = world.state
     is_whole = len(state.sync_set) == len(world.mysqlds) and state.required_acks == world.config.acks
     return state.phase is Phase.STEADY and is_whole and not state.locked and bool(world.acknowledged)

@@ -17,6 +17,7 @@ class TwoDisks:
         self._world = world
         self._followed: list[Transaction] = []
         self._has_used_memory = False
+        self._knows_of_tear: dict[str, bool] = {}
         self.promised = 0
 
     def acknowledged(self, source: Mysqld, transaction: Transaction) -> None:
@@ -28,6 +29,10 @@ class TwoDisks:
         """A rebuild or a setback is about to take this copy, which counts as the one disk that may be lost."""
         self._followed = [t for t in self._followed if not mysqld.has(t, in_memory=True)]
 
+    def loses_power(self, name: str) -> None:
+        if self._world.mysqlds[name].tear is None:
+            self._knows_of_tear[name] = self._world.controllers[name].mark.exists
+
     def check(self) -> None:
         world = self._world
         if world.state.settings.acknowledge_from == "memory":
@@ -37,15 +42,18 @@ class TwoDisks:
         if not self._followed:
             return
         mysqlds = world.mysqlds.values()
-        self._followed = [t for t in self._followed if sum(m.executed.get(t.gtid) == t.content for m in mysqlds) < 2]
+        self._followed = [t for t in self._followed if self._is_to_be_followed(t)]
         for transaction in self._followed:
-            if len(disks := [m.name for m in mysqlds if self._can_restore(m, transaction)]) < 2:
+            disks = [m.name for m in mysqlds if m.has(transaction) and not _is_behind_tear(m, transaction)]
+            if len(disks) < 2:
                 raise Violation("two-disks", f"{transaction} is only on the disk of {disks}")
 
-    def _can_restore(self, mysqld: Mysqld, transaction: Transaction) -> bool:
-        """A copy behind a tear is of no use. Only the flusher's mark tells a controller that there may be one."""
-        is_behind_tear = mysqld.tear is not None and transaction in mysqld.relay[mysqld.tear :]
-        return mysqld.has(transaction) and not is_behind_tear
+    def _is_to_be_followed(self, transaction: Transaction) -> bool:
+        """A member that syncs each event has no mark that warns of a tear, so it may acknowledge a write behind one."""
+        mysqlds = self._world.mysqlds.values()
+        if any(_is_behind_tear(m, transaction) and not self._knows_of_tear[m.name] for m in mysqlds):
+            return False
+        return sum(m.executed.get(transaction.gtid) == transaction.content for m in mysqlds) < 2
 
     def _has_left_memory(self) -> bool:
         """Whether every controller acts on the new setting, and no member relies on its memory any longer."""
@@ -58,3 +66,7 @@ class TwoDisks:
             and not (one.mark.unsynced or one.mark.forgot or one.mysqld.waiting)
             for one in world.controllers.values()
         )
+
+
+def _is_behind_tear(mysqld: Mysqld, transaction: Transaction) -> bool:
+    return mysqld.tear is not None and transaction in mysqld.relay[mysqld.tear :]

@@ -419,6 +419,7 @@ class World:
     def cut_power(self, name: str, *, keep: int = 0, tears: bool = False) -> None:
         """End the host's mysqld and controller, as in `Mysqld.lose_power`."""
         self.trace(lambda: f"FAULT {name} loses power and {len(self.mysqlds[name].unsynced[keep:])} transactions")
+        self.two_disks.loses_power(name)
         self.mysqlds[name].lose_power(keep, tears=tears)
         self.controllers[name].kill()
         self.setbacks.write_off_extinct()
