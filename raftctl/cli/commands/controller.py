@@ -41,7 +41,7 @@ def watchdog(config: Config) -> None:
 
 @app.command("flusher")
 def flusher(config: Config) -> None:
-    """Run the flusher, which holds a replica's acknowledgements until its relay log is on disk."""
+    """Run the flusher, which lets a replica acknowledge from disk."""
     PROGRAMS["flusher"](config)
 
 

@@ -66,7 +66,7 @@ def write(disk: Disk, wanted: SystemPlan) -> None:
 def test_a_new_host_needs_everything(host: InventoryHost, disk: Disk) -> None:
     fresh = plan(host, disk, platform())
     assert fresh.target == platform().target
-    assert len(fresh.files) == 3
+    assert len(fresh.files) == 4
     assert (fresh.reload, fresh.enable) == (True, (CONTROLLER_UNIT, WATCHDOG_UNIT))
 
 

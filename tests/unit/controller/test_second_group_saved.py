@@ -27,7 +27,9 @@ class Executor(ActionExecutor):
     """Its server has one transaction in the binary log. It last bootstrapped a group at `origin`, unnoticed."""
 
     def __init__(self, directory: Path, origin: int, monkeypatch: pytest.MonkeyPatch) -> None:
-        context: Any = SimpleNamespace(directory=directory, cluster_id="", log=SimpleNamespace(state=STATE))
+        context: Any = SimpleNamespace(
+            directory=directory, cluster_id="", services=None, log=SimpleNamespace(state=STATE)
+        )
         unused: Any = None
         super().__init__(
             context, authorities=unused, unsynced=unused, relaxed=unused, spare=unused, cloning=unused, kill=unused

@@ -64,4 +64,9 @@ def test_all_relay_logs_in_the_index_are_synced(tmp_path: Path) -> None:
     second.write_bytes(b"more events")
     index.write_text("./relay-bin.000001\n./relay-bin.000002\n")
     names = {first.name, second.name, index.name}
-    assert sync(tmp_path) == [(first, b"events"), (second, b"more events"), (tmp_path, names)]
+    assert sync(tmp_path) == [
+        (first, b"events"),
+        (second, b"more events"),
+        (index, index.read_bytes()),
+        (tmp_path, names),
+    ]

@@ -185,6 +185,7 @@ UNPROVEN = {
         "mysql/other_engines/recipient.py: _purge_logs",
     ),
     "MySQL keeps the relay log, because a thread runs or the statement names a position (rules R5, R16)": (
+        "mysql/replication/replica.py: _go_direct",
         "mysql/replication/replica.py: clear_delay",
         "mysql/replication/replica.py: point_receiver_to",
         "mysql/replication/replica.py: set_delay",

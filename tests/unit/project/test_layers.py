@@ -227,6 +227,8 @@ def test_only_the_verified_kill_kills_mysqld() -> None:
             if sends and not is_harmless and (names or re.search(r"services|\bos\.|process", " ".join(parts))):
                 found.add((str(path.relative_to(PACKAGE)), *parts[:2]))
     assert found == {
+        ("controller/flusher/link.py", "self._services.kill", "Unit.FLUSHER"),
+        ("controller/watchers/replication/flusher.py", "self._context.services.kill", "Unit.FLUSHER"),
         ("hosts/hook_process.py", "os.killpg", "process.pid"),  # a hook that hangs
         ("hosts/hook_process.py", "os.kill", "pid"),  # a hook whose member is no longer the primary
         ("controller/kept_files.py", "process.kill"),  # a copy that would fill the disk
