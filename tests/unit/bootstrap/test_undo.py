@@ -168,3 +168,14 @@ def test_a_replica_replaces_its_plugins_with_sessions_from_before_the_pause(monk
         replica.replace_plugins(replica)
     replica.replace_plugins(replica)
     assert [call.kwargs["gate"] for call in set_plugins.call_args_list] == [None, ("gate", replica), None]
+
+
+def test_a_replica_connects_directly_before_its_host_loses_the_flusher(monkeypatch):
+    steps = []
+    monkeypatch.setattr(undo, "stop_units", lambda *_, **__: steps.append("stop"))
+    monkeypatch.setattr(server_change.replica, "leave_flusher", lambda *_, **__: steps.append("leave"))
+    monkeypatch.setattr(undo, "uninstall", lambda *_, **__: steps.append("uninstall"))
+    monkeypatch.setattr(undo, "remove_runtime", lambda *_: None)
+    primary, replica = Server("db1", is_replica=False, plugins=NEW), Server("db2", plugins=NEW)
+    undo.put_back([SimpleNamespace(host=replica.host, system=None)], primary, [replica], may_be_formed=True)
+    assert (steps, primary.values["read_only"]) == (["stop", "leave", "uninstall"], "OFF")
