@@ -1914,6 +1914,13 @@ MUTANTS += [
         "tests/unit/controller/watchers/test_unsynced.py",
     ),
     Mutant(
+        "R13: keep no mark while each event is synced",
+        "controller/watchers/data/unsynced.py",
+        "if acknowledges and self._mark is None:",
+        "if False:",
+        "tests/unit/controller/watchers/test_unsynced.py",
+    ),
+    Mutant(
         "R13: tell the planner nothing of a tear",
         "controller/watchers/data/unsynced.py",
         "torn=mark.is_suspect",

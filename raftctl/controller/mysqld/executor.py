@@ -179,6 +179,7 @@ class ActionExecutor:
                 self._login.remember(source.password.reveal(), source.authority)
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
+                self._unsynced.note_role(conn, acknowledges=on)
             case _:
                 return self._as_source(conn, action)
         return None
@@ -194,6 +195,7 @@ class ActionExecutor:
         match action:
             case do.SyncRelayLog(each_event=True):
                 self._unsynced.end(conn, timeout=seconds)
+                self._unsynced.note_role(conn, acknowledges=bool(variables.read(conn, "rpl_semi_sync_replica_enabled")))
             case do.SyncRelayLog(flushed=flushed):
                 if flushed:
                     self._flusher.require_in_use(conn)

@@ -363,7 +363,8 @@ class MysqldReconciler:
 
     async def leave(self) -> None:
         """Before the controller stops, sync what is only in memory (rules R13, R21). The host may shut down next."""
-        marks = [mark for mark in (self._relaxed, self._unsynced) if mark.is_marked]
+        present = ((self._relaxed, self._relaxed.is_marked), (self._unsynced, self._unsynced.exists))
+        marks = [mark for mark, exists in present if exists]
         act = partial(asyncio.get_running_loop().run_in_executor, self._acting)
         try:
             async with asyncio.timeout(LEAVE_SECONDS):

@@ -147,6 +147,9 @@ class Controller:
                 self.mark.forget(by_failed_sync=False)
             case do.SyncRelayLog(each_event=True):
                 self.mark.sync_and_remove()
+                self.mark.note_role()
+            case do.SetAcknowledging():
+                self.mark.note_role()
             case do.CaughtUp():
                 self.mark.caught_up()
             case do.PointTo():

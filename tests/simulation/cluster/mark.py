@@ -25,10 +25,16 @@ class Mark:
         self._rules = rules
         self._boot: int | None = None
         self.flushed = False
+        self.each_event = False
+        self.is_disk_full = False  # then there is no mark for each event
         self.forgot_again = False  # not on disk
 
     @property
     def exists(self) -> bool:
+        return self._boot is not None and not self.each_event
+
+    @property
+    def tells_of_power_cut(self) -> bool:
         return self._boot is not None
 
     @property
@@ -41,7 +47,7 @@ class Mark:
 
     @property
     def forgot(self) -> bool:
-        return self.is_suspect and (self._boot == LOST or not self.flushed)
+        return self.is_suspect and (self._boot == LOST or not (self.flushed or self.each_event))
 
     def write(self, *, flushed: bool = False) -> None:
         if not self._rules.writes_mark:
@@ -49,19 +55,25 @@ class Mark:
         if flushed and self.unsynced and self._rules.syncs_before_unmarking:
             self._mysqld.sync_relay_log()
         self._boot = LOST if self.forgot else self._mysqld.boot if self._boot is None else self._boot
-        self.flushed = flushed
+        self.flushed, self.each_event = flushed, False
+
+    def note_role(self) -> None:
+        if self._mysqld.acknowledging and self._boot is None and not self.is_disk_full:
+            self._boot, self.each_event = self._mysqld.boot, True
+        elif not self._mysqld.acknowledging and self.each_event and not self.is_suspect:
+            self._boot, self.each_event = None, False
 
     def sync_and_remove(self) -> None:
         if self._rules.syncs_before_unmarking:
             self._mysqld.sync_relay_log()
         if not self.is_suspect:
-            self._boot, self.flushed = None, False
+            self._boot, self.flushed, self.each_event = None, False, False
 
     def forget(self, *, by_failed_sync: bool = True) -> None:
         self.forgot_again, self._boot = by_failed_sync and self.is_suspect, LOST
 
     def caught_up(self) -> None:
-        if self.exists and not self.forgot_again:
+        if self._boot is not None and not self.forgot_again:
             self._boot = self._mysqld.boot
         self.forgot_again = False
 

@@ -80,6 +80,7 @@ def acker_refills_slowly(world: World) -> Iterator[None]:
 
 def _acknowledged_behind_a_tear(world: World) -> Iterator[None]:
     """With `disk`: let db2 acknowledge writes before its applier has reached the tear in its relay log."""
+    world.controllers["db2"].mark.is_disk_full = True
     yield from only_db2_receives(world)
     db2 = world.mysqlds["db2"]
     world.cut_power("db2", tears=True)

@@ -31,7 +31,7 @@ class TwoDisks:
 
     def loses_power(self, name: str) -> None:
         if self._world.mysqlds[name].tear is None:
-            self._knows_of_tear[name] = self._world.controllers[name].mark.exists
+            self._knows_of_tear[name] = self._world.controllers[name].mark.tells_of_power_cut
 
     def check(self) -> None:
         world = self._world
@@ -49,7 +49,7 @@ class TwoDisks:
                 raise Violation("two-disks", f"{transaction} is only on the disk of {disks}")
 
     def _is_to_be_followed(self, transaction: Transaction) -> bool:
-        """A member that syncs each event has no mark that warns of a tear, so it may acknowledge a write behind one."""
+        """A member whose disk was too full for a mark may acknowledge a write behind a tear."""
         mysqlds = self._world.mysqlds.values()
         if any(_is_behind_tear(m, transaction) and not self._knows_of_tear[m.name] for m in mysqlds):
             return False

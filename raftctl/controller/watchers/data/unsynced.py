@@ -33,6 +33,7 @@ class UnsyncedMark(msgspec.Struct, frozen=True):
     """`boot`: the boot of the host whose memory has these writes, "" if they are known to be lost.
 
     `flushed`: each acknowledgement has waited for the flusher, so a power cut takes only what was not acknowledged.
+    `each_event`: `sync_relay_log` is 1. The mark then only tells of a power cut, which can tear the last event.
     The other fields say where the relay log is, so that it can be synced while mysqld does not answer."""
 
     boot: str = ""
@@ -40,6 +41,7 @@ class UnsyncedMark(msgspec.Struct, frozen=True):
     index: str = ""
     owner: int | None = None
     flushed: bool = False
+    each_event: bool = False
 
 
 FILE: Final = StateFile(
@@ -58,13 +60,19 @@ class UnsyncedRelayLog:
         self._forgot_again = False
 
     @property
-    def is_marked(self) -> bool:
+    def exists(self) -> bool:
         return self._mark is not None
+
+    @property
+    def is_marked(self) -> bool:
+        """Whether the relay log may have something that is not on disk."""
+        mark = self._mark
+        return mark is not None and not mark.each_event
 
     @property
     def is_flushed(self) -> bool:
         mark = self._mark
-        return mark is not None and mark.flushed
+        return mark is not None and mark.flushed and not mark.each_event
 
     @property
     def forgot(self) -> bool:
@@ -96,6 +104,18 @@ class UnsyncedRelayLog:
         with self.noticing_errors():
             relay_log.sync_relay_logs(conn, timeout=timeout)
         self._remove()
+
+    def note_role(self, conn: Connection, *, acknowledges: bool) -> None:
+        """Keep a mark while mysqld acknowledges with a sync for each event. Raises MySQLError.
+
+        A disk that refuses the mark must not keep the replica from acknowledging."""
+        with self._changing, contextlib.suppress(OSError):
+            if acknowledges and self._mark is None:
+                logs = relay_log.locate(conn)
+                place = str(logs.datadir), logs.index, logs.owner
+                self._store(UnsyncedMark(self._boot, *place, flushed=True, each_event=True))
+            elif not acknowledges and not self.is_marked:
+                self._remove()
 
     def mysqld_stopped(self, *, timeout: float) -> None:
         """Sync what a stopped mysqld has left, so that the next boot has forgotten nothing. Raises like `end`."""

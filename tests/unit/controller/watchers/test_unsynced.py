@@ -77,6 +77,25 @@ def test_the_mark_is_on_disk_whenever_mysqld_does_not_sync(server, relay_syncs):
     assert (log.is_marked, forgets(server)) == (False, False)
 
 
+@pytest.mark.parametrize(("ending", "is_torn"), [("power cut", True), ("shutdown", False), ("promotion", False)])
+def test_a_replica_that_syncs_each_event_knows_of_a_power_cut(server, ending, is_torn):
+    log = UnsyncedRelayLog(server.directory, boot="first")
+    log.note_role(server, acknowledges=True)
+    assert (log.is_marked, log.is_flushed) == (False, False)
+    if ending == "shutdown":
+        log.mysqld_stopped(timeout=10)
+    if ending == "promotion":
+        log.note_role(server, acknowledges=False)
+    later = UnsyncedRelayLog(server.directory, boot="second")
+    assert (later.is_suspect, later.forgot) == (is_torn, False)
+
+
+@pytest.mark.parametrize("acknowledges", [True, False])
+def test_a_change_of_role_keeps_the_mark_of_an_unsynced_relay_log(server, acknowledges):
+    begun(server).note_role(server, acknowledges=acknowledges)
+    assert forgets(server)
+
+
 def test_only_catching_up_ends_the_forgetting(server):
     begun(server)
     log = begun(server, "second")
