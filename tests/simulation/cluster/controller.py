@@ -180,7 +180,8 @@ class Controller:
         now = self._world.now
         self.book.attend(now, gap_max=GAP_SECONDS)
         self.held_file.keep_saved(self._world.rules.to_store(self.memory.high_water), now)
-        self.flusher_watch.check(now, ANSWER_TIMEOUTS * self.state.settings.election_timeout)
+        if self._world.config.flushers:
+            self.flusher_watch.check(now, ANSWER_TIMEOUTS * self.state.settings.election_timeout)
         self._keep_synced(now)
         self._watch(now)
         if self.task is not None and self.task.actions:

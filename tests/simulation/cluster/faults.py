@@ -44,7 +44,7 @@ class Config:
     apply_rate: float = 1.0  # a loss of power takes only what is not applied yet
     power_cut_rate: float = 0.0  # more power cuts, while the primary or S changes or a member has forgotten
     tear_probability: float = 0.0  # that a power cut tears the relay log
-    flushers: bool = False  # they can start. Without them, `disk` means a sync of each event
+    flushers: bool = False  # without them, `disk` means a sync of each event, and no report mentions one
     flusher_fault_rate: float = 0.0
     failed_syncs: bool = False  # are among those faults
     sync_seconds: float = SYNC_SECONDS  # between two syncs of the controller; longer on a slow disk
