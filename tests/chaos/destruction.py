@@ -28,6 +28,7 @@ LULL_SECONDS: Final = 0.3
 HANG_SECONDS: Final = 0.7  # before the cut, so that clients get their answers
 ROTATION_SYNC_SECONDS: Final = 0.02
 ROTATION_SYNCS: Final = 6  # of mysqld and of the flusher, after the new file exists
+CHANGE_SYNC_SECONDS: Final = 0.1
 MOMENT_SECONDS: Final = 15.0  # the power fails even if its moment has not come
 CALL_SECONDS: Final = 5.0
 _RELAY_LOGS: Final = "relay-bin.[0-9]*"
@@ -122,17 +123,16 @@ class Destruction:
         return "in a rotation"
 
     def _in_switchover(self, target: str | None, share: float) -> str:
-        epoch = self._state().epoch
-        self._switch_over(target)
-        return self._in_change(epoch, share)
+        return self._in_change(lambda: self._switch_over(target), share)
 
     def _in_failover(self, primary: str, share: float) -> str:
-        epoch = self._state().epoch
-        self._stage.sandbox.kill(primary, Target.MYSQLD, restart=False)
-        return self._in_change(epoch, share)
+        return self._in_change(lambda: self._stage.sandbox.kill(primary, Target.MYSQLD, restart=False), share)
 
-    def _in_change(self, epoch: int, share: float) -> str:
-        """Wait for the first phase of the change, for its promotion, or for its end."""
+    def _in_change(self, begin: Callable[[], object], share: float) -> str:
+        """Wait for the first phase of the change, for its promotion, or for its end. Slow syncs let each one last."""
+        epoch = self._state().epoch
+        self._until_cut.enter_context(syncs_delayed(self._stage, self._stage.sandbox.layout.names, CHANGE_SYNC_SECONDS))
+        begin()
         wanted = (*_STAGES[int(share * len(_STAGES))], Phase.STEADY)
         state = self._await(lambda state: state.epoch != epoch and state.phase in wanted)
         if state is None:

@@ -25,6 +25,7 @@ from tests.chaos.schedule import BOOT_SECONDS, Fault, Kind, Whom
 from tests.support.stage import Stage
 
 RESUME_SECONDS: Final = 90.0  # more than failover.cooldown
+RECOVERY_SECONDS: Final = 180.0  # after a destroyed disk, writes may have to wait for the rebuild of a replica
 UNPROMISED_SECONDS: Final = 3.0  # where status promised nothing
 READY_SECONDS: Final = 15.0
 ZONE_READY_SECONDS: Final = 30.0  # for hosts to boot and catch up
@@ -108,7 +109,7 @@ class Trials:
     def _await_writer(self, since: float) -> str:
         """Return the member that has acknowledged a write; "" if the time is up, or status asks for a person."""
         asks_since = math.inf
-        while (now := time.monotonic()) < min(since + BOOT_SECONDS + RESUME_SECONDS, asks_since + ASKS_SECONDS):
+        while (now := time.monotonic()) < min(since + RECOVERY_SECONDS, asks_since + ASKS_SECONDS):
             for op in (client.latest for client in self._clients):
                 if op and op.work is not Work.TOTAL and op.began > since:
                     return op.member

@@ -62,6 +62,12 @@ def test_a_synced_log_gets_a_torn_last_event(tmp_path: Path, tear: Tear) -> None
     assert 0 < len(more) < 100
 
 
+def test_a_loss_counts_although_the_index_is_lost_too(tmp_path: Path) -> None:
+    log, _ = after_cut(tmp_path, SYNCED)
+    (tmp_path / INDEX).unlink()
+    assert log.lost_transactions() == 30
+
+
 def test_a_lying_disk_loses_what_was_synced(tmp_path: Path) -> None:
     log, file = after_cut(tmp_path, WRITTEN)
     log.tear(Tear.LYING_DISK)

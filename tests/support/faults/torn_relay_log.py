@@ -53,12 +53,13 @@ class RelayLog:
             path.write_bytes(_read(path)[: len(earlier._written[path])])
 
     def lost_transactions(self) -> int:
-        """Return how many whole transactions the disk lacks. Call it before `tear`."""
+        """Return how many whole transactions the disk lacks. Call it before `tear`.
+
+        The index on disk says nothing: mysqld does not sync the directory after it has replaced that file."""
         lost = 0
         for path, written in self._written.items():
-            if path in self._listed():
-                kept = _common_bytes(written, _read(path))
-                lost += sum(event.kind == EventType.GTID and event.end > kept for event in _events(written))
+            kept = _common_bytes(written, _read(path))
+            lost += sum(event.kind == EventType.GTID and event.end > kept for event in _events(written))
         return lost
 
     def tear(self, how: Tear) -> Tear:
