@@ -16,7 +16,11 @@ from raftctl.controller.flusher.protocol import Source
 from raftctl.controller.flusher.relay_tail import RelayTail
 
 CONNECT_SECONDS: Final = 5.0
-_IDLE: Final = struct.pack("ll", 5, 0)  # as a timeval: a receiver that another one outruns is asked for no reply
+# Without replies, the flusher looks for a rotation after these times (struct timeval). mysqld rotates when the dump
+# begins, and a failover's first write should not wait for that sync. Later, a trailing replica is asked for no reply.
+_IDLE_AT_FIRST: Final = struct.pack("ll", 0, 2000)
+_FIRST_LOOKS: Final = 100
+_IDLE: Final = struct.pack("ll", 5, 0)
 _CHUNK_BYTES: Final = 1 << 16
 _FIRST_PACKET_BYTES_MAX: Final = 64  # the request for TLS
 _TLS_RECORD_TYPES: Final = range(20, 24)
@@ -56,7 +60,7 @@ class Connection:
     def run(self) -> None:
         """Return when the connection has ended. Raises OSError unless one of its ends has closed it."""
         try:
-            self._relay_log.sync()  # first: a source blocks a host whose logins break off again and again
+            self._relay_log.open()  # first: a source blocks a host whose logins break off again and again
             source = self._connect()
             events = threading.Thread(target=self._pass_events, args=(source,), daemon=True)
             events.start()
@@ -111,13 +115,15 @@ class Connection:
 
     def _pass_replies(self, source: socket.socket) -> None:
         self._pass_first_packet(source)
-        self._receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _IDLE)
-        receiver, sync, held = self._receiver.fileno(), self._relay_log.sync, b""
+        self._receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _IDLE_AT_FIRST)
+        receiver, sync, held, looks = self._receiver.fileno(), self._relay_log.sync, b"", 0
         while True:
             try:
                 arrived = os.read(receiver, _CHUNK_BYTES)
             except BlockingIOError:
                 self._relay_log.follow()
+                if (looks := looks + 1) == _FIRST_LOOKS:
+                    self._receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _IDLE)
                 continue
             if not arrived:
                 return

@@ -35,8 +35,17 @@ class RelayTail:
         self._index_path = place.index_path
         self._opened = contextlib.ExitStack()
         self._index: tuple[int, int] | None = None  # inode and size. While it is open, no other file gets that inode
+        self._opened_index = (0, 0)  # the same, until the full sync has ended
         self._file = -1
         self._synced_bytes = 0
+
+    def open(self) -> None:
+        """Find the files. The next `sync` is a full one."""
+        for _ in Deadline(INDEX_SECONDS).tries(LOOK_SECONDS):
+            with contextlib.suppress(FileNotFoundError):  # mysqld is replacing the index, or has just purged the file
+                self._open()
+                return
+        self._open()
 
     def sync(self) -> None:
         """Return when all that mysqld has written before this call is on disk."""
@@ -52,7 +61,7 @@ class RelayTail:
             raise
 
     def follow(self) -> None:
-        """Let go of a file that mysqld has left, so that its deletion frees the space."""
+        """Sync now if mysqld has rotated. That also lets go of the old file, so that its deletion frees the space."""
         if not self._has_same_files():
             self.sync()
 
@@ -68,19 +77,14 @@ class RelayTail:
         return (now.st_ino, now.st_size) == self._index
 
     def _sync_all(self) -> None:
-        if self._file >= 0:
+        if self._index:
             os.fdatasync(self._file)  # mysqld only logs a failed sync in a rotation, but each descriptor learns of it
-        for _ in Deadline(INDEX_SECONDS).tries(LOOK_SECONDS):
-            with contextlib.suppress(FileNotFoundError):  # mysqld is replacing the index, or has just purged the file
-                index = self._open()
-                break
-        else:
-            index = self._open()
+        self.open()
         with _syncing_all:
             sync_all(Path(self._place.datadir), self._index_path, self._place.owner)
-        self._index = index
+        self._index = self._opened_index
 
-    def _open(self) -> tuple[int, int]:
+    def _open(self) -> None:
         """Open the index before reading it: a later change then shows at the next look."""
         self.close()
         path, owner = Path(self._index_path), self._place.owner
@@ -91,5 +95,4 @@ class RelayTail:
             untrusted_files.opened(Path(self._place.datadir, names[-1]), owner=owner)
         )
         self._synced_bytes = os.lseek(self._file, 0, os.SEEK_END)
-        os.fdatasync(self._file)
-        return index.st_ino, index.st_size
+        self._opened_index = index.st_ino, index.st_size

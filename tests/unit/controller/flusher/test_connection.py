@@ -18,7 +18,7 @@ from tests.support.syncs import recorded_syncs
 
 
 class Link:
-    """A connection between two sockets of the test, after the request for TLS."""
+    """A connection between two sockets of the test, after its first TLS record."""
 
     def __init__(self, files, stack):
         self.losses = []
@@ -31,7 +31,7 @@ class Link:
         stack.callback(self.connection.hang_up)
         self.source = stack.enter_context(listener.accept()[0])
         self.source.settimeout(SECONDS)
-        self.passes(REQUEST_FOR_TLS)
+        self.passes(REQUEST_FOR_TLS + record(b"hello"))
 
     def passes(self, data):
         self.receiver.sendall(data)
@@ -122,11 +122,26 @@ def test_after_rotations_every_file_the_index_and_the_directory_are_synced(link,
     assert syncs[-1].content == b"threefour"
 
 
-def test_an_index_of_the_same_size_is_noticed(link, files):
+def test_a_rotation_is_synced_without_a_reply(files):
+    """That takes the sync out of a failover's first write, and lets go of the old file."""
+    tail = RelayTail(files.place, list)
+    tail.sync()
     files.rotate()
-    files.purge()
-    files.append(b"event")
     with recorded_syncs() as syncs:
+        tail.follow()
+        assert "relay-bin.000002" in durable(syncs)
+        syncs.clear()
+        files.append(b"event")
+        tail.follow()
+    tail.close()
+    assert syncs == []
+
+
+def test_an_index_of_the_same_size_is_noticed(link, files):
+    with recorded_syncs() as syncs:
+        files.rotate()
+        files.purge()
+        files.append(b"event")
         link.passes(record(b"1"))
     assert durable(syncs)["relay-bin.000002"] == b"event"
 
@@ -179,9 +194,8 @@ def test_after_a_failed_sync_nothing_passes(link, files, monkeypatch, rotates):
 
 
 def test_a_missing_file_passes_nothing_and_is_no_failed_sync(link, files):
-    first = files.last
+    files.last.unlink()
     files.rotate()
-    first.unlink()
     link.receiver.sendall(record(b"1"))
     assert isinstance(link.ended.exception(SECONDS), FileNotFoundError)
     assert (link.source.recv(1), link.losses) == (b"", [])
