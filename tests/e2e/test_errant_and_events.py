@@ -218,8 +218,6 @@ def test_events_run_after_a_power_failure(stage: Stage) -> None:
         stage.wait_new_primary(old)
     stage.sandbox.start(old, Target.HOST)
     wait_for_events(stage, "early", "late")
-    if not in_group:
-        stage.acknowledge_from("memory")
 
 
 def test_an_account_from_an_earlier_release_is_reported_until_bootstrap(stage: Stage) -> None:

@@ -206,7 +206,6 @@ def test_somebody_wrote_to_two_replicas_during_a_complete_outage(stage: Stage) -
     assert wait_for_all_votes(stage).primary == lost
     stage.verify(writer)
     assert {e.member for e in stage.history() if e.kind == "errant-saved"} >= set(strays)
-    stage.acknowledge_from("memory")
 
 
 def test_two_people_force_different_survivors(stage: Stage) -> None:

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.timeout(900)]
 
 SERIES = ("8.0", "8.4", "9")
 CHOSEN = [int(seed) for seed in os.environ.get("RAFTCTL_MOVE_SEEDS", "").split(",") if seed]
-SEEDS = CHOSEN or [*(pytest.param(seed, marks=pytest.mark.core) for seed in (1, 2, 3)), 4, 5, 6]
+SEEDS = CHOSEN or [pytest.param(1, marks=pytest.mark.core), 2, 3, 4, 5, 6]
 DEFINITIONS, ROWS, ROUNDS = 40, 4, 4
 NOW = 1720000000
 

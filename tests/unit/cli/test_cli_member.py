@@ -92,6 +92,7 @@ def test_other_commands_work_while_a_new_member_copies_the_data(orders, monkeypa
 
     monkeypatch.setattr(newcomer, "Newcomer", lambda *_: MagicMock(findings=[]))
     monkeypatch.setattr(MemberRequest, "wait", wait)
+    monkeypatch.setattr("raftctl.bootstrap.flushers.WAIT_SECONDS", 0.1)  # these controllers report no flusher
     arguments = ["-i", str(orders.inventory), "member", "add", "db3", "--force-rebuild", "db3"]
     done = CliRunner().invoke(app, arguments)
     assert (done.exit_code, waited) == (0, [True]), done
