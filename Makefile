@@ -22,8 +22,8 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no
 INSTALL_LOCKED := $(INSTALL) --require-hashes --requirement
 
 $(READY): pyproject.toml requirements/dev.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-	  || { echo "raftctl needs Python 3.11 or newer: set PYTHON=/path/to/python3.11" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' \
+	  || { echo "raftctl needs Python 3.15 or newer: set PYTHON=/path/to/python3.15" >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV) \
 	  || { rm -rf $(VENV); echo "no virtual environment could be made: apt-get install python3-venv" >&2; exit 1; }
 	$(INSTALL_LOCKED) requirements/dev.txt
@@ -190,15 +190,13 @@ reference: $(READY) ## write the reference pages of the documentation anew from 
 	$(BIN)/python -m docs.reference.generate
 
 UPGRADE ?= --upgrade
-COMPILE = $(BIN)/uv pip compile --quiet $(UPGRADE) --universal --python-version 3.11 --generate-hashes --no-annotate \
+COMPILE = $(BIN)/uv pip compile --quiet $(UPGRADE) --universal --python-version 3.15 --generate-hashes --no-annotate \
   --no-emit-index-url --custom-compile-command "make lock"
 lock: $(VENV)/.release ## choose the newest libraries, tools and Python for the packages, and write their hashes down; needs micromamba
 	$(COMPILE) pyproject.toml --extra dev --output-file requirements/dev.txt
 	$(COMPILE) pyproject.toml --extra docs --constraints requirements/dev.txt --output-file requirements/docs.txt
 	$(COMPILE) --group release --constraints requirements/dev.txt --output-file requirements/release.txt
 	$(COMPILE) pyproject.toml --output-file raftctl/bootstrap/install/libraries.txt
-	@# Install these always: pip would compare with the version of its own Python, not of the host's.
-	sed -i "s/ ; python_full_version [^&|]* \\\\$$/ \\\\/" raftctl/bootstrap/install/libraries.txt
 	$(if $(UPGRADE),$(BIN)/python -m packages --lock)
 
 packages: $(READY) ## a .deb, an .rpm and a tarball with their own Python, in dist/; needs micromamba, binutils, dpkg and rpm. ARGS='--machine arm64', ARGS=--help

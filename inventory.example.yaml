@@ -130,7 +130,7 @@ all:
 #   raftctl_vip_interface                      if not the cluster's vip.interface
 #   ansible_become: true                       sudo, without a password, when the user is not root
 #   ansible_ssh_common_args: -J bastion        example; docs/reference/inventory.md lists all connection variables
-#   ansible_python_interpreter: python3        if it is older than 3.11, raftctl looks for a newer one beside it
+#   ansible_python_interpreter: python3        if it is older than 3.15, raftctl looks for a newer one beside it
 #   raftctl_raft_port: 8007
 #   raftctl_api_port: 8008
 #   raftctl_dir: /var/lib/raftctl

@@ -21,7 +21,7 @@ from packages.tools import ROOT, files_in, remove, require, run, write
 from raftctl.errors import HostError
 from raftctl.hosts.local import cache_directory
 
-VERSION: Final = "3.11"  # the one that the tests run on
+VERSION: Final = "3.15"  # the one that the tests run on
 GLIBC: Final = "2.17"
 HOME: Final = "/usr/lib/raftctl"
 INTERPRETER: Final = f"python/bin/python{VERSION}"
@@ -38,15 +38,24 @@ TAKEN: Final = {
     "libffi": r"lib/libffi\.so\.\d+",
     "libgcc": r"lib/libgcc_s\.so\.\d+",
     "liblzma": r"lib/liblzma\.so\.\d+",
+    "libmpdec": r"lib/libmpdec\.so\.\d+",
     "libzlib": r"lib/libz\.so\.\d+",
+    "zstd": r"lib/libzstd\.so\.\d+",
 }
 _HAS_GPL_TEXT: Final = "readline"  # libgcc comes with the text of its exception only. No code of readline is taken.
 _UNUSED_MODULES: Final = (
-    *("__phello__", "_sysconfigdata_*conda*", "config-*", "crypt.py", "curses", "dbm", "distutils", "ensurepip"),
-    *("idlelib", "lib2to3", "pydoc_data", "sqlite3", "test", "*/test", "tkinter", "turtle*", "unittest", "venv"),
+    *("__phello__", "_sysconfigdata_*conda*", "config-*", "curses", "dbm", "ensurepip", "idlelib"),
+    *("profiling", "pydoc_data", "sqlite3", "test", "*/test", "tkinter", "turtle*", "unittest", "venv"),
 )
 _UNUSED_EXTENSIONS: Final = (
-    *("*test", "*xx", "_crypt", "_curses", "_sqlite3", "_tkinter", "_uuid", "*audio", "nis", "readline"),
+    "*test",
+    "*xx",
+    "_curses",
+    "_remote_debugging",
+    "_sqlite3",
+    "_tkinter",
+    "_uuid",
+    "readline",
 )
 _UNUSED_IN_WHEELS: Final = (
     *("**/*.pyi", "**/*.pyx", "**/*.px[di]", "**/*.[ch]", "**/*.po", "**/_test*.so", "*/tests"),
@@ -72,7 +81,8 @@ def renew_lock(machine: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         plan = run(
             *("micromamba", "create", "--dry-run", "--json", "--yes", "--prefix", f"{scratch}/python"),
-            *("--override-channels", "--channel", "conda-forge", "--platform", in_conda(machine), f"python={VERSION}"),
+            *("--override-channels", "--channel", "conda-forge", "--platform", in_conda(machine)),
+            *(f"python={VERSION}", _HAS_GPL_TEXT),
             variables={"CONDA_OVERRIDE_GLIBC": GLIBC},
         )
     chosen = {one["name"]: one for one in json.loads(plan)["actions"]["LINK"]}

@@ -9,7 +9,8 @@
   vars:
     # mysql-server would replace another vendor's server.
     mysql_packages: "{{ [] if mysql_found.load_state == 'loaded' and mysql_found.mysqld is abs else ['mysql-server'] }}"
-    python_package: python3.11  # beside the default one
+    brings_python: "{{ (playbook_dir ~ '/../../../../bundle.json') is file }}"
+    python_package: "{{ 'python3.11' if brings_python else 'python3.15' }}"  # for Ansible alone, or for raftctl too
     mysql_unit: "{{ mysql_service }}"
     epel_package: epel-release
     backup_settings: "{{ raftctl_settings.backup if raftctl_settings.backup | default(none) is mapping else {} }}"
@@ -21,8 +22,16 @@
       ansible.builtin.setup:
         gather_subset: [min]
 
-    - name: Install Python, unless raftctl brings its own
-      when: ansible_facts.python.version.minor < 11 and (playbook_dir ~ '/../../../../bundle.json') is not file
+    - name: Look for a Python for raftctl, unless it brings its own
+      when: not brings_python
+      ansible.builtin.raw: sh -c {{ lookup('file', 'find_python.sh') | quote }} sh 15 ''
+      register: recent_python
+      changed_when: false
+      failed_when: false
+      check_mode: false
+
+    - name: Install Python
+      when: recent_python.rc | default(0) != 0
       ansible.builtin.import_tasks: tasks/packages.yml
       vars:
         package_names: "{{ python_package }}"

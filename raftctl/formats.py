@@ -4,14 +4,12 @@ A file names its format in the key `format`, and its writer in `written_by`. A f
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from raftctl import __version__
 from raftctl.errors import LaterFormatError
-
-T = TypeVar("T")
 
 FORMAT: Final = 2
 
@@ -28,7 +26,7 @@ def to_stored(value: msgspec.Struct) -> bytes:
     return msgspec.json.encode({"format": FORMAT, "written_by": __version__} | fields)
 
 
-def from_stored(data: bytes, kind: type[T], *, name: str) -> T:
+def from_stored[T](data: bytes, kind: type[T], *, name: str) -> T:
     """Decode the JSON file `name`. Raises LaterFormatError, and msgspec.DecodeError if the file is damaged."""
     try:
         require_readable(msgspec.json.decode(data), name=name)

@@ -41,7 +41,7 @@ def network(host: str) -> str:
 
     One machine can use all addresses of its IPv6 subnet."""
     address = ipaddress.ip_address(host)
-    return host if address.version == 4 or address.ipv4_mapped else hex(int(address) >> 64)
+    return host if isinstance(address, ipaddress.IPv4Address) or address.ipv4_mapped else hex(int(address) >> 64)
 
 
 def listen_at(host: str, port: int) -> socket.socket:

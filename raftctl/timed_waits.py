@@ -41,7 +41,7 @@ def _watch_clock(tgkill: int, offset: float) -> None:
         if offset < before - _LOOK_SECONDS:
             try:
                 _interrupt_threads(tgkill)
-            except (ImportError, OSError):  # out of descriptors, or acting as another user: the next look tries again
+            except ImportError, OSError:  # out of descriptors, or acting as another user: the next look tries again
                 offset = before
 
 

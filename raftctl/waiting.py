@@ -14,9 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 POLL_SECONDS: Final = 0.1
 _GENTLE_FACTOR: Final = 4
@@ -96,7 +94,7 @@ class Deadline:
             time.sleep(min(max(POLL_SECONDS, _GENTLE_FACTOR * took), _GENTLE_SECONDS_MAX))
 
 
-def in_background(work: Callable[[], T]) -> Future[T]:
+def in_background[T](work: Callable[[], T]) -> Future[T]:
     """Start a blocking call, so that the caller can watch it. If the caller gives up, the program can still end."""
     outcome: Future[T] = Future()
 
@@ -110,7 +108,7 @@ def in_background(work: Callable[[], T]) -> Future[T]:
     return outcome
 
 
-def result_within(outcome: Future[T], seconds: float) -> T:
+def result_within[T](outcome: Future[T], seconds: float) -> T:
     """As `Future.result`, which in some Pythons gives up early when the wall clock steps forward."""
     deadline = Deadline(seconds)
     while not outcome.done() and not deadline.has_passed:
@@ -123,7 +121,7 @@ def wait_until(condition: Callable[[], object], *, timeout: float, every: float 
     return any(condition() for _ in Deadline(timeout).tries(every))
 
 
-def poll(ask: Callable[[], T | str], *, timeout: float, every: float = POLL_SECONDS) -> T | str:
+def poll[T](ask: Callable[[], T | str], *, timeout: float, every: float = POLL_SECONDS) -> T | str:
     """Repeat `ask` until it returns a result that is not a string.
 
     A string says what is still wrong. After `timeout` seconds, return the last string."""
@@ -133,7 +131,7 @@ def poll(ask: Callable[[], T | str], *, timeout: float, every: float = POLL_SECO
     return answer
 
 
-def retry(
+def retry[T](
     work: Callable[[], T],
     errors: type[Exception] | tuple[type[Exception], ...],
     *,

@@ -46,7 +46,7 @@ _cluster_fixtures: dict[pytest.FixtureDef[object], pytest.FixtureRequest] = {}
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     """Mark the fast tests. Keep those that may share a cluster in one queue, for one worker.
 
     The longest queues come first, so that all workers end at about the same time."""
@@ -120,7 +120,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None]:
     """Remove a shared cluster unless the next test uses it: then each worker runs one cluster at most.
 
     Remove it after a failure, too: hosts may be off, or data in need of a person."""

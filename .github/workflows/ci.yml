@@ -23,7 +23,7 @@ jobs:
           fetch-depth: 0 # the compatibility tests run earlier releases from the history
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

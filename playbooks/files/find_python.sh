@@ -6,7 +6,7 @@ minor=$1 package=$2
 suits() { "$1" -c "import sys; sys.exit(sys.version_info < (3, $minor))" >/dev/null 2>&1; }
 
 search() {
-  for python in python3.14 python3.13 python3.12 python3.11 python3.10 python3.9 python3.8 /usr/lib/raftctl/python/bin/python3; do
+  for python in python3.15 python3.14 python3.13 python3.12 python3.11 python3.10 python3.9 python3.8 /usr/lib/raftctl/python/bin/python3; do
     suits $python && echo "python=$(command -v $python)" && return
   done
 }

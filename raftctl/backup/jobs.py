@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -19,10 +18,8 @@ from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.copies import LONG_SECONDS
 from raftctl.reports.backups import Duty
 
-R = TypeVar("R")
 
-
-class Job(msgspec.Struct, Generic[R], frozen=True, kw_only=True):
+class Job[R](msgspec.Struct, frozen=True, kw_only=True):
     """Derive from it in any module of this package. Its fields and its result travel as JSON."""
 
     def run(self, site: Site, progress: Progress) -> R:

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -35,8 +35,6 @@ from raftctl.mysql.replication import existing_setup
 from raftctl.mysql.replication.replica import leave_flusher
 from raftctl.mysql.server_config import When
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Patience, poll
-
-T = TypeVar("T")
 
 _READ_ONLY_SECONDS: Final = 10.0
 _CONNECT_SECONDS: Final = 10.0
@@ -160,7 +158,7 @@ class _Undo:
     def _replicas_except(self, others: Sequence[ServerChange]) -> list[ServerChange]:
         return [server for server in self._replicas if server not in others]
 
-    def _each(self, step: Callable[[T], None], items: Sequence[T]) -> list[T]:
+    def _each[T](self, step: Callable[[T], None], items: Sequence[T]) -> list[T]:
         """Return the items for which the step has failed."""
         failed = []
 

@@ -7,11 +7,11 @@ import dataclasses
 import math
 import random
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, TypeVar
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from typing import Final
 
 from raftctl.checksum.report import Gap, Reason
-from raftctl.checksum.suspects import Item, Suspects, Version
+from raftctl.checksum.suspects import Suspects, Version
 from raftctl.client.waiting import on_all
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError, NoQuorumError, RaftctlError, of_member
@@ -23,8 +23,6 @@ from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.table_definitions import Definition, TableName, definition
 from raftctl.mysql.write_rules import write_rules
 from raftctl.waiting import Deadline, poll, retry
-
-T = TypeVar("T")
 
 _ROUNDS: Final = 3  # how often the members pass a common GTID set before a suspect counts as different
 _READS: Final = 8  # of each suspect after each of these rounds
@@ -112,7 +110,7 @@ class Members:
         while self.sessions:
             self.sessions.popitem()[1].close()
 
-    def each(self, read: Callable[[str], T], names: Sequence[str] | None = None) -> dict[str, T]:
+    def each[T](self, read: Callable[[str], T], names: Sequence[str] | None = None) -> dict[str, T]:
         """Call `read` for these members at once. Raises ReadFailed or OutOfTime."""
         self._require_time()
         found = {}
@@ -136,7 +134,9 @@ class Members:
         if self._pace.has_passed:
             self._catch_up()
 
-    def watch(self, suspects: Suspects[Item], read: Callable[[], Mapping[str, Mapping[Item, Version]]]) -> None:
+    def watch[Item: Hashable](
+        self, suspects: Suspects[Item], read: Callable[[], Mapping[str, Mapping[Item, Version]]]
+    ) -> None:
         """Read the suspects until each is cleared or may be judged. Raises Disturbed."""
         moments = self._moments(suspects)
         while len(suspects) > 0 and next(moments, False):
@@ -144,7 +144,7 @@ class Members:
         if suspects:
             self._require_same_roles()
 
-    def _moments(self, suspects: Suspects[Item]) -> Iterator[bool]:
+    def _moments[Item: Hashable](self, suspects: Suspects[Item]) -> Iterator[bool]:
         yield True  # the first read comes before the first GTID set
         for _ in range(_ROUNDS):
             # The primary may be behind, too: a replica can apply a transaction that still waits for its commit there.

@@ -7,7 +7,7 @@ import dataclasses
 import time
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,7 +28,6 @@ from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
 
-T = TypeVar("T")
 Progress = Callable[[str, float], None]
 Choose = Callable[[Sequence[str], Collection[str], Collection[TableName]], list[TableName]]
 
@@ -129,7 +128,7 @@ def compare(
     return _report(members, list(done.values()), gaps, skipped)
 
 
-def _despite_changes(members: Members, work: Callable[[], T]) -> T:
+def _despite_changes[T](members: Members, work: Callable[[], T]) -> T:
     """Repeat `work` with new sessions after a failover, a lost member or DDL. Raises the last error."""
     pauses = Backoff(0.1, 1.0)
     for _ in range(_ATTEMPTS):

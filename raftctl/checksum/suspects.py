@@ -17,9 +17,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection, Hashable, Mapping, Sequence
-from typing import Generic, TypeVar
 
-Item = TypeVar("Item", bound=Hashable)
 Version = tuple[str, ...] | None  # a text for each column; None if there is no such row
 
 
@@ -62,7 +60,7 @@ class _Suspect:
         return Mismatch(columns, has, expected)
 
 
-class Suspects(Generic[Item]):
+class Suspects[Item: Hashable]:
     """The suspects of all members. `overwritten` says for each column whether a change replaces its whole value."""
 
     def __init__(self, primary: str, overwritten: Sequence[bool]) -> None:

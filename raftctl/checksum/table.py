@@ -6,7 +6,7 @@ import collections
 import json
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from raftctl.backoff import Backoff
 from raftctl.checksum.members import Disturbed, Members, ReadFailed
@@ -16,7 +16,6 @@ from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooLong, Too
 from raftctl.mysql.table_definitions import Definition, TableName
 from raftctl.waiting import Deadline
 
-T = TypeVar("T")
 _Bounds = tuple[Key | None, Key | None]
 
 RANGE_ROWS_MAX = 20_000
@@ -192,7 +191,7 @@ class _Scan:
         self._table.rows += digests[self._members.primary][0]
         return seconds
 
-    def _read(self, read: Callable[[Reader], T], names: Sequence[str] = ()) -> dict[str, T]:
+    def _read[T](self, read: Callable[[Reader], T], names: Sequence[str] = ()) -> dict[str, T]:
         """Read on these members or on all."""
         names = names or list(self._readers)
         found = self._members.each(lambda name: read(self._readers[name]), names)

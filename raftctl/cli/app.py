@@ -9,14 +9,12 @@ import enum
 import inspect
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import typer
 import typer.core
 
 from raftctl.cli.views.advised import wrapped
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 COMMON = "Common options"
 GIVEN_CLUSTERS = "raftctl.clusters"  # in a context's `meta`: each value of --cluster on the command line
@@ -130,7 +128,7 @@ class App(typer.Typer):
     def __init__(self, *, cls: type[Group] = Group, **settings: Any) -> None:
         super().__init__(cls=cls, subcommand_metavar="COMMAND ...", **settings)
 
-    def command(  # type: ignore[override]
+    def command[Function: Callable[..., Any]](  # type: ignore[override]
         self, name: str | None = None, *, cls: type[Command] = Command, **settings: Any
     ) -> Callable[[Function], Function]:
         return super().command(name, cls=cls, **settings)

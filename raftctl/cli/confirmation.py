@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -13,9 +13,7 @@ from raftctl.cli.app import Output
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.errors import RaftctlError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.runner.steps import Runner, Step
+lazy from raftctl.runner.steps import Runner, Step, plan_of
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Print the plan and change nothing.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
@@ -56,8 +54,6 @@ def run_approved(
     runner: Runner, question: str, steps: Sequence[Step], output: Output, *, dry_run: bool, yes: bool
 ) -> bool:
     """Run the steps if their plan is `approved`, and return whether it was."""
-    from raftctl.runner.steps import plan_of
-
     if not approved(question, plan_of(steps), output, dry_run=dry_run, yes=yes):
         return False
     with shown() as progress:

@@ -15,6 +15,8 @@ import traceback
 from collections.abc import Callable
 
 from raftctl.errors import RaftctlError
+lazy from raftctl.cli.views import render
+lazy from raftctl.mysql import full_texts
 
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 
@@ -25,8 +27,6 @@ def run_and_exit(command: Callable[[], object]) -> None:
     Errors are lines on stderr. The traceback is shown only with -v."""
     verbose = not {"-v", "--verbose"}.isdisjoint(sys.argv[1:])
     if verbose:
-        from raftctl.mysql import full_texts
-
         full_texts.keep_in(None)
     try:
         command()
@@ -53,7 +53,5 @@ def _unexpected(error: Exception) -> RaftctlError:
 
 
 def _fail(error: RaftctlError) -> None:
-    from raftctl.cli.views import render
-
     render.fail(error)
     sys.exit(error.exit_code)

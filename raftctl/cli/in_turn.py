@@ -9,7 +9,7 @@ import dataclasses
 import enum
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import approved, say_plan, show_plan, warn
@@ -18,9 +18,7 @@ from raftctl.cli.several import advising, ask_each, failure_of, require_all, say
 from raftctl.cli.views import render
 from raftctl.errors import RaftctlError
 from raftctl.waiting import ANSWER_SECONDS, Patience
-
-if TYPE_CHECKING:
-    from raftctl.client.at_once import Outcome
+lazy from raftctl.client.at_once import Outcome
 
 
 class Plan(NamedTuple):

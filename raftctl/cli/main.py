@@ -1,7 +1,7 @@
 """The commands of `raftctl`.
 
-To keep `raftctl --version` fast, the command modules import all libraries except typer lazily, and so also the
-modules that need one."""
+To keep `raftctl --version` fast, the command modules have lazy imports of all libraries except typer, and so also
+of the modules that need one."""
 
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ from raftctl.cli.commands.web import web
 from raftctl.cli.exit_codes import run_and_exit
 from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.errors import RaftctlError, UsageError
+lazy from raftctl.client.lookup import inventory_file
 
 BEGIN = """\
 raftctl fails over MySQL automatically. There is no cluster here yet. To begin:
@@ -104,8 +105,6 @@ class _Program(Group):
 
 
 def _has_cluster() -> bool:
-    from raftctl.client.lookup import inventory_file
-
     try:
         return bool(inventory_file(Options()))
     except RaftctlError:

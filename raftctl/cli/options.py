@@ -22,7 +22,7 @@ import shlex
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, get_args
+from typing import Annotated, Any, get_args
 
 import typer
 
@@ -30,9 +30,12 @@ from raftctl.cli.app import COMMON, GIVEN_CLUSTERS, Output
 from raftctl.cli.views import advised, render
 from raftctl.client.selection import CREDENTIALS_VARIABLE, Selection, Via
 from raftctl.errors import RaftctlError
-
-if TYPE_CHECKING:
-    from raftctl.inventory.model import FaultyCluster
+lazy from raftctl.cli.mishaps import telling_mishaps
+lazy from raftctl.client.credential import expiry_warning, named_grant
+lazy from raftctl.client.lookup import known_clusters
+lazy from raftctl.cluster.state import AccessRole
+lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.inventory.model import FaultyCluster
 
 CommandLineError: Any = typer.BadParameter.__base__  # click's UsageError; its module depends on the typer version
 
@@ -61,8 +64,6 @@ def members(ctx: typer.Context) -> list[str]:
 
 def _names(ctx: typer.Context) -> dict[str, list[str]]:
     """Return each cluster's member names. Ignore errors: shell completion must not print them."""
-    from raftctl.client.lookup import known_clusters
-
     with contextlib.suppress(RaftctlError, OSError):
         found = known_clusters(Selection(inventory=_given(ctx, "inventory")))
         return {cluster.name: [host.name for host in cluster.hosts] for cluster in found}
@@ -104,8 +105,6 @@ def _warn_once(text: str) -> None:
 
 def seconds(text: str | float) -> float:
     """Read `5`, `500ms`, `5s`, `2m` or `1h` as seconds. Raises typer.BadParameter."""
-    from raftctl.inventory.fields import parse_duration
-
     written = str(text).strip()
     try:
         value = parse_duration(written if written[-1:].isalpha() else written + "s")
@@ -211,17 +210,12 @@ def _changes_cluster(command: str, given: dict[str, Any]) -> bool:
 
 
 def telling_mishaps_of(options: Options) -> contextlib.AbstractContextManager[None]:
-    from raftctl.cli.mishaps import telling_mishaps
-
     selection = Selection(options.inventory, options.cluster, via=options.via, found=options.found)  # prints no notes
     return telling_mishaps(selection, timeout=options.timeout)
 
 
 def _require_role(command: str, given: dict[str, Any]) -> None:
     """Refuse a command that the credential does not allow, before it can use this machine's SSH keys or files."""
-    from raftctl.client.credential import expiry_warning, named_grant
-    from raftctl.cluster.state import AccessRole
-
     names = {command, command.partition(" ")[0]}
     # `check` reports a bad credential in its own way, and `access recover` replaces a lost one.
     if names & {"check", "access recover", *WITHOUT_CREDENTIAL} or (grant := named_grant()) is None:

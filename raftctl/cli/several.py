@@ -6,24 +6,18 @@ import contextlib
 import dataclasses
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, TypeVar
 
 from raftctl.cli.options import Options
 from raftctl.cli.views import advised, render
 from raftctl.cli.views.progress import shown
 from raftctl.client.selection import is_one_name
 from raftctl.errors import RaftctlError
-
-if TYPE_CHECKING:
-    from raftctl.client.at_once import Outcome
-
-T = TypeVar("T")
+lazy from raftctl.client.at_once import Outcome, ask_at_once
+lazy from raftctl.client.lookup import known_clusters
 
 
 def several(options: Options) -> list[Options]:
     """Return the options for each cluster if `--cluster` matches several, and else nothing. Raises UsageError."""
-    from raftctl.client.lookup import known_clusters
-
     if options.cluster is None or is_one_name(options.cluster):
         return []
     found = known_clusters(options)
@@ -41,10 +35,8 @@ def asking(count: int, *, in_logs: bool) -> Iterator[Callable[[int], None]]:
         yield lambda done: progress(f"waiting: {what}: {count - done} to go")
 
 
-def ask_each(each: Sequence[Options], ask: Callable[[Options], T], seconds: float) -> list[Outcome[T]]:
+def ask_each[T](each: Sequence[Options], ask: Callable[[Options], T], seconds: float) -> list[Outcome[T]]:
     """Ask all clusters at once, with a sign of life."""
-    from raftctl.client.at_once import ask_at_once
-
     with asking(len(each), in_logs=True) as on_answer:
         return ask_at_once(each, ask, seconds, on_answer=on_answer)
 

@@ -19,6 +19,7 @@ from raftctl.client.selection import Selection
 from raftctl.hosts.local import cache_directory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.operations.backup_places import Places
+lazy from raftctl.cli import sandbox_programs
 
 
 def places_for(options: Selection, on: str | None, source: str | None = None) -> Places:
@@ -51,8 +52,6 @@ def is_sandbox(cluster: ClusterInventory) -> bool:
 def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
     if not is_sandbox(cluster):
         return installed_mysqld()
-    from raftctl.cli import sandbox_programs
-
     return sandbox_programs.mysqld()
 
 
@@ -68,6 +67,4 @@ def client_command(cluster: ClusterInventory, program: str) -> list[str]:
     """Return how the DBA runs a client such as mysqladmin. A socket is to follow."""
     if not is_sandbox(cluster):
         return [program, "--host=localhost", "--protocol=socket", f"--user={cluster.admin.user}"]
-    from raftctl.cli import sandbox_programs
-
     return sandbox_programs.client(program)

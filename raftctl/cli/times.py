@@ -9,6 +9,7 @@ from typing import Final
 
 from raftctl.cli.confirmation import warn
 from raftctl.errors import UsageError
+lazy from raftctl.inventory.fields import parse_duration
 
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)?", re.ASCII
@@ -26,14 +27,12 @@ def cluster_time_or_own(told: float | None) -> float:
 
 def parse_time(text: str, flag: str, *, now: float | None = None) -> float:
     """Return Unix seconds. With `now`, a duration means that long ago. Raises UsageError."""
-    from raftctl.inventory.fields import parse_duration
-
     try:
         if match := _TIME.fullmatch(text.strip().upper()):
             return _moment(dt.datetime.fromisoformat(match[1] + (match[2] or "").replace("UTC", "Z")), f"{flag} {text}")
         if now is not None:
             return now - parse_duration(text)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         pass
     hint = f"write for example {'' if now is None else '2h for two hours ago, '}{_EXAMPLES}"
     raise UsageError(f"{flag} {text!r} is ambiguous, or not a time", hint=hint)

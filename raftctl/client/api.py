@@ -17,7 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -28,9 +28,6 @@ from raftctl.errors import OR_RECOVER, HostError, NoQuorumError, RaftctlError, R
 from raftctl.migrations.log.filtered_rows import with_only_filtered
 from raftctl.migrations.log.quotes import without_quotes
 from raftctl.waiting import Deadline
-
-T = TypeVar("T")
-M = TypeVar("M")
 
 Dial = Callable[[Member, float], socket.socket]
 """Connects to a member's API within the given seconds. Raises OSError or HostError."""
@@ -141,7 +138,9 @@ class ApiClient:
         """Call the function `read_clock` on this client's way to the member."""
         return None if self._ca is None else read_clock(member, self._ca, timeout, dial=self._dial)
 
-    def fetch_all(self, members: Mapping[str, Member], path: str, timeout: float, kind: type[T]) -> dict[str, T | str]:
+    def fetch_all[T](
+        self, members: Mapping[str, Member], path: str, timeout: float, kind: type[T]
+    ) -> dict[str, T | str]:
         """GET `path` from all members at once and decode each answer as `kind`.
 
         The result has an error text for each member without a valid answer. Always returns within `timeout` seconds,
@@ -155,7 +154,7 @@ class ApiClient:
 
         return in_parallel(members, fetch, timeout)
 
-    def fetch(self, members: Mapping[str, Member], path: str, timeout: float, kind: type[T]) -> T:
+    def fetch[T](self, members: Mapping[str, Member], path: str, timeout: float, kind: type[T]) -> T:
         """GET `path` from the first member that answers, in the given order.
 
         Raises RefusedError if the cluster refuses, UsageError if the request names an unknown member, and NoQuorumError
@@ -176,7 +175,7 @@ class ApiClient:
             errors.append(f"{name}: {_refusal(answer).text}")
         raise NoQuorumError("no controller gave a usable answer", causes=errors, hint="see `raftctl status`")
 
-    def get(self, member: Member, path: str, timeout: float, kind: type[T]) -> T:
+    def get[T](self, member: Member, path: str, timeout: float, kind: type[T]) -> T:
         """GET `path` from one member and decode the answer as `kind`. Raises CallError."""
         answer = self.call(member, "GET", path, timeout=timeout)
         if answer.status != http.HTTPStatus.OK:
@@ -317,7 +316,7 @@ def read_clock(member: Member, ca: tls.FilePath, timeout: float, *, dial: Dial |
         client.keeps = False
         date = client.call(member, "GET", "/health", timeout=timeout).date
         return email.utils.parsedate_to_datetime(date).timestamp() - time.time()
-    except (CallError, UsageError, ValueError):
+    except CallError, UsageError, ValueError:
         return None
 
 
@@ -328,7 +327,9 @@ def dial_directly(member: Member, timeout: float) -> socket.socket:
     return connection
 
 
-def in_parallel(members: Mapping[str, M], ask: Callable[[M], T | str], timeout: float | Deadline) -> dict[str, T | str]:
+def in_parallel[M, T](
+    members: Mapping[str, M], ask: Callable[[M], T | str], timeout: float | Deadline
+) -> dict[str, T | str]:
     """Call `ask` for all members at once, and return within `timeout`: seconds, or a deadline that `ask` renews.
 
     The result of a late member is an error text. Uses daemon threads, not an executor: a thread that hangs in a name
@@ -348,7 +349,7 @@ def in_parallel(members: Mapping[str, M], ask: Callable[[M], T | str], timeout: 
     return {name: found.get(name, f"no answer within {deadline}") for name in members}
 
 
-def decode(body: bytes, kind: type[T]) -> T:
+def decode[T](body: bytes, kind: type[T]) -> T:
     """Decode the answer to a successful request.
 
     Raises CallError if this version of raftctl cannot read it."""

@@ -8,14 +8,11 @@ import resource
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from raftctl.client.api import in_parallel
 from raftctl.errors import NoQuorumError, RaftctlError
 from raftctl.waiting import Deadline
-
-C = TypeVar("C")
-T = TypeVar("T")
 
 BUSY_MAX: Final = 16  # with more, this machine's own TLS work takes longer than a member has for its answer
 _LOOKS: Final = 4
@@ -29,7 +26,7 @@ _AFTER_ANSWER_SECONDS: Final = 3.0
 
 
 @dataclasses.dataclass(frozen=True)
-class Outcome(Generic[T]):
+class Outcome[T]:
     """One cluster's answer, or why there is none."""
 
     answer: T | None = None
@@ -76,7 +73,7 @@ class _Places:
 _PLACES: Final = _Places()
 
 
-def ask_at_once(
+def ask_at_once[C, T](
     clusters: Sequence[C], ask: Callable[[C], T], seconds: float, *, on_answer: Callable[[int], object] = int
 ) -> list[Outcome[T]]:
     """Call `ask` for all clusters, and return the outcomes in the same order, within `seconds`.
@@ -104,7 +101,7 @@ def ask_at_once(
     return [Outcome(error=late) if isinstance(one, str) else one for one in found.values()]
 
 
-def _outcome(ask: Callable[[C], T], cluster: C) -> Outcome[T]:
+def _outcome[C, T](ask: Callable[[C], T], cluster: C) -> Outcome[T]:
     try:
         return Outcome(ask(cluster))
     except RaftctlError as error:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -51,7 +51,6 @@ SSH_SECONDS = 15.0  # for each round through SSH, which includes connecting
 _LATE_SECONDS = 5.0  # for the one controller that an overview asks
 _REJECTS_BY_ITS_CLOCK = "it rejects this machine's certificate, because the two clocks are far apart"
 
-T = TypeVar("T")
 _RoundSeconds = Callable[[ApiClient], float]  # the limit of a round of requests that begins now, on that way
 
 
@@ -152,7 +151,7 @@ class Cluster:
         members = self.inventory.members()
         return build_status(members=members, answers=dict.fromkeys(members, silence) | self._heard, cluster=self.name)
 
-    def fetch_all(self, path: str, timeout: float | None, kind: type[T]) -> dict[str, T | str]:
+    def fetch_all[T](self, path: str, timeout: float | None, kind: type[T]) -> dict[str, T | str]:
         """GET `path` from all members of the inventory. An error is returned as text."""
         ways = self._ways(timeout)
         answers: dict[str, T | str] = {}
@@ -370,7 +369,7 @@ class _ByCredential(Cluster):
     def require_trust(self, now: ClusterStatus) -> None:
         """`status` has done that."""
 
-    def fetch_all(self, path: str, timeout: float | None, kind: type[T]) -> dict[str, T | str]:
+    def fetch_all[T](self, path: str, timeout: float | None, kind: type[T]) -> dict[str, T | str]:
         seconds = timeout and timeout / 2
         return self.api.fetch_all(self.in_order(self.status(seconds)), path, seconds or _ROUNDS * MEMBER_SECONDS, kind)
 
@@ -505,6 +504,6 @@ def requester() -> str:
     """Return user@host for the history. With sudo, `user` is the one who called sudo."""
     try:
         user = os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # the uid has no user name
+    except KeyError, OSError:  # the uid has no user name
         user = str(os.getuid())
     return f"{user}@{socket.gethostname()}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -19,8 +19,6 @@ from raftctl.errors import HostError
 from raftctl.hosts.local import LocalHost
 from raftctl.inventory.model import MYSQL_PORT, ClusterInventory, mysql_ports
 from raftctl.reports.facts import MemberFacts
-
-T = TypeVar("T")
 
 FILE: Final = "servers.json"
 PORTS_FILE: Final = "ports.json"
@@ -68,7 +66,7 @@ def _newest_first(answers: Iterable[object]) -> list[ClusterState]:
     return [one.state for one in sorted(told, key=lambda one: (-one.state.incarnation, -one.raft.applied_index))]
 
 
-def _remembered(path: Path, kind: type[dict[str, T]], new: dict[str, T] | None) -> dict[str, T]:
+def _remembered[T](path: Path, kind: type[dict[str, T]], new: dict[str, T] | None) -> dict[str, T]:
     """Return `new` and try to save it. Without it, return what was saved."""
     saved: dict[str, T] = {}
     with contextlib.suppress(OSError, ValueError, msgspec.DecodeError):

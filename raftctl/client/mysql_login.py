@@ -8,7 +8,6 @@ import socket
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -21,8 +20,6 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
-
-T = TypeVar("T")
 
 CALL_SECONDS = 5.0  # for a statement. While it waits for a lock, applications may wait behind it
 COPY_CALL_SECONDS = 600.0  # nobody waits behind a statement on a restored copy
@@ -94,7 +91,7 @@ def log_in_to_copy(host: InventoryHost | None, path: str, login: AdminLogin) -> 
         raise
 
 
-def despite_brief_locks(endpoint: Endpoint, change: Callable[[Connection], T]) -> T:
+def despite_brief_locks[T](endpoint: Endpoint, change: Callable[[Connection], T]) -> T:
     """Log in and make a change that can be repeated. Raises MySQLError.
 
     On a replica, an account change gives way to the applier after a second, which a busy server can exceed.

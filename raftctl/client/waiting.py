@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Final, TypeVar
+from typing import Final
 
 from raftctl.client.api import ApiClient
 from raftctl.cluster.state import ClusterState, Member
@@ -13,13 +13,11 @@ from raftctl.planner.settings.zone_settings import why_not_in_force
 from raftctl.reports.facts import MemberFacts
 from raftctl.waiting import Deadline
 
-T = TypeVar("T")
-
 CALL_SECONDS: Final = 2.0  # for one answer of a controller
 FIRST_CALL_SECONDS: Final = 15.0  # for the first answer, which may include an SSH login
 
 
-def on_all(work: Callable[[T], object], items: Sequence[T]) -> None:
+def on_all[T](work: Callable[[T], object], items: Sequence[T]) -> None:
     """Call `work` for all items in parallel. When all calls have ended, raise the first error, if any."""
     with ThreadPoolExecutor(max_workers=max(1, len(items))) as pool:
         futures = [pool.submit(work, item) for item in items]

@@ -6,14 +6,11 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-
-T = TypeVar("T")
-D = TypeVar("D")
 
 
 def enc_hook(value: object) -> Any:
@@ -43,7 +40,7 @@ def pack(value: object) -> bytes:
     return _msgpack.encode(value)
 
 
-def unpack(data: bytes, kind: type[T] | Any) -> T:
+def unpack[T](data: bytes, kind: type[T] | Any) -> T:
     """Decode MessagePack.
 
     Raises msgspec.DecodeError for invalid data, or msgspec.ValidationError, which names the bad field."""
@@ -60,7 +57,7 @@ def to_plain(value: object) -> Any:
     return msgspec.to_builtins(value, enc_hook=enc_hook)
 
 
-def from_json(data: bytes | str, kind: type[T] | Any) -> T:
+def from_json[T](data: bytes | str, kind: type[T] | Any) -> T:
     """Decode JSON. Raises the same errors as `unpack`."""
     value: T = _decode(_decoder(_json_decoders, msgspec.json.Decoder, kind).decode, data)
     return value
@@ -73,7 +70,7 @@ def _decode(decode: Callable[[Any], Any], data: bytes | str) -> Any:
         raise msgspec.DecodeError(str(error)) from error
 
 
-def _decoder(known: dict[Any, D], make: Callable[..., D], kind: Any) -> D:
+def _decoder[D](known: dict[Any, D], make: Callable[..., D], kind: Any) -> D:
     decoder = known.get(kind)
     if decoder is None:
         with first_look:

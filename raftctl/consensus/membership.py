@@ -6,11 +6,8 @@ If that entry is removed from the log, the previous configuration is active agai
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from typing import TypeVar
 
 import msgspec
-
-Value = TypeVar("Value", int, float)
 
 
 def majority(voters: int) -> int:
@@ -52,7 +49,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
         """Whether `nodes` contains a majority of the voters."""
         return sum(1 for voter in self.voters if voter in nodes) >= majority(len(self.voters))
 
-    def agreed(self, value_of: Callable[[str], Value]) -> Value:
+    def agreed[Value: (int, float)](self, value_of: Callable[[str], Value]) -> Value:
         """The greatest value that a majority of the voters has reached."""
         values = sorted((value_of(voter) for voter in self.voters), reverse=True)
         return values[majority(len(values)) - 1]

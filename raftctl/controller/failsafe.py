@@ -74,7 +74,7 @@ class Failsafe:
         try:
             seconds, *quorums = json.loads(self._file.read_bytes())
             return Terms(float(seconds), *(Quorum(tuple(servers), int(needed)) for servers, needed in quorums))
-        except (OSError, ValueError, TypeError):  # the controller writes the file anew when it has a majority
+        except OSError, ValueError, TypeError:  # the controller writes the file anew when it has a majority
             return None
 
     def _look(self) -> Look:

@@ -12,7 +12,7 @@ import stat
 import subprocess
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -24,8 +24,6 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.mysql import erasing
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.waiting import Deadline, Patience
-
-T = TypeVar("T")
 
 DIRECTORY: Final = "kept"  # in the controller's directory: the records, and most copies
 WITH_ROWS: Final = (DIRECTORY, SAVED)  # there, these outlive the member and an uninstall
@@ -75,7 +73,7 @@ class Covered(msgspec.Struct, frozen=True):
     executed: str = ""
 
 
-def _file(name: str, kind: type[T]) -> StateFile[T]:
+def _file[T](name: str, kind: type[T]) -> StateFile[T]:
     return StateFile(name, kind, must_be_readable=True, mode=0o600)
 
 

@@ -46,7 +46,7 @@ class HeldProcess:
         self.pid = pid
         try:
             self._descriptor, self._is_pidfd = os.pidfd_open(pid), True
-        except (AttributeError, OSError):  # an older systemd's filter may also forbid the call
+        except AttributeError, OSError:  # an older systemd's filter may also forbid the call
             self._descriptor, self._is_pidfd = _open_in_proc(pid), False
 
     def __del__(self) -> None:
@@ -83,7 +83,7 @@ class HeldProcess:
         try:
             with open("stat", "rb", opener=partial(os.open, dir_fd=self._descriptor)) as file:
                 fields = file.read().rpartition(b")")[2].split()
-        except (ProcessLookupError, FileNotFoundError):
+        except ProcessLookupError, FileNotFoundError:
             return True
         except OSError:
             return False
@@ -210,7 +210,7 @@ def is_dying(pid: int) -> bool:
         with open(f"/proc/{pid}/task/{pid}/stat", "rb", buffering=0) as file:  # noqa: PTH123 (it is polled)
             fields = file.read().rpartition(b")")[2].split()
         return bool(int(fields[_FLAGS]) & _EXITING or int(fields[_PENDING_SIGNALS]) & 1 << signal.SIGKILL - 1)
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return False
 
 

@@ -104,7 +104,7 @@ class HookLauncher:
             found = json.loads(result.read_bytes())
             text, _, output = found["text"].partition("\n")
             return Outcome(found["status"], f"{text}; {_SEE_LOGS}" if output else text, output=output)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         finally:
             for file in (path, result, self.directory / (name + hook_process.END_SUFFIX)):

@@ -114,7 +114,7 @@ def run_here(argv: Sequence[str], timeout: float) -> CommandResult:
         raise HostError(f"cannot run {argv[0]}: {error}") from None
     try:
         return result_within(outcome, timeout)
-    except (TimeoutError, subprocess.TimeoutExpired):
+    except TimeoutError, subprocess.TimeoutExpired:
         raise HostError(f"{argv[0]} did not finish within {timeout:g} s") from None
     except OSError as error:
         raise HostError(f"cannot run {argv[0]}: {error.strerror or error}") from None

@@ -14,12 +14,10 @@ import enum
 import os
 import re
 from collections.abc import Collection, Mapping
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from raftctl.errors import UsageError
 from raftctl.inventory.yaml_file import UnsafeText, VaultText
-
-E = TypeVar("E", bound=enum.StrEnum)
 
 _DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*(ms|s|m|h|d)")
 _SWITCHES = {  # as in Ansible
@@ -205,7 +203,7 @@ class Fields:
             self.fault(key, f"must be at least {format_duration(low)}, not {value}")
         return seconds
 
-    def choice(self, key: str, default: E) -> E:
+    def choice[E: enum.StrEnum](self, key: str, default: E) -> E:
         value = self.raw(key)
         if value is None:
             return default
@@ -281,7 +279,7 @@ class _Filler:
     def try_to_fill(self, value: Any) -> Any:
         try:
             return self._fill(value)
-        except (_Unknown, RecursionError):
+        except _Unknown, RecursionError:
             return value
 
     def _fill(self, value: Any) -> Any:

@@ -217,5 +217,5 @@ def _assignment(text: str) -> tuple[str, Any]:
     try:
         with warnings.catch_warnings(action="ignore"):
             return name, ast.literal_eval(value)
-    except (ValueError, SyntaxError, TypeError, MemoryError, RecursionError):
+    except ValueError, SyntaxError, TypeError, MemoryError, RecursionError:
         return name, value

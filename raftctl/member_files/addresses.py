@@ -31,7 +31,7 @@ def stored_addresses(data: bytes | None) -> AddressBook:
     """Parse another host's file. A damaged one counts as empty, as it does for that host's controller."""
     try:
         return _book_of(from_json(data or b"{}", ProvenAddresses))
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return AddressBook()
 
 

@@ -56,7 +56,7 @@ def parse_settings(data: bytes, *, name: str) -> BackupSettings:
         require_readable(msgspec.json.decode(data), name=name)
         with first_look:
             return msgspec.json.decode(data, type=BackupSettings, dec_hook=lambda _, text: Secret(str(text)))
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise UsageError(f"{name} is damaged", hint="run `raftctl bootstrap`") from None
 
 

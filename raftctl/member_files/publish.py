@@ -39,7 +39,7 @@ def program_in(data: bytes) -> str:
     """Return the `publish.program` of the file's content, "" if it has none or is unreadable."""
     try:
         return _parse(data, "publish.json").program or ""
-    except (msgspec.DecodeError, UsageError):
+    except msgspec.DecodeError, UsageError:
         return ""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 from pathlib import Path
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 import msgspec
 
@@ -15,11 +15,9 @@ from raftctl.formats import from_stored, to_stored
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
-
 
 @dataclasses.dataclass(frozen=True)
-class StateFile(Generic[T]):
+class StateFile[T]:
     """Describes the file `name`, which holds one value of the type `kind`."""
 
     name: str

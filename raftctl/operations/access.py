@@ -215,7 +215,7 @@ def _content(directory: int) -> tuple[set[str], Grant | None]:
     try:
         with os.fdopen(os.open(FILE, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory), "rb") as file:
             return files, from_stored(file.read(), Grant, name=FILE)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return files, None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import Final, TypeVar, get_type_hints
+from typing import Final, get_type_hints
 
 import msgspec
 
@@ -20,13 +20,11 @@ from raftctl.inventory.model import InventoryHost
 from raftctl.member_files.backup import BackupSettings, dump_settings
 from raftctl.member_files.layout import HostLayout
 
-R = TypeVar("R")
-
 SILENCE_SECONDS: Final = 120.0
 _EXEC: Final = "import os, sys; os.write(1, b'+'); os.execvp(sys.argv[1], sys.argv[1:])"
 
 
-def run_on_member(
+def run_on_member[R](
     host: InventoryHost, settings: BackupSettings, job: Job[R], progress: Progress, *, prefix: Sequence[str] = ()
 ) -> R:
     """The job ends if this command does. `prefix`: words before the program. Raises the job's RaftctlError."""

@@ -9,7 +9,7 @@ import functools
 import statistics
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -32,7 +32,6 @@ from raftctl.reports.backups import Outcome, Summary
 from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.waiting import Deadline
 
-R = TypeVar("R")
 Place = InventoryHost | None  # None is this machine
 
 CANDIDATE_SECONDS: Final = 30.0
@@ -100,7 +99,7 @@ class Places:
         assert self._settings is not None
         self._settings = with_own_access(self._settings, repository, env_file)
 
-    def run(self, place: Place, job: Job[R], progress: Progress) -> R:
+    def run[R](self, place: Place, job: Job[R], progress: Progress) -> R:
         settings = settings_for(self.inventory, place) if place else self._settings
         assert settings is not None
         settings = replace(settings, cluster=self.source or settings.cluster)
@@ -110,7 +109,7 @@ class Places:
             site = Site(settings, self._scratch(), find_mysqld=lambda: self._find_mysqld(self.inventory))
             return job.run(site, progress)
 
-    def first(
+    def first[R](
         self,
         job: Job[R],
         progress: Progress,

@@ -15,7 +15,7 @@ import contextlib
 import secrets as random
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -69,8 +69,6 @@ from raftctl.reports.observation import MySQLObservation
 from raftctl.runner.steps import Step
 from raftctl.status.model import ClusterStatus, IssueCode
 from raftctl.waiting import ANSWER_SECONDS, COMMAND_SECONDS, Deadline, Patience
-
-R = TypeVar("R")
 
 TIMEOUT_SECONDS: Final = Patience(360.0)  # a rebuild that had to wait for its donor pauses for up to 300 s
 SETTLE_SECONDS: Final = 30.0  # for a failover or a restart that is under way
@@ -210,12 +208,12 @@ class ClusterRestore:
     def _observe(self) -> dict[str, MySQLObservation]:
         return {name: seen for name, seen in self._on_each(RestoredHost.observe).items() if seen}
 
-    def _on_each(self, work: Callable[[RestoredHost], R]) -> dict[str, R]:
+    def _on_each[R](self, work: Callable[[RestoredHost], R]) -> dict[str, R]:
         results: dict[str, R] = {}
         on_all(lambda one: results.update({one.name: work(one)}), list(self._hosts.values()))
         return results
 
-    def _run(self, job: Job[R], member: str = "") -> R:
+    def _run[R](self, job: Job[R], member: str = "") -> R:
         host = self._cluster.host(member or self.primary)
         if (settings := settings_for(self._cluster, host)) is None:
             raise UsageError(f"{self._cluster.name} has no backups", hint="set backup.repository in the inventory")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from raftctl.client.cluster import Cluster, requester
 from raftctl.cluster.request_bodies import SetRequest, SettingsRequest, SwitchoverRequest
@@ -25,8 +25,6 @@ from raftctl.waiting import Deadline, Patience
 STEP_SECONDS: Final = Patience(3600.0)
 _REFUSED_SECONDS: Final = 60.0  # the last step's effects may keep the leader from accepting the next one
 _POLL_SECONDS: Final = 0.5
-
-T = TypeVar("T")
 
 
 def _look(cluster: Cluster, timeout: float | None) -> tuple[ClusterStatus, MemberFacts]:
@@ -173,7 +171,7 @@ class RegionMove:
         plan = partial(_first_accepted, self._cluster, self._status, candidates, self._timeout)
         self._when_accepted(plan).carry_out(self._progress)
 
-    def _when_accepted(self, ask: Callable[[], T]) -> T:
+    def _when_accepted[T](self, ask: Callable[[], T]) -> T:
         for _ in Deadline(self._timeout or _REFUSED_SECONDS).tries(_POLL_SECONDS):
             try:
                 return ask()

@@ -419,7 +419,7 @@ class Mysqld:
         """Return the version with which the running mysqld would start again, None if it cannot be found."""
         try:
             return installed_version(reach(self._host), self._host.mysql_socket)
-        except (HostError, MySQLError):
+        except HostError, MySQLError:
             return None
 
     def restart(self, *, facts: Callable[[], MemberFacts | None], timeout: float, progress: Progress) -> None:
@@ -441,7 +441,7 @@ class Mysqld:
         try:
             with log_in(own_endpoint(self._host, secrets)) as conn:
                 after, from_files = existing_setup.read_state(conn).variables, existing_setup.set_by_options(conn)
-        except (HostError, MySQLError):
+        except HostError, MySQLError:
             return []
         return restart_plan.changed_variables(before, after, from_files)
 

@@ -227,7 +227,7 @@ class SourceCopy:
             pipe.sendall(f"{line}\n".encode())
             with pipe.makefile("rb") as lines:
                 report: dict[str, Any] = json.loads(lines.readline())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise HostError(f"{self._host.name}: the copy has ended or does not answer", hint=_AGAIN) from None
         if report["error"]:
             hint = f"remove the cause, and {_AGAIN}"

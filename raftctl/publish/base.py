@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import socket
 from collections.abc import Callable
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from raftctl.errors import RaftctlError
 from raftctl.reports.publishing import Primary, Stamp, owner_of, standing_of
@@ -13,7 +13,6 @@ from raftctl.reports.publishing import Primary, Stamp, owner_of, standing_of
 CALL_SECONDS: Final = 5.0
 _ATTEMPTS: Final = 3  # a predecessor's last write may come between a read and a write
 
-V = TypeVar("V")
 Dial = Callable[[str, int, float], socket.socket]  # host, port, timeout. Raises OSError or HostError
 
 
@@ -30,7 +29,7 @@ class TakenError(WrongRecordError):
 
 
 @dataclasses.dataclass(frozen=True)
-class Found(Generic[V]):
+class Found[V]:
     """A record as it was read. `leads_to`: for people; "" if nowhere. `content`: for its `Record` alone.
 
     `places`: the addresses to which it leads, with the port if the record has one.
@@ -43,7 +42,7 @@ class Found(Generic[V]):
     places: frozenset[str] = frozenset()
 
 
-class Record(Protocol[V]):
+class Record[V](Protocol):
     """The primary's record on one server. A connection or a request may take CALL_SECONDS. Raises PublishError."""
 
     target: str
@@ -70,7 +69,7 @@ def reason_of(error: Exception) -> str:
     return str(getattr(error, "strerror", None) or error) or "the connection ended"
 
 
-def keep(record: Record[V], stamp: Stamp, primary: Primary) -> bool:
+def keep[V](record: Record[V], stamp: Stamp, primary: Primary) -> bool:
     """Make the record lead to `primary`, and return whether that took a write. Raises PublishError.
 
     Only a read decides that it does: a DNS server accepts some updates that it then ignores."""
@@ -91,5 +90,5 @@ def keep(record: Record[V], stamp: Stamp, primary: Primary) -> bool:
     raise WrongRecordError(f"it {_where(found)}, although raftctl has written it {_ATTEMPTS} times")
 
 
-def _where(found: Found[V]) -> str:
+def _where[V](found: Found[V]) -> str:
     return f"leads to {found.leads_to}" if found.leads_to else "leads nowhere"

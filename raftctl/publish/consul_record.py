@@ -11,7 +11,7 @@ import json
 import ssl
 import urllib.parse
 from http import HTTPStatus
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -22,8 +22,6 @@ from raftctl.inventory.publish_settings import ConsulAccess
 from raftctl.publish.base import CALL_SECONDS, Dial, Found, PublishError, reason_of
 from raftctl.reports.publishing import CONSUL, Primary, Stamp
 from raftctl.waiting import Deadline
-
-T = TypeVar("T")
 
 _STAMP_KEY: Final = "/raftctl"
 _NO_SUCH_INDEX: Final = 1 << 53
@@ -129,7 +127,7 @@ class ConsulRecord:
     def _put(self, name: str, value: str, **fields: str | int) -> dict[str, Any]:
         return {"KV": {"Key": self._key + name, "Value": base64.b64encode(value.encode()).decode(), **fields}}
 
-    def _get(self, path: str, kind: type[T]) -> T | None:
+    def _get[T](self, path: str, kind: type[T]) -> T | None:
         status, body = self._call("GET", path, None)
         if status == HTTPStatus.NOT_FOUND and not body:
             return None
@@ -137,10 +135,10 @@ class ConsulRecord:
             raise self._refusal(status, body)
         return self._decoded(body, kind)
 
-    def _decoded(self, body: bytes, kind: type[T]) -> T:
+    def _decoded[T](self, body: bytes, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(body, type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             what = f"{self._access.address} does not answer as Consul does"
             raise PublishError(what, hint="publish.consul.address must be an agent's HTTP API") from None
 

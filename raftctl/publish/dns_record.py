@@ -116,10 +116,10 @@ class DnsRecord:
             with self._dial(self._access.host, self._access.port, CALL_SECONDS) as connection:
                 connection.setblocking(False)
                 yield _Conversation(connection, self._key, self._server, Deadline(CALL_SECONDS))
-        except (dns.tsig.PeerBadTime, dns.tsig.BadTime):
+        except dns.tsig.PeerBadTime, dns.tsig.BadTime:
             hint = "its clock and this host's must be within five minutes of each other"
             raise PublishError(f"{self._server} refuses the time of the signature", hint=hint) from None
-        except (dns.tsig.PeerError, dns.tsig.BadSignature, dns.tsig.BadKey, dns.tsig.BadAlgorithm):
+        except dns.tsig.PeerError, dns.tsig.BadSignature, dns.tsig.BadKey, dns.tsig.BadAlgorithm:
             raise PublishError(f"{self._server} refuses the key {self._access.key_name}", hint=_KEY_HINT) from None
         except (OSError, EOFError, HostError, dns.exception.DNSException) as error:
             why = reason_of(TimeoutError() if isinstance(error, dns.exception.Timeout) else error)

@@ -139,7 +139,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         """Send everything that is queued, then close the connection."""
         self.flush()
         self._close_reason = self._close_reason or reason
-        # A TLS transport that is closed twice can no longer be aborted; Python 3.11.2 even raises AttributeError.
+        # A TLS transport that is closed twice can no longer be aborted.
         if self._transport is not None and not self._transport.is_closing():
             self._transport.close()
 

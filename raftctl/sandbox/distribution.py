@@ -124,7 +124,7 @@ def output_of(command: list[str]) -> str:
     """Return the output of a command, "" if it does not run."""
     try:
         return subprocess.run(command, capture_output=True, text=True, timeout=_PROBE_SECONDS, check=False).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
 
 
@@ -145,7 +145,7 @@ def _cached(cache: Path) -> MySQLDistribution | None:
 def _load(entry: Path) -> MySQLDistribution | None:
     try:
         return msgspec.json.decode((entry / "distribution.json").read_bytes(), type=MySQLDistribution)
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+    except OSError, msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

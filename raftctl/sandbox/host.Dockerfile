@@ -1,4 +1,4 @@
-# A host of `raftctl sandbox up --driver docker`: systemd as PID 1, sshd, and MySQL from Debian's unstable suite.
+# A host of `raftctl sandbox up --driver docker`: systemd as PID 1, sshd, and MySQL and Python from Debian's unstable suite.
 ARG BASE=debian:trixie-slim
 FROM ${BASE}
 RUN printf 'deb http://deb.debian.org/debian sid main\n' > /etc/apt/sources.list.d/sid.list \
@@ -8,7 +8,7 @@ RUN printf 'deb http://deb.debian.org/debian sid main\n' > /etc/apt/sources.list
  && export DEBIAN_FRONTEND=noninteractive \
  && apt-get install -y -qq --no-install-recommends \
       systemd systemd-sysv dbus openssh-server python3 sudo iproute2 ca-certificates restic \
- && apt-get install -y -qq --no-install-recommends -t sid mysql-server \
+ && apt-get install -y -qq --no-install-recommends -t sid mysql-server python3.15 \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/archives/*.deb /usr/sbin/policy-rc.d
 # Each container creates its own host keys, machine id and server UUID. Services that need hardware are off.
 

@@ -43,7 +43,7 @@ def accepts(program: str, configuration: Path) -> bool:
     command = [program, "-c", "-n", _CONNECTIONS, "-f", os.fspath(configuration)]
     try:
         return subprocess.run(command, capture_output=True, timeout=_CALL_SECONDS, check=False).returncode == 0
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
 
 

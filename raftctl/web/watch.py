@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 from urllib.parse import quote
 
 import msgspec
@@ -45,8 +45,6 @@ CHECK_SECONDS: Final = 0.25  # between two looks at whether history or predictio
 RETRY_SECONDS: Final = 2.0
 WANTED_SECONDS: Final = 90.0  # a browser lets a hidden tab ask only once a minute
 GAP_MS: Final = 10_000  # after a longer time without a look, anything may have happened
-
-T = TypeVar("T")
 
 
 class Since(msgspec.Struct, frozen=True):
@@ -139,7 +137,7 @@ class Item(msgspec.Struct, frozen=True):
 
 def timeline(entries: Sequence[HistoryEntry]) -> list[Item]:
     """Return the items, newest first."""
-    items = [Item(line) for line in map(_line, entries, severities(entries))]
+    items = [Item(line) for line in map(_line, entries, severities(entries), strict=True)]
     for one in reversed(changes_in(entries)):
         steps = [item.line for item in items[one.place]]
         items[one.place] = [Item(steps[0], Change(one.kind, one.old, one.new, one.outcome, *one.timing(), steps))]
@@ -266,7 +264,7 @@ class Watch:
             raise NoQuorumError("no controller answers")
         return cluster, look.status
 
-    def _get(self, cluster: Cluster, member: Member, path: str, kind: type[T]) -> T:
+    def _get[T](self, cluster: Cluster, member: Member, path: str, kind: type[T]) -> T:
         try:
             return cluster.api.get(member, path, self._timeout or SSH_SECONDS, kind)
         except CallError as error:
@@ -275,7 +273,7 @@ class Watch:
 
 
 @dataclasses.dataclass(frozen=True)
-class Reading(Generic[T]):
+class Reading[T]:
     """The last answer, None before the first. `error`: why the last attempt failed; `value` is older then."""
 
     value: T | None = None
@@ -291,7 +289,7 @@ class Reading(Generic[T]):
         return max(time.time() - self.asked_at, time.monotonic() - self.asked_monotonic)
 
 
-class Poll(Generic[T]):
+class Poll[T]:
     """Calls `ask` with its last answer, `pause_seconds` apart, until `closed` is set or nobody calls `latest`."""
 
     def __init__(self, ask: Callable[[T | None], T], *, pause_seconds: float, closed: threading.Event) -> None:

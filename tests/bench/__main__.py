@@ -199,7 +199,7 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
     if proxied := [part for part in chosen if part in (parts.ADDRESS, parts.NEW_LOGIN, parts.DRIVERS)]:
         try:
             haproxy_command()
-        except (pytest.skip.Exception, pytest.fail.Exception):
+        except pytest.skip.Exception, pytest.fail.Exception:
             raise SystemExit(f"the part {proxied[0]} needs HAProxy with Lua: install the package haproxy") from None
     try:
         for driver in choices.drivers if parts.DRIVERS in chosen else ():

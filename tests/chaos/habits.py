@@ -11,7 +11,7 @@ import itertools
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 from raftctl.errors import MySQLError, RaftctlError
 from raftctl.mysql.connection.client import Connection, Row, connect
@@ -22,8 +22,6 @@ from tests.chaos.outcome import data_members, root_of
 from tests.chaos.schedule import Habit
 from tests.support.programs.outside_replica import OutsideReplica
 from tests.support.stage import Stage
-
-_T = TypeVar("_T")
 
 CALL_SECONDS: Final = 3.0
 DDL_SECONDS: Final = 30.0
@@ -59,7 +57,7 @@ class Began:
     took_effect: bool | Callable[[], bool] = True
 
 
-Steps = Generator[Began | str, None, None]
+Steps = Generator[Began | str]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -313,7 +311,7 @@ def _until_done(action: Callable[[], object]) -> Iterator[str]:
         yield error
 
 
-def _pick(choices: Sequence[_T], draw: float) -> _T:
+def _pick[T](choices: Sequence[T], draw: float) -> T:
     if not choices:
         raise RaftctlError("no such member is there")
     return choices[int(draw * len(choices))]

@@ -8,13 +8,11 @@ import enum
 import itertools
 import random
 from collections.abc import Collection, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from raftctl.sandbox.cluster import Target
-
-_T = TypeVar("_T")
 
 
 class Kind(enum.StrEnum):
@@ -443,5 +441,5 @@ def _rounds(seed: int, targets: tuple[Target, ...]) -> Iterator[Round]:
         )
 
 
-def _pick(choose: random.Random, weights: dict[_T, int]) -> _T:
+def _pick[T](choose: random.Random, weights: dict[T, int]) -> T:
     return choose.choices(list(weights), weights=list(weights.values()))[0]

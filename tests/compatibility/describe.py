@@ -94,7 +94,7 @@ def find(names: str) -> Any:
     for place, _, name in (one.rpartition(":") for one in names.split()):
         for module in _modules():
             if module.__name__.endswith(place) and name in vars(module):
-                return vars(module)[name]
+                return getattr(module, name)
     raise LookupError(f"raftctl has no {names}: add the new name to {Path(__file__).name}")
 
 
@@ -213,6 +213,10 @@ def schema() -> set[str]:
 # --- what users and their programs see -------------------------------------------------------------------
 
 
+def _choices(parameter: Any) -> list[str]:
+    return [getattr(choice, "value", choice) for choice in parameter.type_descriptor.choices or ()]
+
+
 def _commands(command: Any, path: str) -> Iterator[str]:
     yield f"command {path}"
     arguments = [p for p in command.params if p.param_type_name == "argument"]
@@ -227,7 +231,7 @@ def _commands(command: Any, path: str) -> Iterator[str]:
         for name in names:
             yield name
             yield from [f"{name} is required"] if parameter.required else []
-            yield from (f"{name} = {choice}" for choice in getattr(parameter.type, "choices", ()))
+            yield from (f"{name} = {choice}" for choice in _choices(parameter))
     for name, below in getattr(command, "commands", {}).items():
         yield from _commands(below, f"{path} {name}")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import lzma
+import shutil
 from pathlib import Path
 
 from tests.compatibility.record import PLACE
-from tests.support import archives
 from tests.support.releases import RELEASES
 
 VERSIONS = sorted(path.name for path in RELEASES.iterdir())
@@ -29,7 +29,7 @@ def number(word: str, among: set[str]) -> int:
 
 def unpack_files(version: str, directory: Path) -> Path:
     """Put the release's sandbox into `directory`, as if it had been created there."""
-    archives.unpack(RELEASES / version / "files.tar.xz", directory)
+    shutil.unpack_archive(RELEASES / version / "files.tar.xz", directory)
     for path in (*directory.rglob("*.json"), *directory.rglob("*.yaml")):
         path.write_bytes(path.read_bytes().replace(PLACE, bytes(directory)))
     for path in directory.glob("*/state/mysqld.json"):

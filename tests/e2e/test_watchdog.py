@@ -7,7 +7,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -37,8 +36,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 SETTINGS = ("failover.cooldown=1s",)  # the default timeouts: detection is the subject here
 
-# The packages have Python 3.11. With the same modules loaded, 3.13 takes 2.5 MB more.
-WATCHDOG_MB_MAX = 25 if sys.version_info < (3, 13) else 27.5
+WATCHDOG_MB_MAX = 27.5
 CONTROLLER_MB_MAX = 70
 CALL_SECONDS = 10.0
 
@@ -98,7 +96,7 @@ def wait_until_closed(stage: Stage, member: str, pid: int | None = None) -> None
         try:
             with connect(stage.endpoint(member), connect_timeout=10.0, timeout=CALL_SECONDS) as conn:
                 return bool(conn.scalar("SELECT @@GLOBAL.super_read_only"))
-        except (OfflineMode, ServerGone):
+        except OfflineMode, ServerGone:
             return True
         except MySQLError:  # it is being killed, perhaps
             return False

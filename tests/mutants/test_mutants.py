@@ -22,7 +22,6 @@ POWER_CUT = "tests/integration/raft/test_raft_power_cut.py"  # needs root; only 
 
 
 def pytest_on(*places: str) -> tuple[str, ...]:
-    # No tracebacks: Python 3.11.2 can fail while pytest parses the source for one.
     return ("pytest", "-q", "-x", "--tb=no", *places)
 
 

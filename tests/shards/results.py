@@ -38,7 +38,7 @@ def record(shard: Shard, project: Path, result: Result) -> None:
 def last_result(shard: Shard, project: Path) -> Result | None:
     try:
         return Result(**json.loads(path_of(shard, project, "json").read_text()))
-    except (FileNotFoundError, ValueError, TypeError):  # the last two: its run was cut short, or had another format
+    except FileNotFoundError, ValueError, TypeError:  # the last two: its run was cut short, or had another format
         return None
 
 

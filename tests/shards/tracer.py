@@ -67,8 +67,7 @@ def _measure(package, target):
     import coverage
 
     measuring = coverage.Coverage(data_file=None, config_file=False, include=[f"{package}/*"])
-    # From Python 3.12 on, a line costs something only the first time.
-    measuring.set_option("run:core", "sysmon" if sys.version_info >= (3, 12) else "ctrace")
+    measuring.set_option("run:core", "sysmon")  # a line costs something only the first time
     measuring.set_option("run:disable_warnings", ["trace-changed"])
     measuring.start()
     appender = _Appender(measuring._collector.data, target)

@@ -16,7 +16,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -49,7 +49,6 @@ STEPS_MAX = 8
 UNMARKED, MARKED, FORGOT, FLUSHED, TORN = range(5)
 _AFTER_A_POWER_CUT = {MARKED: FORGOT, FLUSHED: TORN}
 _AFTER_CATCHING_UP = {FORGOT: MARKED, TORN: FLUSHED}
-_T = TypeVar("_T")
 
 
 class Server(NamedTuple):
@@ -439,7 +438,7 @@ def _hear(model: Model, tables: Tables, me: int, heard: int) -> Model:
     )
 
 
-def _replaced(values: tuple[_T, ...], index: int, value: _T) -> tuple[_T, ...]:
+def _replaced[T](values: tuple[T, ...], index: int, value: T) -> tuple[T, ...]:
     return (*values[:index], value, *values[index + 1 :])
 
 

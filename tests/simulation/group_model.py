@@ -14,7 +14,7 @@ import dataclasses
 import functools
 import random
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -44,7 +44,6 @@ from tests.simulation.state_keys import essence, without
 from tests.support.builders.planner_builders import a_member, a_replica, a_semi_sync, a_state
 
 replace = msgspec.structs.replace
-T = TypeVar("T")
 NOBODY = -1
 LONG = 1e6
 NUMBERS = 8  # transactions of one name
@@ -178,7 +177,7 @@ class Log:
         name = self.rules.name_of_group(state)
         return self._number(self.names, name, ("name", name))
 
-    def _number(self, known: list[T], one: T, key: object) -> int:
+    def _number[T](self, known: list[T], one: T, key: object) -> int:
         number = self._numbers.setdefault(key, len(known))
         if number == len(known):
             known.append(one)

@@ -40,7 +40,7 @@ def watched(readers: Callable[[], Readers], *, is_cluster: bool = True) -> Itera
     _running.append(entry := _Watched(readers, is_cluster))
     try:
         yield
-    except (Exception, pytest.fail.Exception):
+    except Exception, pytest.fail.Exception:
         _of_removed.append(_read(entry))
         raise
     finally:

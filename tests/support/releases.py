@@ -5,11 +5,10 @@ Their source is stored beside the tests, so these work without git history. They
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
-
-from tests.support import archives
 
 RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
 LAST_RELEASE = max((path.name for path in RELEASES.iterdir()), key=lambda name: [*map(int, name.split("."))])
@@ -22,7 +21,7 @@ class Release:
         self.version = version
         self.tree = directory / f"raftctl-{version}"
         if not self.tree.exists():
-            archives.unpack(RELEASES / version / "source.tar.xz", self.tree)
+            shutil.unpack_archive(RELEASES / version / "source.tar.xz", self.tree)
 
     @property
     def environment(self) -> dict[str, str]:

@@ -6,15 +6,12 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 FIRST_PAUSE_SECONDS = 0.01
 PAUSE_SECONDS_MAX = 0.2  # who asks a cluster without pause keeps it from doing what is waited for
 
 
-def wait_until(
+def wait_until[T](
     probe: Callable[[], T | None], *, what: str, timeout: float = 30.0, pause_max: float = PAUSE_SECONDS_MAX
 ) -> T:
     """Return the first value of `probe()` that is true: not None, False, 0 or empty.

@@ -185,7 +185,7 @@ def advance(
         proof = msgspec.json.decode(aside.read(aside.directory / _MARK), type=dict[str, str])
         built = GTIDSet.parse(proof["gtid_executed"])
         _doubts_of(aside)
-    except (msgspec.DecodeError, KeyError, ValueError):
+    except msgspec.DecodeError, KeyError, ValueError:
         return False
     if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
         return False

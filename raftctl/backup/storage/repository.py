@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import IO, Final, TypeVar
+from typing import IO, Final
 from urllib.parse import quote
 
 import msgspec
@@ -30,8 +30,6 @@ from raftctl.waiting import Deadline, Patience
 
 logger = logging.getLogger(__name__)
 
-S = TypeVar("S", BackupHistory, Copy, Base, Segment, ServerSettings, Verification)
-T = TypeVar("T")
 
 # A living restic replaces its lock every 5 minutes, which counts as progress. After 30 minutes, a lock is stale.
 LOCK_SECONDS: Final = Patience(2400.0)
@@ -84,7 +82,9 @@ class Repository:
 
     # --- writing ---------------------------------------------------------------------------------------
 
-    def put(self, stored: S, content: Stream | None = None, tick: Tick = lambda: None) -> S:
+    def put[S: (BackupHistory, Copy, Base, Segment, ServerSettings, Verification)](
+        self, stored: S, content: Stream | None = None, tick: Tick = lambda: None
+    ) -> S:
         """Store `content` from its present offset on, or else a description. Return `stored` with its snapshot."""
         tags = [self._notes if type(stored) in _NOTES else self._own, *tags_of(stored)]
         options = [f"--tag={','.join(tags[at : at + _AT_ONCE])}" for at in range(0, len(tags), _AT_ONCE)]
@@ -122,7 +122,7 @@ class Repository:
         work = partial(self.restic.run, what, *arguments, tick=tick, stall_seconds=stall)
         self._despite_locks(work, patience_seconds, tick)
 
-    def _despite_locks(self, work: Callable[[], T], seconds: float, tick: Tick) -> T:
+    def _despite_locks[T](self, work: Callable[[], T], seconds: float, tick: Tick) -> T:
         """restic's `unlock` removes the locks of this host's dead processes, and those of others after 30 minutes.
 
         No lock may go earlier: a `prune` that cannot renew its lock goes on deleting for 22 minutes."""

@@ -155,7 +155,7 @@ def _complaints(errors: str) -> Sequence[str]:
     for line in errors.splitlines():
         try:
             lines += str(msgspec.json.decode(line)["message"]).splitlines()[:1]
-        except (msgspec.DecodeError, KeyError, TypeError):
+        except msgspec.DecodeError, KeyError, TypeError:
             if " " in line.strip() and not line.startswith(("\t", "Is there a repository")):
                 lines.append(line.strip())
     return ["".join(filter(str.isprintable, line.removeprefix("Fatal: ")))[:300] for line in dict.fromkeys(lines)][-3:]

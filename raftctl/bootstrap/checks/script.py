@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -14,10 +13,8 @@ from raftctl.hosts.base import Host, python_command
 from raftctl.inventory.model import InventoryHost
 from raftctl.waiting import COMMAND_SECONDS, Deadline
 
-T = TypeVar("T")
 
-
-def run_python(
+def run_python[T](
     machine: Host,
     script: str,
     arguments: Sequence[str],
@@ -41,7 +38,7 @@ def run_python(
         ) from None
 
 
-def ask_hosts(
+def ask_hosts[T](
     hosts: Iterable[InventoryHost], ask: Callable[[InventoryHost], T], timeout: float | Deadline
 ) -> dict[str, T | str]:
     """Call `ask` for all hosts at once. One that fails, or takes more than `timeout` seconds, gets an error text."""

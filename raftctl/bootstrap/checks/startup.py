@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -15,8 +15,6 @@ from raftctl.hosts.programs import program_source
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.option_files import Option, of_argument, option, read_arguments, read_options, server_groups
 from raftctl.waiting import COMMAND_SECONDS
-
-T = TypeVar("T")
 
 _READ: Final = program_source("read_option_files")
 _ASK: Final = program_source("ask_mysqld")
@@ -55,7 +53,7 @@ class Startup(msgspec.Struct, frozen=True, kw_only=True):
                 found.append(word if "=" in word or following.startswith("-") else f"{word}={following}")
         return found
 
-    def _read(
+    def _read[T](
         self, reader: Callable[..., Iterable[T]], version: tuple[int, int, int], files: Mapping[str, bytes]
     ) -> list[T]:
         def names(directory: str) -> list[str]:

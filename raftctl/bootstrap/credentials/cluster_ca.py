@@ -105,7 +105,7 @@ def fits(pair: KeyPair) -> bool:
     try:
         key = serialization.load_pem_private_key(pair.key, password=None)
         return key.public_key() == x509.load_pem_x509_certificate(pair.certificate).public_key()
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
 
 
@@ -114,7 +114,7 @@ def is_signed_by(certificate: bytes, authority: bytes) -> bool:
     try:
         issuer = x509.load_pem_x509_certificate(authority)
         x509.load_pem_x509_certificate(certificate).verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 

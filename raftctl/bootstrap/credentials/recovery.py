@@ -50,7 +50,7 @@ def load(directory: Path, cluster_id: str, issuers: bytes) -> RecoveryMark | Non
         paths = [directory / "secrets.json", *directory.glob(files.NEXT_SECRETS)]
         is_ours = all(load_secrets(path).cluster_id == cluster_id for path in paths)
         is_latest = set(cluster_ca.serials(issuers)) <= set(cluster_ca.serials(authority.certificate))
-    except (OSError, ValueError, msgspec.DecodeError, RaftctlError):
+    except OSError, ValueError, msgspec.DecodeError, RaftctlError:
         return None
     return mark if is_ours and is_latest else None
 

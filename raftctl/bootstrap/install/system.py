@@ -29,6 +29,7 @@ from raftctl.waiting import COMMAND_SECONDS
 OPTION_DIRECTORIES: Final = ("/etc/mysql/mysql.conf.d", "/etc/mysql/conf.d", "/etc/my.cnf.d")
 _USUAL: Final = Installation()
 _READ_PLATFORM: Final = program_source("read_platform")
+_IS_RECENT: Final = f"import sys; sys.exit(sys.version_info < {runtime.PYTHON_MIN})"  # an older release has its own
 # Under SELinux, a new file gets the label of its directory, and systemd may refuse to start a unit with that one.
 _LABEL: Final = f"""PATH=$PATH:/usr/sbin:/sbin
 ! selinuxenabled 2>/dev/null || restorecon -iR "$1/" {UNIT_DIRECTORY}/raftctl-*.service"""
@@ -169,7 +170,7 @@ def recent_python(machine: Host, host: InventoryHost) -> str:
     runtime.require_closed(machine, platform.installation.directory)
     for one in reversed(platform.usable_bundles):
         python = f"{one.path}/{BUNDLE_PYTHON}"
-        if machine.run([python, "-I", "-c", ""], timeout=COMMAND_SECONDS, check=False).status == 0:
+        if machine.run([python, "-I", "-c", _IS_RECENT], timeout=COMMAND_SECONDS, check=False).status == 0:
             return python
     if (own := bundle.own_bundle()) and not platform.misfit:
         return bundle.lend_python(machine, own)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import shlex
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -18,14 +18,18 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, result, table
 from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftctl.client.cluster import Cluster
-    from raftctl.cluster.state import Credential
-    from raftctl.inventory.model import ClusterInventory
-    from raftctl.operations.access import Granting
-    from raftctl.operations.access_recovery import AccessRecovery
-    from raftctl.status.model import ClusterStatus
+lazy from raftctl.client.cluster import Cluster, open_cluster
+lazy from raftctl.client.lookup import cluster_to_recover, require_administrator
+lazy from raftctl.cluster.rules.access import SECONDS_MAX
+lazy from raftctl.cluster.rules.maintenance import utc
+lazy from raftctl.cluster.state import AccessRole, Credential
+lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.operations import access
+lazy from raftctl.operations.access import Granting, listed
+lazy from raftctl.operations.access_recovery import TIMEOUT_SECONDS, AccessRecovery
+lazy from raftctl.runner.steps import operation, plan_of
+lazy from raftctl.status.model import ClusterStatus
 
 app = App(help="Give each person or job a credential of its own.\n\nExample: raftctl access list")
 
@@ -71,9 +75,6 @@ def grant(
 
     Example: raftctl access grant nagios --role viewer --out nagios --expires 90d
     """
-    from raftctl.cluster.state import AccessRole
-    from raftctl.operations.access import Granting
-
     seconds, each = _seconds_of(expires), several(options)
 
     def directory(one: Options) -> Path:
@@ -111,9 +112,6 @@ def _grant(options: Options, granting: Granting, out: Path, *, dry_run: bool, ye
 
 
 def _seconds_of(duration: str) -> float:
-    from raftctl.cluster.rules.access import SECONDS_MAX
-    from raftctl.inventory.fields import parse_duration
-
     hint = "give a number with s, m, h or d, such as --expires 90d"
     try:
         seconds = parse_duration(duration)
@@ -133,9 +131,6 @@ def list_(options: Options) -> None:
 
     Example: raftctl access list
     """
-    from raftctl.cluster.rules.maintenance import utc
-    from raftctl.operations.access import listed
-
     cluster = _open(options)
     now = cluster.status(options.timeout)
     found = listed(cluster, now, options.timeout)
@@ -178,8 +173,6 @@ def revoke(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
 
 def _credential_of(options: Options, name: str) -> tuple[Cluster, ClusterStatus, Credential | None]:
-    from raftctl.operations.access import listed
-
     cluster = _open(options)
     now = cluster.require_quorum(options.timeout)
     return cluster, now, listed(cluster, now, options.timeout).credentials.get(name)
@@ -192,8 +185,6 @@ def _revoking_steps(found: Credential | None) -> list[str]:
 
 
 def _revoke(options: Options, name: str, *, dry_run: bool, yes: bool, must_exist: bool) -> None:
-    from raftctl.operations import access
-
     cluster, now, found = _credential_of(options, name)
     if found is None:
         text = f"{cluster.name} has no credential of {name!r}"
@@ -221,10 +212,6 @@ def recover(options: Options, prepare: Prepare = False, dry_run: DryRun = False,
 
     Example: raftctl access recover --dry-run
     """
-    from raftctl.client.lookup import cluster_to_recover
-    from raftctl.operations.access_recovery import TIMEOUT_SECONDS, AccessRecovery
-    from raftctl.runner.steps import operation, plan_of
-
     cluster = cluster_to_recover(options)
     with operation(cluster, "access recover", dry_run=dry_run) as runner:
         recovery = AccessRecovery(cluster, runner.progress, options.timeout or TIMEOUT_SECONDS)
@@ -274,15 +261,10 @@ def _report(options: Options, cluster: ClusterInventory, recovery: AccessRecover
 
 
 def _open(options: Options) -> Cluster:
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import require_administrator
-
     cluster = open_cluster(options)
     require_administrator(cluster.inventory)
     return cluster
 
 
 def _described(credential: Credential) -> dict[str, str]:
-    from raftctl.cluster.rules.maintenance import utc
-
     return {"name": credential.name, "role": credential.role, "expires": utc(credential.expires_ms)}

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from typing import Annotated
+lazy import sys
 
 import typer
+lazy from msgspec.structs import replace
 
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
@@ -14,6 +16,21 @@ from raftctl.cli.times import cluster_time_or_own, parse_time
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
+lazy from raftctl.backup.jobs import Create, PlanRestore
+lazy from raftctl.backup.restoring import table_dump
+lazy from raftctl.backup.restoring.restore_point import Target
+lazy from raftctl.backup.restoring.search import Find, ListBackups, Open
+lazy from raftctl.backup.restoring.side_server import Verify
+lazy from raftctl.backup.saving.verification import outcome_of, reason_of
+lazy from raftctl.cli.commands.backup_expire import expire_from_here
+lazy from raftctl.cli.this_machine import places_for
+lazy from raftctl.cli.views import backups as views
+lazy from raftctl.client.lookup import managed_cluster
+lazy from raftctl.client.mysql_login import log_in_to_copy
+lazy from raftctl.mysql.binlog.statement_effects import parse_table
+lazy from raftctl.mysql.table_definitions import TableName
+lazy from raftctl.operations.backup_places import name_of
+lazy from raftctl.reports.backups import Outcome
 
 app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
 
@@ -83,10 +100,6 @@ def create(
 
     Example: raftctl backup create
     """
-    from raftctl.backup.jobs import Create
-    from raftctl.cli.this_machine import places_for
-    from raftctl.cli.views import backups as views
-
     places = places_for(options, on)
     with shown(lines=False) as progress:
         host = places.for_a_base(progress)
@@ -134,13 +147,6 @@ def dump(
 
     Example: raftctl backup dump --socket /var/tmp/old/mysqld.sock shop orders
     """
-    import sys
-
-    from raftctl.backup.restoring import table_dump
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.client.mysql_login import log_in_to_copy
-    from raftctl.mysql.table_definitions import TableName
-
     cluster = managed_cluster(options)
     with log_in_to_copy(cluster.host(cluster.full_name(on)) if on else None, socket, cluster.admin) as conn:
         name = TableName(database, table)
@@ -164,9 +170,6 @@ def expire(
 
     Example: raftctl backup expire --env-file admin.env --yes
     """
-    from raftctl.cli.commands.backup_expire import expire_from_here
-    from raftctl.cli.this_machine import places_for
-
     places = places_for(options, None)
     places.use_own_access(repository, env_file)
     expire_from_here(places, options.output, repair=repair, dry_run=dry_run, yes=yes)
@@ -181,10 +184,6 @@ def list_backups(options: Options, on: On = None, source: Source = None) -> None
 
     Example: raftctl backup list
     """
-    from raftctl.backup.restoring.search import ListBackups, Open
-    from raftctl.cli.this_machine import places_for
-    from raftctl.cli.views import backups as views
-
     places = places_for(options, on, source)
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress)
@@ -218,13 +217,6 @@ def find(
 
     Example: raftctl backup find --table shop.orders --removes --min-rows 1000 --since 2h
     """
-    from msgspec.structs import replace
-
-    from raftctl.backup.restoring.restore_point import Target
-    from raftctl.backup.restoring.search import Find, Open
-    from raftctl.cli.this_machine import places_for
-    from raftctl.cli.views import backups as views
-    from raftctl.mysql.binlog.statement_effects import parse_table
 
     def timed(job: Find, now: float) -> Find:
         return replace(
@@ -280,18 +272,6 @@ def verify(
 
     Example: raftctl backup verify
     """
-    from msgspec.structs import replace
-
-    from raftctl.backup.jobs import PlanRestore
-    from raftctl.backup.restoring.restore_point import Target
-    from raftctl.backup.restoring.search import Open
-    from raftctl.backup.restoring.side_server import Verify
-    from raftctl.backup.saving.verification import outcome_of, reason_of
-    from raftctl.cli.this_machine import places_for
-    from raftctl.cli.views import backups as views
-    from raftctl.operations.backup_places import name_of
-    from raftctl.reports.backups import Outcome
-
     places, began = places_for(options, on), time.monotonic()
     with shown(lines=False) as progress:
         place, _ = places.first(Open(), progress, replicas_first=True)

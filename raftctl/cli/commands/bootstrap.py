@@ -7,9 +7,10 @@ import signal
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy from rich.text import Text
 
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
@@ -22,10 +23,17 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import console, emit, line, result, say_where
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.bootstrap.checks.finding import Finding
-    from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.bootstrap.checks.finding import Finding, failure, failures
+lazy from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
+lazy from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin, examine
+lazy from raftctl.bootstrap.run import bootstrap as run
+lazy from raftctl.bootstrap.set_up import PreflightError
+lazy from raftctl.client.cluster import open_cluster, requester
+lazy from raftctl.client.lookup import managed_cluster
+lazy from raftctl.cluster.codec import to_plain
+lazy from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.migrations import run as migrations
+lazy from raftctl.operations.mysql_upgrade import examine_upgrade
 
 _TEXT_WIDTH_MIN = 22
 
@@ -73,8 +81,6 @@ def bootstrap(
     """
     flags = {"keep_way_back": keep_way_back, "take_over_name": take_over_name}
     if each := several(options):
-        from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
-
         change = Change(
             lambda one: _plan_update(one, **flags),
             lambda one: _bootstrap(one, dry_run=False, yes=True, may_create=False, **flags),
@@ -88,11 +94,6 @@ def bootstrap(
 
 
 def _plan_update(options: Options, *, keep_way_back: bool, take_over_name: bool) -> Plan:
-    from raftctl.bootstrap.run import bootstrap as run
-    from raftctl.bootstrap.set_up import PreflightError
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.migrations import run as migrations
-
     cluster = managed_cluster(options)
     try:
         plan = run(
@@ -112,13 +113,6 @@ def _plan_update(options: Options, *, keep_way_back: bool, take_over_name: bool)
 def _bootstrap(
     options: Options, *, dry_run: bool, yes: bool, may_create: bool, keep_way_back: bool, take_over_name: bool
 ) -> None:
-    from raftctl.bootstrap.run import TIMEOUT_SECONDS, begin
-    from raftctl.bootstrap.run import bootstrap as run
-    from raftctl.bootstrap.set_up import PreflightError
-    from raftctl.client.cluster import open_cluster, requester
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.migrations import run as migrations
-
     cluster = managed_cluster(options)
     timeout = options.timeout or TIMEOUT_SECONDS
     try:
@@ -207,8 +201,6 @@ def doctor(
 
     Example: raftctl doctor -i inventory.yaml
     """
-    from raftctl.client.lookup import managed_cluster
-
     if each := several(options):
         _doctor_of_several(each, upgrade_to, everything=everything)
         return
@@ -225,11 +217,6 @@ def doctor(
 
 
 def _doctor_of_several(each: Sequence[Options], upgrade_to: str | None, *, everything: bool) -> None:
-    from raftctl.bootstrap.checks.finding import failure
-    from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.cluster.codec import to_plain
-
     output, timeout = each[0].output, each[0].timeout
     for_hosts = timeout and timeout / 2  # the checks that follow need time too, even if a host is silent
     outcomes = ask_each(
@@ -257,18 +244,12 @@ def _examine(
     timeout: float | None,
     progress: Callable[[str], None] = lambda _: None,
 ) -> list[Finding]:
-    from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS
-    from raftctl.bootstrap.run import examine
-    from raftctl.operations.mysql_upgrade import examine_upgrade
-
     if upgrade_to is not None:
         return examine_upgrade(cluster, upgrade_to)
     return examine(cluster, timeout=timeout or GATHER_SECONDS, progress=progress)
 
 
 def _failure_in(cluster: ClusterInventory, findings: Sequence[Finding]) -> RaftctlError | None:
-    from raftctl.bootstrap.checks.finding import failures
-
     try:
         require_any_host(cluster, findings)
     except NoQuorumError as error:
@@ -294,8 +275,6 @@ def _show_counted(findings: list[Finding], *, everything: bool, cluster: str = "
 
 def _show(findings: list[Finding]) -> None:
     """Print a table. Rich's would break the commands in the last column."""
-    from rich.text import Text
-
     styles = {"fail": "red", "warn": "yellow", "pass": "green"}  # in the order of the rows
     order = {finding.host: number for number, finding in reversed(list(enumerate(findings)))}
     host_width = max(map(len, ["HOST", *order]))

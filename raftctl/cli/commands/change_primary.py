@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy from msgspec.structs import replace
 
 from raftctl.cli.confirmation import DryRun, Yes, approved, require_a_name, warn
 from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
-    from raftctl.operations.requests import PrimaryChange
-    from raftctl.operations.warm_up import WarmUp
+lazy from raftctl.cli.commands.bootstrap import ended_like_ctrl_c
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.client.lookup import require_administrator
+lazy from raftctl.cluster.request_bodies import FailoverRequest, SwitchoverRequest
+lazy from raftctl.operations.region_move import RegionMove, best_in_zone
+lazy from raftctl.operations.requests import PrimaryChange
+lazy from raftctl.operations.warm_up import WarmUp
+lazy from raftctl.planner.disaster.region import inventory_notes
+lazy from raftctl.runner.steps import operation, plan_of
 
 Target = Annotated[
     str | None,
@@ -55,8 +60,6 @@ def switchover(
 
     Example: raftctl switchover --to db2
     """
-    from raftctl.cluster.request_bodies import SwitchoverRequest
-
     if zone is not None and (to is not None or region):
         raise UsageError("--zone cannot be combined with --to or --region", hint="omit one of them")
     if keep_async and not region:
@@ -67,20 +70,11 @@ def switchover(
         _move(options, region, to, keep_async or [], dry_run=dry_run, yes=yes)
         return
     if zone is not None:
-        from raftctl.client.cluster import open_cluster
-        from raftctl.operations.region_move import best_in_zone
-
         to = best_in_zone(open_cluster(options), zone, options.timeout)
     _change(options, "switchover", SwitchoverRequest(target=to), dry_run=dry_run, yes=yes, warm=warm)
 
 
 def _move(options: Options, zones: list[str], to: str | None, keep: list[str], *, dry_run: bool, yes: bool) -> None:
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import require_administrator
-    from raftctl.operations.region_move import RegionMove
-    from raftctl.planner.disaster.region import inventory_notes
-    from raftctl.runner.steps import operation, plan_of
-
     require_a_name(to)
     cluster = open_cluster(options)
     inventory, place = cluster.inventory, ", ".join(zones)
@@ -128,8 +122,6 @@ def failover(
 
     Example: raftctl failover --dry-run
     """
-    from raftctl.cluster.request_bodies import FailoverRequest
-
     body = FailoverRequest(target=to, accept_data_loss=accept_data_loss, even_if_healthy=even_if_healthy)
     _change(options, "failover", body, dry_run=dry_run, yes=yes)
 
@@ -143,8 +135,6 @@ def _change(
     yes: bool,
     warm: bool = False,
 ) -> None:
-    from raftctl.operations.requests import PrimaryChange
-
     require_a_name(body.target)
     change = PrimaryChange.open(options, kind, body)
     cluster, plan = change.cluster, change.plan()
@@ -167,20 +157,12 @@ def _change(
 
 
 def _warm_up_of(change: PrimaryChange) -> WarmUp:
-    from raftctl.client.lookup import require_administrator
-    from raftctl.operations.warm_up import WarmUp
-
     require_administrator(change.cluster.inventory)
     return WarmUp(change.cluster.inventory, change.before.primary or "", change.target or "")
 
 
 def _after_warm_up(options: Options, change: PrimaryChange) -> PrimaryChange:
     """Warm the candidate. That can take an hour, so plan the switchover to it again."""
-    from msgspec.structs import replace
-
-    from raftctl.cli.commands.bootstrap import ended_like_ctrl_c
-    from raftctl.runner.steps import operation
-
     try:
         with (
             ended_like_ctrl_c(),

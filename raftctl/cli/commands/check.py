@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+from typing import Annotated, Any, NoReturn
 
 import typer
 
@@ -13,9 +13,10 @@ from raftctl.cli.options import CommandLineError, Options, with_options
 from raftctl.cli.several import asking
 from raftctl.cli.views.render import emit
 from raftctl.errors import RaftctlError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.cli.views.nagios import CheckResult
+lazy from raftctl.cli.views.nagios import CheckResult, Level, Range, judge, lines
+lazy from raftctl.client.credential import expiry_warning
+lazy from raftctl.client.overview import Statuses
+lazy from raftctl.status.entry import Topic
 
 CHECKS = (
     "quorum, primary, replication, lag, controllers, backup, source, "
@@ -28,8 +29,6 @@ def unknown(text: str) -> NoReturn:
     """Print `text` and exit with the Nagios state UNKNOWN (code 3).
 
     Nagios would read the usual code for bad usage (2) as CRITICAL. `text` goes to stdout: Nagios ignores stderr."""
-    from raftctl.cli.views.nagios import CheckResult, Level
-
     typer.echo(CheckResult(Level.UNKNOWN, text).line())
     raise SystemExit(Level.UNKNOWN)
 
@@ -67,8 +66,6 @@ def check(
     --cluster with a name, a list or a pattern.
 
     Example: raftctl check lag -w 10 -c 60"""
-    from raftctl.cli.views.nagios import CheckResult, Level, lines
-
     try:
         verdicts = _verdicts(options, topic, warning, critical)
     except RaftctlError as error:
@@ -85,11 +82,6 @@ def check(
 
 def _verdicts(options: Options, topic: str, warning: str, critical: str) -> list[CheckResult]:
     """Return the result for each cluster, the worst first. Raises UsageError."""
-    from raftctl.cli.views.nagios import CheckResult, Level, Range, judge
-    from raftctl.client.credential import expiry_warning
-    from raftctl.client.overview import Statuses
-    from raftctl.status.entry import Topic
-
     if topic not in list(Topic):
         raise UsageError(f"unknown topic {topic}: use {CHECKS}")
     limits = {"warning": Range.parse(warning), "critical": Range.parse(critical)}

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, members, seconds, with_options
 from raftctl.cli.views import render
-
-if TYPE_CHECKING:
-    from raftctl.checksum.report import Difference, Report
+lazy from raftctl.checksum.members import Limits
+lazy from raftctl.checksum.report import Difference, Report, Result
+lazy from raftctl.checksum.run import compare_cluster
+lazy from raftctl.cli.views.progress import shown
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.client.lookup import require_administrator
+lazy from raftctl.client.wording import count
+lazy from raftctl.operations.source_comparison import compare_source
+lazy from raftctl.operations.sources import SourceChange
 
 STATEMENT_SECONDS = 0.07  # leaves mysqld time to end the statement within 100 ms
 LAG_SECONDS = 60.0
@@ -87,22 +93,12 @@ def checksum(
 
     Example: raftctl checksum shop.orders
     """
-    from raftctl.checksum.members import Limits
-    from raftctl.checksum.report import Result
-    from raftctl.checksum.run import compare_cluster
-    from raftctl.cli.views.progress import shown
-    from raftctl.client.cluster import open_cluster
-
     limits = Limits(max_read or STATEMENT_SECONDS, max_lag or LAG_SECONDS, options.timeout or math.inf)
     cluster = open_cluster(options)
     with shown(lines=False) as progress:
         if source is None:
             report = compare_cluster(cluster, patterns or (), skip or (), limits, progress)
         else:
-            from raftctl.client.lookup import require_administrator
-            from raftctl.operations.source_comparison import compare_source
-            from raftctl.operations.sources import SourceChange
-
             require_administrator(cluster.inventory)
             known = SourceChange(cluster, source, progress, None).source
             report = compare_source(cluster, known, limits, progress, patterns or (), skip or ())
@@ -116,8 +112,6 @@ def checksum(
 
 
 def _show(report: Report) -> None:
-    from raftctl.client.wording import count
-
     for one in report.differences:
         render.line(_difference(one, report.source), "red", label=f"{one.member}: ")
     for table, cause in dict.fromkeys((one.table, one.cause.text) for one in report.differences if one.cause):
@@ -136,8 +130,6 @@ def _show(report: Report) -> None:
 
 
 def _difference(one: Difference, source: str | None) -> str:
-    from raftctl.client.wording import count
-
     others = "the source" if source else "all members"
     text = f"{one.table} {_KINDS[one.kind].format(rows=count(one.rows, 'row'), others=others)}"
     if one.parts:

@@ -9,9 +9,11 @@ import sys
 import tempfile
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
+lazy import yaml
+lazy from msgspec.structs import replace
 
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, parse_settings, warn
@@ -19,11 +21,30 @@ from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.client.cluster import Cluster
-    from raftctl.cluster.state import ClusterState, Settings
-    from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.cli.commands import config_mysqld, config_vip
+lazy from raftctl.cli.commands.config_mysqld import VariableChange, show_differences
+lazy from raftctl.client.cluster import Cluster, open_cluster, requester
+lazy from raftctl.client.lookup import has_inventory, require_administrator
+lazy from raftctl.client.waiting import wait_for_durability, wait_until_synced
+lazy from raftctl.client.wording import pending_restarts
+lazy from raftctl.cluster.commands import ChangeSettings, Rejection
+lazy from raftctl.cluster.request_bodies import SettingsRequest
+lazy from raftctl.cluster.settings.defaults import differing
+lazy from raftctl.cluster.settings.durability import describe, describe_storage
+lazy from raftctl.cluster.settings.timers import asked_for
+lazy from raftctl.cluster.settings.variables import PREFIX, canonical
+lazy from raftctl.cluster.settings.zones import is_zoned
+lazy from raftctl.cluster.state import ClusterState, Engine, HistoryEntry, Settings
+lazy from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
+lazy from raftctl.inventory.load import SETTINGS, as_written, changeable, changed_settings
+lazy from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.inventory.yaml_file import parse_yaml
+lazy from raftctl.migrations.log import edge
+lazy from raftctl.migrations.log.edge import has_risen, needs_upgrade
+lazy from raftctl.planner.primary.switch_back import is_away, is_overruled, renewal, wait_seconds, why_off
+lazy from raftctl.planner.settings.timers import refuse_change
+lazy from raftctl.planner.settings.zone_settings import policy_for, refuse_zones, turns_zone
+lazy from raftctl.reports.facts import MemberFacts
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
 
@@ -52,13 +73,6 @@ def show(options: Options) -> None:
     """Show the current settings, and how they differ from the inventory.
 
     Example: raftctl config show"""
-    from raftctl.cli.commands import config_mysqld
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import has_inventory
-    from raftctl.client.wording import pending_restarts
-    from raftctl.inventory.load import as_written
-    from raftctl.planner.primary.switch_back import is_away, is_overruled
-
     cluster = open_cluster(options)
     state = _state(cluster, options)
     running = as_written(state.settings, state.engine)
@@ -106,10 +120,6 @@ def _of_inventory(inventory: ClusterInventory, state: ClusterState) -> Settings:
     """Return the values that the inventory names, and its defaults for what a person has set only in the cluster.
 
     Other values do not count as differences: the cluster began with them, or has adopted them from its MySQL group."""
-    from msgspec.structs import replace
-
-    from raftctl.inventory.load import SETTINGS
-
     defaults = {field: getattr(inventory.settings, field) for field in SETTINGS.values() if field in state.chosen.names}
     return inventory.applied_to(replace(state.settings, **defaults))
 
@@ -122,9 +132,6 @@ def diff(options: Options) -> None:
     Leaves out those that must differ: identities, addresses, paths, and what follows from a member's role.
 
     Example: raftctl config diff"""
-    from raftctl.cli.commands.config_mysqld import show_differences
-    from raftctl.client.cluster import open_cluster
-
     cluster = open_cluster(options)
     show_differences(cluster, _state(cluster, options), options)
 
@@ -169,7 +176,6 @@ def undo(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
     Example: raftctl config undo --dry-run
     """
-    from raftctl.inventory.load import as_written
 
     def before(state: ClusterState) -> Mapping[str, Any]:
         if state.settings_before is None:
@@ -188,10 +194,6 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
     Example: raftctl config edit
     """
-    import yaml
-
-    from raftctl.inventory.load import as_written
-    from raftctl.inventory.yaml_file import parse_yaml
 
     def edited(state: ClusterState) -> Mapping[str, Any]:
         text = yaml.safe_dump(as_written(state.settings, state.engine), sort_keys=False)
@@ -207,8 +209,6 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
 
 def _without_variables(state: ClusterState, but: Collection[object] = ()) -> dict[str, Any]:
     """Return the changes that unset the MySQL variables."""
-    from raftctl.cluster.settings.variables import PREFIX, canonical
-
     return dict.fromkeys({PREFIX + name for name in state.settings.mysqld} - {canonical(str(key)) for key in but})
 
 
@@ -233,14 +233,6 @@ def _change(
     options: Options, wanted: Any, *, dry_run: bool, yes: bool, named: Collection[str] = (), is_undo: bool = False
 ) -> None:
     """`named`: the settings to put in force, also if they have these values already."""
-    from raftctl.cli.commands.config_mysqld import VariableChange
-    from raftctl.client.cluster import open_cluster, requester
-    from raftctl.client.lookup import require_administrator
-    from raftctl.client.waiting import wait_until_synced
-    from raftctl.cluster.request_bodies import SettingsRequest
-    from raftctl.cluster.settings.timers import asked_for
-    from raftctl.inventory.load import as_written
-
     cluster = open_cluster(options)
     require_administrator(cluster.inventory)
     now = cluster.require_quorum(options.timeout)
@@ -254,8 +246,6 @@ def _change(
     old = state.settings
     moves_vip = (old.vip_address, old.vip_interface) != (settings.vip_address, settings.vip_interface)
     if moves_vip:
-        from raftctl.cli.commands import config_vip
-
         plan += config_vip.consequences(cluster.inventory, state, settings)
     is_for_log = settings != old and (bool(plan) or settings.mysqld != old.mysqld)
     variables = VariableChange(cluster, now, state, settings.mysqld, named, is_undo=is_undo)
@@ -293,12 +283,6 @@ def _change(
 
 def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, Any]) -> tuple[Settings, list[str]]:
     """Return the settings after `changes`, and what the plan says about durability. Raises RaftctlError."""
-    from msgspec.structs import replace
-
-    from raftctl.cluster.settings.durability import describe
-    from raftctl.inventory.load import changed_settings
-    from raftctl.planner.settings.zone_settings import policy_for, refuse_zones, turns_zone
-
     settings = changed_settings(cluster.inventory.path, cluster.name, state.settings, changes)
     _check_timers(state, settings)
     for refusal in refuse_zones(state, settings):
@@ -322,10 +306,6 @@ def _chosen(
     """Return the fields that the person has named or changed, without those that only follow another setting.
 
     None until the cluster version has risen: the log cannot hold them, and the leader may refuse the key."""
-    from raftctl.cluster.settings.defaults import differing
-    from raftctl.inventory.load import changeable
-    from raftctl.migrations.log.edge import has_risen
-
     changed = differing(state.settings, wanted)
     fields = {name: field for name, field in changeable(state.engine).items() if name in changes}
     chosen = tuple(field for name, field in fields.items() if name in named or field in changed)
@@ -336,12 +316,6 @@ def _wait_for_zones(
     cluster: Cluster, state: ClusterState, wanted: Settings, options: Options, *, is_named: bool
 ) -> str:
     """Return what a change to or from `durability: zone` still waits for at the timeout."""
-    from msgspec.structs import replace
-
-    from raftctl.client.waiting import wait_for_durability
-    from raftctl.cluster.settings.zones import is_zoned
-    from raftctl.planner.settings.zone_settings import turns_zone
-
     if not turns_zone(state, wanted.durability) and not (is_named and (is_zoned(state) or state.passive)):
         return ""
     changed = replace(state, settings_number=state.settings_number + (wanted != state.settings))
@@ -349,26 +323,18 @@ def _wait_for_zones(
 
 
 def _about_preference(state: ClusterState, wanted: Settings, *, is_named: bool) -> list[str]:
-    from msgspec.structs import replace
-
-    from raftctl.planner.primary.switch_back import is_away, renewal
-
     is_new = wanted.failover_prefer_zone != state.settings.failover_prefer_zone or (is_named and renewal(state, by=""))
     after = replace(state, settings=wanted, history=())
     return [_way_back(after)] if is_new and is_away(after) else []
 
 
 def _way_back(state: ClusterState) -> str:
-    from raftctl.planner.primary.switch_back import wait_seconds, why_off
-
     then = why_off(state) or f"raftctl switches over once that zone has been well for {wait_seconds(state):g} s"
     return f"the primary {state.last_primary} is outside zone {state.settings.failover_prefer_zone}: {then}"
 
 
 def switches_back(cluster: Cluster, options: Options) -> bool:
     """Whether a zone is preferred, and no person has overruled that."""
-    from raftctl.planner.primary.switch_back import is_overruled
-
     if not any(row.zone for row in cluster.status(options.timeout).members):
         return False
     state = _state(cluster, options)
@@ -377,11 +343,6 @@ def switches_back(cluster: Cluster, options: Options) -> bool:
 
 def prefer_again(cluster: Cluster, options: Options) -> None:
     """Let the primary return to the preferred zone. The leader takes unchanged settings as that request."""
-    from raftctl.client.cluster import requester
-    from raftctl.cluster.request_bodies import SettingsRequest
-    from raftctl.cluster.settings.timers import asked_for
-    from raftctl.planner.primary.switch_back import renewal
-
     if renewal(state := _state(cluster, options), by=""):
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state))
         cluster.post(cluster.status(options.timeout), "/v1/settings", body, options.timeout or DECISION_SECONDS)
@@ -389,11 +350,6 @@ def prefer_again(cluster: Cluster, options: Options) -> None:
 
 def _consequences(state: ClusterState, wanted: Settings) -> list[str]:
     """Return what the administrator must know before the change. Raises RefusedError, also in a dry run."""
-    from raftctl.cluster.commands import ChangeSettings, Rejection
-    from raftctl.cluster.settings.durability import describe_storage
-    from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
-    from raftctl.migrations.log.edge import needs_upgrade
-
     if needs_upgrade(state, ChangeSettings(replaces=state.settings_number, settings=wanted)):
         raise RefusedError(NEEDS_RISE, reason=Rejection.NEEDS_UPGRADE, hint=RAISE_IT)
     is_new = wanted.acknowledge_from != state.settings.acknowledge_from
@@ -402,8 +358,6 @@ def _consequences(state: ClusterState, wanted: Settings) -> list[str]:
 
 def _check_timers(state: ClusterState, wanted: Settings) -> None:
     """Refuse absurd Raft timers before the question, and also in a dry run. Raises UsageError."""
-    from raftctl.planner.settings.timers import refuse_change
-
     for refusal in refuse_change(state, wanted):
         hint = "the defaults are 1s and 300ms. A silent primary is replaced after about one election timeout"
         raise UsageError(f"raft.{refusal.text}", hint=hint)
@@ -411,10 +365,6 @@ def _check_timers(state: ClusterState, wanted: Settings) -> None:
 
 def _state(cluster: Cluster, options: Options) -> ClusterState:
     """Return the cluster state from the first member to answer. Raises NoQuorumError."""
-    from raftctl.cluster.state import HistoryEntry
-    from raftctl.migrations.log import edge
-    from raftctl.reports.facts import MemberFacts
-
     members, seconds = cluster.in_order(cluster.status(options.timeout)), options.timeout or DECISION_SECONDS
     state = cluster.api.fetch(members, "/v1/member", seconds, MemberFacts).state
     if edge.has_risen(state) or not state.settings.failover_prefer_zone:
@@ -424,9 +374,6 @@ def _state(cluster: Cluster, options: Options) -> ClusterState:
 
 def _group_settings(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, dict[str, str]]:
     """Return each reachable member's Group Replication settings. Empty with semi-sync."""
-    from raftctl.cluster.state import Engine
-    from raftctl.reports.facts import MemberFacts
-
     if state.engine is not Engine.GROUP:
         return {}
     members = {name: state.members[name] for name in state.data_members}
@@ -454,8 +401,6 @@ def _text(value: object) -> str:
 
 def _parsed(changes: Mapping[str, str]) -> dict[str, Any]:
     """Parse the values as YAML, like the inventory does. Those of MySQL stay text."""
-    from raftctl.inventory.yaml_file import parse_yaml
-
     return {
         name: text if name.startswith("mysqld.") else parse_yaml(text.encode(), name=f"the value of {name}")
         for name, text in changes.items()

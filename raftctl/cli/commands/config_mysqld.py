@@ -21,6 +21,8 @@ from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.variables import Variable, differences
 from raftctl.status.model import ClusterStatus, IssueCode
+lazy from raftctl.bootstrap.checks.startup import refused_value
+lazy from raftctl.hosts.reach import located, reach
 
 READ_SECONDS = 6.0
 
@@ -95,9 +97,6 @@ class VariableChange:
 
     def _refused_at_start(self) -> list[str]:
         """Of a value that needs a restart, SQL checks only the type. So ask mysqld's program, if SSH works."""
-        from raftctl.bootstrap.checks.startup import refused_value
-        from raftctl.hosts.reach import located, reach
-
         values = {name: value for name, value in self._new.items() if name not in self._online}
         for host in self._hosts if values else ():
             try:

@@ -10,6 +10,24 @@ import typer
 
 from raftctl.cli.app import App
 from raftctl.controller.programs import PROGRAMS
+lazy from raftctl.backup.host_process import complete_clone as complete
+lazy from raftctl.bootstrap.undo import give_up_flusher
+lazy from raftctl.bootstrap.undo import release_binlogs as release
+lazy from raftctl.bootstrap.undo import restore_settings as restore
+lazy from raftctl.cluster.codec import from_json, to_json
+lazy from raftctl.cluster.commands import ForceMembers
+lazy from raftctl.cluster.state import ServerCertificate
+lazy from raftctl.controller.mysqld_unit.pre_stop import pre_stop as run_pre_stop
+lazy from raftctl.controller.notifications.receivers import send_trial
+lazy from raftctl.controller.vip.files import VipFiles
+lazy from raftctl.controller.vip.holder import leave_for_good, release_for_good
+lazy from raftctl.controller.watchers.replication.server_certificates import trust as trust_member
+lazy from raftctl.controller.watchers.replication.server_certificates import try_login as log_in
+lazy from raftctl.member_files.config import load
+lazy from raftctl.member_files.forced_log import become_sole_voter as branch
+lazy from raftctl.member_files.forced_log import join_with_empty_log as begin
+lazy from raftctl.member_files.forced_log import log_end as end_of
+lazy from raftctl.member_files.forced_log import logged_state
 
 app = App(help="Programs that systemd runs on the hosts; not for daily use.")
 
@@ -52,18 +70,12 @@ Branch = Annotated[str, typer.Argument(metavar="BRANCH")]
 @app.command("log-end", hidden=True)
 def log_end(config: Config) -> None:
     """Print the last position in this host's Raft log as JSON. The controller must be stopped."""
-    from raftctl.cluster.codec import to_json
-    from raftctl.member_files.forced_log import log_end as end_of
-
     typer.echo(to_json(end_of(config)))
 
 
 @app.command("log-state", hidden=True)
 def log_state(config: Config) -> None:
     """Print, as JSON, the cluster state that results from this host's whole Raft log."""
-    from raftctl.cluster.codec import to_json
-    from raftctl.member_files.forced_log import logged_state
-
     typer.echo(to_json(logged_state(config)))
 
 
@@ -72,10 +84,6 @@ def become_sole_voter(config: Config) -> None:
     """Make this host's stopped controller the only voter.
 
     Reads a ForceMembers command as JSON from standard input."""
-    from raftctl.cluster.codec import from_json, to_json
-    from raftctl.cluster.commands import ForceMembers
-    from raftctl.member_files.forced_log import become_sole_voter as branch
-
     typer.echo(to_json(branch(config, from_json(sys.stdin.buffer.read(), ForceMembers))))
 
 
@@ -84,8 +92,6 @@ def join_with_empty_log(config: Config, incarnation: Incarnation, branch: Branch
     """Empty this controller's Raft log, so that it can rejoin after `force-members`.
 
     The controller must already be stopped."""
-    from raftctl.member_files.forced_log import join_with_empty_log as begin
-
     begin(config, incarnation, branch)
 
 
@@ -94,10 +100,6 @@ def trust(config: Config, member: Annotated[str, typer.Argument(metavar="MEMBER"
     """Make this host's mysqld accept a member's certificate.
 
     Reads the certificate as JSON from standard input. Prints the name of the file in which mysqld finds it."""
-    from raftctl.cluster.codec import from_json
-    from raftctl.cluster.state import ServerCertificate
-    from raftctl.controller.watchers.replication.server_certificates import trust as trust_member
-
     typer.echo(trust_member(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate)))
 
 
@@ -106,10 +108,6 @@ def try_login(config: Config, member: Annotated[str, typer.Argument(metavar="MEM
     """Log in to a member's mysqld with this host's replication account.
 
     Reads the member's certificate as JSON from standard input."""
-    from raftctl.cluster.codec import from_json
-    from raftctl.cluster.state import ServerCertificate
-    from raftctl.controller.watchers.replication.server_certificates import try_login as log_in
-
     log_in(config, member, from_json(sys.stdin.buffer.read(), ServerCertificate))
 
 
@@ -118,8 +116,6 @@ def complete_clone(config: Config, directory: Annotated[Path, typer.Argument(met
     """Add the rows of the tables outside InnoDB to a fresh CLONE LOCAL in DIR/data, for backup.yml.
 
     Prints the tables that stay empty."""
-    from raftctl.backup.host_process import complete_clone as complete
-
     for table in complete(config, directory):
         typer.echo(table)
 
@@ -129,24 +125,18 @@ def restore_settings(
     config: Config, primary: Annotated[bool, typer.Option("--primary", help="This server stays the primary.")] = False
 ) -> None:
     """Give mysqld the values that it had before bootstrap. The controller must be stopped."""
-    from raftctl.bootstrap.undo import restore_settings as restore
-
     restore(config, is_primary=primary)
 
 
 @app.command("leave-flusher", hidden=True)
 def leave_flusher(config: Config) -> None:
     """Connect a replica directly to its source, and stop the flusher. The controller must be stopped."""
-    from raftctl.bootstrap.undo import give_up_flusher
-
     give_up_flusher(config)
 
 
 @app.command("release-binlogs", hidden=True)
 def release_binlogs(config: Config) -> None:
     """Let MySQL purge expired binary logs again. The controller must be stopped."""
-    from raftctl.bootstrap.undo import release_binlogs as release
-
     release(config)
 
 
@@ -155,10 +145,6 @@ def leave_vip(
     config: Config, take: Annotated[bool, typer.Option("--take", help="Add it if this host lacks it.")] = False
 ) -> None:
     """Let the virtual IP stay on this host after the controller has stopped, and print it."""
-    from raftctl.controller.vip.files import VipFiles
-    from raftctl.controller.vip.holder import leave_for_good
-    from raftctl.member_files.config import load
-
     if vip := leave_for_good(VipFiles(load(config).directory), take=take):
         typer.echo(vip.address)
 
@@ -166,19 +152,12 @@ def leave_vip(
 @app.command("release-vip", hidden=True)
 def release_vip(config: Config) -> None:
     """Remove the virtual IP from this host. The controller and the watchdog must be stopped."""
-    from raftctl.controller.vip.files import VipFiles
-    from raftctl.controller.vip.holder import release_for_good
-    from raftctl.member_files.config import load
-
     release_for_good(VipFiles(load(config).directory))
 
 
 @app.command("notify-test", hidden=True)
 def notify_test(config: Config) -> None:
     """Send a test message to this host's receivers. Print each one's error as JSON."""
-    from raftctl.cluster.codec import to_json
-    from raftctl.controller.notifications.receivers import send_trial
-
     typer.echo(to_json(send_trial(config)))
 
 
@@ -198,7 +177,5 @@ def pre_stop(
     Run this command before you stop this host or its mysqld. If no member can take over, the command kills
     mysqld. The reason: in a normal shutdown, mysqld would confirm commits that no replica has.
     With Group Replication, mysqld leaves its group instead of being killed, if that is safe."""
-    from raftctl.controller.mysqld_unit.pre_stop import pre_stop as run_pre_stop
-
     for line in run_pre_stop(config, stop=stop, timeout=timeout):
         typer.echo(line)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 from urllib.parse import quote
 
 import typer
@@ -12,9 +12,8 @@ from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, console, table
 from raftctl.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftctl.planner.prediction.explanation import Explanation
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.planner.prediction.explanation import Explanation, ZoneExplanation
 
 ASK_SECONDS = 5.0
 
@@ -36,9 +35,6 @@ def explain(options: Options, name: Lost = "", zone: Zone = None) -> None:
 
     Example: raftctl explain db1
     """
-    from raftctl.client.cluster import open_cluster
-    from raftctl.planner.prediction.explanation import Explanation
-
     if zone is not None:
         if name:
             raise UsageError("cannot explain a member and a zone at once", hint=f"omit {name} or --zone")
@@ -60,9 +56,6 @@ def explain(options: Options, name: Lost = "", zone: Zone = None) -> None:
 
 
 def _explain_zone(options: Options, zone: str) -> None:
-    from raftctl.client.cluster import open_cluster
-    from raftctl.planner.prediction.explanation import ZoneExplanation
-
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
     known = [one.name for one in now.zones]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -12,10 +12,15 @@ from raftctl.cli.options import Options, members, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.inventory.model import ClusterInventory
-    from raftctl.planner.disaster.forced import ForcePlan, ForceRefusal
+lazy from raftctl.client.cluster import requester
+lazy from raftctl.client.lookup import managed_cluster
+lazy from raftctl.cluster.state import Engine
+lazy from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.operations import force_members as forced
+lazy from raftctl.operations.access import valid_names
+lazy from raftctl.planner.disaster.forced import ForcePlan, ForceReason, ForceRefusal, judge_force
+lazy from raftctl.planner.disaster.region import inventory_notes, members_in
+lazy from raftctl.planner.engines import rules_for
 
 Survivors = Annotated[
     list[str] | None,
@@ -62,14 +67,6 @@ def force_members(
 
     Example: raftctl force-members db4 db5 --dry-run
     """
-    from raftctl.client.cluster import requester
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.cluster.state import Engine
-    from raftctl.operations import force_members as forced
-    from raftctl.operations.access import valid_names
-    from raftctl.planner.disaster.forced import ForceReason
-    from raftctl.planner.disaster.region import inventory_notes, members_in
-
     require_a_name(to)
     if not survivors and not zones:
         raise UsageError("no survivor is named", hint="name the members that still work, or their zone with --zone")
@@ -114,10 +111,6 @@ def _ask_and_plan(
     """Check all hosts and return the plan for `force-members`. Raises RefusedError.
 
     `names`: the surviving members. If `wakes` is true, this function first starts their controllers."""
-    from raftctl.operations import force_members as forced
-    from raftctl.planner.disaster.forced import judge_force
-    from raftctl.planner.engines import rules_for
-
     with shown() as progress:
         progress("asking every host by API, MySQL and SSH")
         if wakes:
@@ -145,8 +138,6 @@ def _show_losses(plan: ForcePlan) -> None:
 
 
 def _refused(refusals: list[ForceRefusal], up: list[str]) -> RefusedError:
-    from raftctl.planner.disaster.forced import ForceReason
-
     first = refusals[0]
     named = f"To use the members that are up, run `raftctl force-members {' '.join(up)}`" if up else "No member is up"
     hints = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -12,9 +12,13 @@ from raftctl.cli.app import App, Output
 from raftctl.cli.options import Options, seconds, with_options
 from raftctl.cli.views.render import emit
 from raftctl.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.client.known_servers import with_known_ports
+lazy from raftctl.client.lookup import OwnCluster, known_cluster, known_clusters
+lazy from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration, with_health_checks
+lazy from raftctl.inventory.model import ClusterInventory, FaultyCluster
+lazy from raftctl.monitoring import prometheus as scraping
+lazy from raftctl.monitoring.grafana import dashboard
+lazy from raftctl.monitoring.prometheus import RULES_HEADER, rules
 
 app = App(help="Print the configuration of another program.\n\nExample: raftctl generate haproxy")
 
@@ -28,8 +32,6 @@ def _lag(text: str) -> float:
 
 
 def _authority(cluster: ClusterInventory) -> Path:
-    from raftctl.client.lookup import OwnCluster
-
     return Path(cluster.api.ca) if isinstance(cluster, OwnCluster) else cluster.credentials / "ca.crt"
 
 
@@ -70,10 +72,6 @@ def haproxy(
 
     Example: raftctl generate haproxy --bind 127.0.0.1
     """
-    from raftctl.client.known_servers import with_known_ports
-    from raftctl.client.lookup import known_cluster
-    from raftctl.haproxy.configuration import SCRIPT, Proxy, configuration, with_health_checks
-
     cluster = known_cluster(options)
     own_authority = _authority(cluster)
     authority, script = own_authority, SCRIPT
@@ -121,9 +119,6 @@ def prometheus(
 
     Example: raftctl generate prometheus --rules raftctl-alerts.yml
     """
-    from raftctl.client.lookup import known_cluster, known_clusters
-    from raftctl.monitoring.prometheus import HEADER, configuration
-
     clusters, left_out = [], []
     for cluster in [known_cluster(options)] if options.cluster else known_clusters(options):
         if problem := _why_not_scraped(cluster, needs_authority=directory is None):
@@ -132,7 +127,7 @@ def prometheus(
             clusters.append((cluster, _copy_of_authority(cluster, directory) if directory else _authority(cluster)))
     if not clusters:
         raise left_out[0]
-    _print(configuration(clusters, rules.absolute() if rules else None), HEADER, options)
+    _print(scraping.configuration(clusters, rules.absolute() if rules else None), scraping.HEADER, options)
     for problem in left_out:
         typer.echo(f"warning: left out: {problem}; {problem.hint}", err=True)
     for cluster, path in clusters:
@@ -143,8 +138,6 @@ def prometheus(
 
 
 def _why_not_scraped(cluster: ClusterInventory, *, needs_authority: bool) -> UsageError | None:
-    from raftctl.inventory.model import FaultyCluster
-
     if isinstance(cluster, FaultyCluster):
         return cluster.error
     if not cluster.monitoring:
@@ -170,8 +163,6 @@ def alerts(options: Options) -> None:
 
     Example: raftctl generate alerts
     """
-    from raftctl.monitoring.prometheus import RULES_HEADER, rules
-
     _print(rules(), RULES_HEADER, options)
 
 
@@ -185,8 +176,6 @@ def grafana(options: Options) -> None:
 
     Example: raftctl generate grafana
     """
-    from raftctl.monitoring.grafana import dashboard
-
     emit(dashboard(), Output.YAML if options.output is Output.YAML else Output.JSON)
 
 

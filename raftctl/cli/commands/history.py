@@ -5,9 +5,10 @@ from __future__ import annotations
 import dataclasses
 import datetime as dt
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy from rich.console import RenderableType
 
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, with_options
@@ -16,11 +17,9 @@ from raftctl.cli.times import cluster_time_or_own
 from raftctl.cli.views import render
 from raftctl.cli.views.render import Cell, Column, table
 from raftctl.waiting import Patience
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftctl.status.history import TimedEntry
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.cluster.codec import to_plain
+lazy from raftctl.status.history import TimedEntry, entry_member, entry_why, timed
 
 LAST = 20
 _QUESTION_SECONDS = 9.0  # for several clusters: half of it directly, half through SSH
@@ -70,9 +69,6 @@ def history(
 
 
 def _entries(options: Options, since: float | None) -> list[TimedEntry]:
-    from raftctl.client.cluster import open_cluster
-    from raftctl.status.history import timed
-
     cluster = open_cluster(options)
     entries = timed(cluster.history(options.timeout))
     if since is None:
@@ -83,8 +79,6 @@ def _entries(options: Options, since: float | None) -> list[TimedEntry]:
 
 def _of_several(each: Sequence[Options], since: float | None, count: int) -> None:
     """Show the last `count` entries of all that answer. Raises RaftctlError afterwards if one does not."""
-    from raftctl.cluster.codec import to_plain
-
     options, questions = each[0], 2 if since else 1
     seconds = options.timeout or Patience(questions * _QUESTION_SECONDS)
     share = 0.85 * seconds / questions  # each question waits for a silent member, and must still end in time
@@ -119,8 +113,6 @@ def draw(entries: Sequence[TimedEntry], width: int, clusters: Sequence[str] = ()
 
 
 def _cells(entry: TimedEntry) -> list[Cell]:
-    from raftctl.status.history import entry_member, entry_why
-
     changed = f"{entry.before or '-'} -> {entry.after or '-'}" if entry.before != entry.after else entry.after
     return [
         Cell(entry.kind),

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import yaml
 
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import Cell, Column, console, emit, table
 from raftctl.errors import HostError
-
-if TYPE_CHECKING:
-    from raftctl.inventory.model import InventoryHost
+lazy from raftctl.client.lookup import selected_in
+lazy from raftctl.hosts.ssh.route import resolve, written_hops
+lazy from raftctl.inventory.load import find_inventory, load_with_faults, written_settings
+lazy from raftctl.inventory.model import ConnectionType, FaultyCluster, InventoryHost, join_address, only_one
 
 _COLUMNS = (
     Column("MEMBER"),
@@ -35,10 +38,6 @@ def inventory(options: Options) -> None:
 
     Example: raftctl inventory -i hosts.ini
     """
-    from raftctl.client.lookup import selected_in
-    from raftctl.inventory.load import find_inventory, load_with_faults, written_settings
-    from raftctl.inventory.model import FaultyCluster, only_one
-
     found = load_with_faults(find_inventory(options.inventory, ignored=options.say_ignored))
     if options.cluster:
         chosen = [only_one(selected_in(found, options), options.cluster)]
@@ -62,9 +61,6 @@ def inventory(options: Options) -> None:
 
 def _host(host: InventoryHost, warnings: list[str]) -> dict[str, Any]:
     """Describe a host. If its SSH configuration is unusable, add a warning and show the inventory's values."""
-    from raftctl.hosts.ssh.route import resolve, written_hops
-    from raftctl.inventory.model import ConnectionType
-
     access = host.ssh
     ssh = {"host": access.host, "port": access.port, "user": access.user or None, "key_file": access.key_file or None}
     ssh |= {"jump": access.jump or None, "proxy_command": access.proxy_command or None}
@@ -99,8 +95,6 @@ def _host(host: InventoryHost, warnings: list[str]) -> dict[str, Any]:
 
 
 def _show(cluster: dict[str, Any], *, wide: bool, is_first: bool) -> None:
-    import yaml
-
     screen = console(wide=wide)
     if not is_first:
         screen.print()
@@ -111,8 +105,6 @@ def _show(cluster: dict[str, Any], *, wide: bool, is_first: bool) -> None:
 
 
 def _cells(host: dict[str, Any]) -> list[Cell]:
-    from raftctl.inventory.model import join_address
-
     ssh = host["ssh"]
     login = f"{ssh['user'] or ''}@{join_address(ssh['host'], ssh['port'])}".removeprefix("@")
     texts = (

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
 import typer
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, Since, members, with_options
@@ -17,13 +19,12 @@ from raftctl.cli.views.advised import before_command
 from raftctl.cli.views.render import console, emit
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import HostError, NoQuorumError
+lazy from raftctl.client.api import in_parallel
+lazy from raftctl.client.lookup import OwnCluster, known_cluster
+lazy from raftctl.hosts.logs import SHOWN_LENGTH_MAX, LogLine, Unseen, read_logs, shortened
+lazy from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
 
 if TYPE_CHECKING:
-    from rich.console import Console
-
-    from raftctl.hosts.logs import LogLine
-    from raftctl.inventory.model import ClusterInventory, InventoryHost
-
     Answers = dict[str, list[LogLine] | str]  # each host's lines, or the error
 
 Names = Annotated[
@@ -60,9 +61,6 @@ def logs(
 
     Example: raftctl logs db1 db2 --since 10m
     """
-    from raftctl.client.lookup import OwnCluster, known_cluster
-    from raftctl.inventory.model import ConnectionType
-
     cluster = known_cluster(options)
     names = [cluster.full_name(name) for name in names or ()]
     hosts = [cluster.host(name) for name in dict.fromkeys(names)] if names else list(cluster.hosts)
@@ -106,8 +104,6 @@ def _merged(found: Answers) -> list[LogLine]:
 
 def _following(hosts: list[InventoryHost], read: Answers, timeout: float) -> Iterator[list[LogLine]]:
     """Yield the hosts' new log lines about every second. `read`: the lines read so far."""
-    from raftctl.hosts.logs import Unseen
-
     # The hosts' clocks differ, so compare with the lines already read, not with this machine's time.
     unseen = {name: Unseen([] if isinstance(lines, str) else lines) for name, lines in read.items()}
     while True:
@@ -130,8 +126,6 @@ def _emit_each(lines: list[LogLine], output: Output) -> None:
 
 def _read_all(hosts: list[InventoryHost], *, since: float | None, last: int, timeout: float) -> Answers:
     """Read all logs within `timeout` seconds. For a host that fails, return the error."""
-    from raftctl.client.api import in_parallel
-    from raftctl.hosts.logs import read_logs
 
     def read(host: InventoryHost) -> list[LogLine] | str:
         try:
@@ -143,8 +137,6 @@ def _read_all(hosts: list[InventoryHost], *, since: float | None, last: int, tim
 
 
 def _show(lines: list[LogLine], hosts: list[str], screen: Console, *, full: bool = False) -> None:
-    from rich.text import Text
-
     width = max(map(len, hosts))
     for line in lines:
         at = line.at.astimezone().strftime("%H:%M:%S.%f")[:-3]
@@ -156,8 +148,6 @@ def _show(lines: list[LogLine], hosts: list[str], screen: Console, *, full: bool
 
 def _cut(text: str) -> str:
     """Measure the text as it is shown: an escaped byte takes four columns."""
-    from raftctl.hosts.logs import SHOWN_LENGTH_MAX, shortened
-
     text = "\n".join(map(printable, text.split("\n")))
     length = before_command(text[: 2 * SHOWN_LENGTH_MAX], SHOWN_LENGTH_MAX)
     return shortened(text, length, note="; --full shows them")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -14,10 +14,12 @@ from raftctl.cli.several import several
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, UsageError
 from raftctl.waiting import Deadline
-
-if TYPE_CHECKING:
-    from raftctl.operations.requests import MemberRequest, Request
-    from raftctl.status.model import ClusterStatus, MemberRow
+lazy from raftctl.client.wording import drain_text
+lazy from raftctl.cluster.request_bodies import DrainRequest, PauseRequest, UndrainRequest
+lazy from raftctl.cluster.rules.maintenance import SECONDS_MAX
+lazy from raftctl.inventory.fields import format_duration, parse_duration
+lazy from raftctl.operations.requests import MemberRequest, Request
+lazy from raftctl.status.model import ClusterStatus, MemberRow
 
 For = Annotated[
     str | None, typer.Option("--for", metavar="DURATION", help="End by itself after this time, such as 90m or 2h.")
@@ -30,9 +32,6 @@ Name = Annotated[str, typer.Argument(metavar="NAME", autocompletion=members, hel
 
 def _seconds_of(duration: str | None) -> float:
     """Return the seconds of `--for`, 0 without it. Raises UsageError."""
-    from raftctl.cluster.rules.maintenance import SECONDS_MAX
-    from raftctl.inventory.fields import parse_duration
-
     if duration is None:
         return 0.0
     hint = "give a number with s, m or h, such as --for 90m or --for 48h. Without --for, there is no end"
@@ -61,10 +60,6 @@ def drain(
 
     Example: raftctl member drain db3 --for 2h
     """
-    from raftctl.client.wording import drain_text
-    from raftctl.cluster.request_bodies import DrainRequest
-    from raftctl.operations.requests import MemberRequest
-
     request = MemberRequest.open(
         options, "drain", DrainRequest(name=name, seconds=_seconds_of(duration), reason=reason)
     )
@@ -82,9 +77,6 @@ def undrain(options: Options, name: Name, dry_run: DryRun = False, yes: NeverAsk
 
     Example: raftctl member undrain db3
     """
-    from raftctl.cluster.request_bodies import UndrainRequest
-    from raftctl.operations.requests import MemberRequest
-
     request = MemberRequest.open(options, "undrain", UndrainRequest(name=name))
     if dry_run:
         show_plan(request.plan(), options.output)
@@ -155,9 +147,6 @@ class _Pausing:
     yes: bool
 
     def open(self, options: Options) -> Request:
-        from raftctl.cluster.request_bodies import PauseRequest
-        from raftctl.operations.requests import Request
-
         body = PauseRequest(reason=self.reason, seconds=self.seconds or None)
         return Request.open(options, "pause" if self.paused else "resume", body)
 
@@ -180,8 +169,6 @@ class _Pausing:
         result([text], {"paused": self.paused, "changed": changes}, options.output)
 
     def _length(self) -> str:
-        from raftctl.inventory.fields import format_duration
-
         return f" for {format_duration(self.seconds)}" if self.seconds else ""
 
 

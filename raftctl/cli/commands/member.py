@@ -6,9 +6,10 @@ request the decision, and wait until the change is complete."""
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy import msgspec
 
 from raftctl.cli.app import App, Output
 from raftctl.cli.commands import maintenance
@@ -21,11 +22,24 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError, RefusedError, UsageError
 from raftctl.waiting import Patience
-
-if TYPE_CHECKING:
-    from raftctl.cluster.request_bodies import MemberChange
-    from raftctl.cluster.state import ClusterState
-    from raftctl.operations.requests import MemberRequest, Until
+lazy from raftctl.bootstrap import flushers
+lazy from raftctl.bootstrap.set_up import PreflightError
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.client.lookup import managed_cluster
+lazy from raftctl.client.rehearsed import rehearse_now
+lazy from raftctl.cluster.request_bodies import (
+    AddRequest,
+    MemberChange,
+    RebuildRequest,
+    RejoinRequest,
+    RemoveRequest,
+    SetRequest,
+)
+lazy from raftctl.cluster.rules.membership import PRIORITY_MAX
+lazy from raftctl.cluster.state import ClusterState
+lazy from raftctl.operations.newcomer import addition, retire
+lazy from raftctl.operations.requests import MemberRequest, Until
+lazy from raftctl.runner.steps import operation
 
 app = App(help="List, add, remove, repair, change and drain members.\n\nExample: raftctl member list")
 
@@ -40,8 +54,6 @@ def list_(options: Options) -> None:
 
     Example: raftctl member list
     """
-    from raftctl.client.cluster import open_cluster
-
     now = open_cluster(options).status(options.timeout)
     rows = [
         {
@@ -95,13 +107,6 @@ def add(
 
     Example: raftctl member add db4
     """
-    from raftctl.bootstrap import flushers
-    from raftctl.bootstrap.set_up import PreflightError
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.cluster.request_bodies import AddRequest
-    from raftctl.operations.newcomer import addition
-    from raftctl.runner.steps import operation
-
     inventory = managed_cluster(options)
     host = inventory.host(inventory.full_name(name))
     name, erases = host.name, force_rebuild in (name, host.name)
@@ -137,9 +142,6 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
     Example: raftctl member remove db3
     """
-    from raftctl.cluster.request_bodies import RemoveRequest
-    from raftctl.operations.newcomer import retire
-
     request = _request(options, "remove", RemoveRequest(name=name))
     name = request.name
     is_out = name not in request.state().members and name in request.cluster.inventory.members()
@@ -168,9 +170,6 @@ def rehearse(options: Options, name: Name) -> None:
     Run it between the hosts of your own rolling maintenance. It exits with 1 if the rehearsal fails.
 
     Example: raftctl member rehearse db3"""
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.rehearsed import rehearse_now
-
     cluster = open_cluster(options)
     now = cluster.require_quorum(options.timeout)
     name = cluster.inventory.full_name(name, (row.name for row in now.members))
@@ -189,8 +188,6 @@ def rejoin(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
     If `raftctl member remove` is in progress for the member, this command cancels the removal.
 
     Example: raftctl member rejoin db3"""
-    from raftctl.cluster.request_bodies import RejoinRequest
-
     request = _request(options, "rejoin", RejoinRequest(name=name))
     name = request.name
     if not _approved(options, request, f"Rejoin {name} to", dry_run=dry_run, yes=yes):
@@ -223,8 +220,6 @@ def rebuild(
 
     Example: raftctl member rebuild db3
     """
-    from raftctl.cluster.request_bodies import RebuildRequest
-
     if cancel and (from_primary or accept_data_loss):
         flag = "--from-primary" if from_primary else "--accept-data-loss"
         raise UsageError(f"{flag} has no meaning with --cancel", hint="leave one of them out")
@@ -288,10 +283,6 @@ def set_(
 
     Example: raftctl member set db3 role=async
     """
-    import msgspec
-
-    from raftctl.cluster.request_bodies import SetRequest
-
     wanted = _parse_changes(changes)
     request = _request(options, "set", msgspec.convert({"name": name, **wanted}, SetRequest))
     name = request.name
@@ -339,8 +330,6 @@ def _vote(text: str) -> bool:
 
 
 def _priority(text: str) -> int:
-    from raftctl.cluster.rules.membership import PRIORITY_MAX
-
     number = int(text) if re.fullmatch("-?[0-9]{1,9}", text) else PRIORITY_MAX + 1
     if abs(number) > PRIORITY_MAX:
         raise UsageError(f"{text} is not a priority", hint=f"use a number from -{PRIORITY_MAX} to {PRIORITY_MAX}")
@@ -348,8 +337,6 @@ def _priority(text: str) -> int:
 
 
 def _request(options: Options, change: str, body: MemberChange) -> MemberRequest:
-    from raftctl.operations.requests import MemberRequest
-
     return MemberRequest.open(options, change, body)
 
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import Annotated, NamedTuple
+lazy import socket
+lazy import time
+lazy from concurrent.futures import ThreadPoolExecutor
 
 import typer
 
@@ -10,10 +13,14 @@ from raftctl.cli.app import App, Output
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import Cell, Column, console, emit, line, table
 from raftctl.errors import HostError, RaftctlError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.inventory.model import ClusterInventory, InventoryHost
-    from raftctl.inventory.notify_settings import Receivers
+lazy from raftctl.bootstrap.receivers import TRIAL_SECONDS, try_on
+lazy from raftctl.client.lookup import OwnCluster, known_cluster, require_administrator
+lazy from raftctl.controller.notifications.receivers import send_to_all, send_trial
+lazy from raftctl.inventory.model import ClusterInventory, InventoryHost
+lazy from raftctl.inventory.notify_settings import HINT, Receivers, read_receivers, url_name
+lazy from raftctl.member_files.config import load
+lazy from raftctl.member_files.notify import ON_EVENT
+lazy from raftctl.notifications.model import trial
 
 app = App(help="Try the notifications by chat, mail or webhook.\n\nExample: raftctl notify test")
 
@@ -44,10 +51,6 @@ def send_test(options: Options, hosts: Hosts = False) -> None:
 
     Example: raftctl notify test --hosts
     """
-    from raftctl.client.lookup import OwnCluster, known_cluster, require_administrator
-    from raftctl.inventory.notify_settings import HINT, read_receivers, url_name
-    from raftctl.member_files.notify import ON_EVENT
-
     cluster = known_cluster(options)
     if isinstance(cluster, OwnCluster) and not hosts:
         results, hosts = _from_this_member(cluster), True
@@ -71,31 +74,17 @@ def send_test(options: Options, hosts: Hosts = False) -> None:
 
 
 def _from_here(cluster: ClusterInventory, wanted: Receivers) -> list[Result]:
-    import socket
-    import time
-
-    from raftctl.controller.notifications.receivers import send_to_all
-    from raftctl.inventory.notify_settings import url_name
-    from raftctl.notifications.model import trial
-
     here = socket.gethostname()
     errors = send_to_all(wanted.urls, trial(cluster.name, here, int(time.time() * 1000)))
     return [Result(here, url_name(number, url), errors[number]) for number, url in enumerate(wanted.urls)]
 
 
 def _from_this_member(cluster: ClusterInventory) -> list[Result]:
-    from raftctl.controller.notifications.receivers import send_trial
-    from raftctl.member_files.config import load
-
     me = load(cluster.path).node
     return [Result(me, name, error) for name, error in send_trial(cluster.path).items()]
 
 
 def _from_hosts(cluster: ClusterInventory, names: list[str], options: Options) -> list[Result]:
-    from concurrent.futures import ThreadPoolExecutor
-
-    from raftctl.bootstrap.receivers import TRIAL_SECONDS, try_on
-
     def ask(host: InventoryHost) -> list[Result]:
         try:
             errors = dict.fromkeys(names, _NOT_THERE) | try_on(host, options.timeout or TRIAL_SECONDS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -15,9 +15,11 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.client.selection import Via
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.operations.restart import RollingRestart
+lazy from raftctl.cli.commands.config import prefer_again, switches_back
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.client.lookup import require_administrator
+lazy from raftctl.operations.restart import RollingRestart
+lazy from raftctl.runner.steps import operation, plan_of
 
 Names = Annotated[
     list[str] | None,
@@ -38,12 +40,6 @@ def restart(
 
     Example: raftctl restart --dry-run
     """
-    from raftctl.cli.commands.config import prefer_again, switches_back
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import require_administrator
-    from raftctl.operations.restart import RollingRestart
-    from raftctl.runner.steps import operation, plan_of
-
     if not all(name.strip() for name in names or ()):
         raise UsageError("a name is empty", hint="give the names of members, or none to restart all")
     cluster = open_cluster(options)

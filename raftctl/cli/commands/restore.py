@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy from msgspec.structs import replace
 
 from raftctl.cli.app import Output
 from raftctl.cli.commands.backup import BaseId, HistoryId, MysqldOptions, On, Source, text_option
@@ -16,12 +17,23 @@ from raftctl.cli.times import local_time, parse_time
 from raftctl.cli.views import render
 from raftctl.cli.views.progress import shown
 from raftctl.errors import RaftctlError, RefusedError, UsageError
-
-if TYPE_CHECKING:
-    from raftctl.backup.restoring.restore_point import Plan, Target
-    from raftctl.cluster.gtid import GTIDSet
-    from raftctl.mysql.binlog.statements import Name
-    from raftctl.operations.backup_places import Place, Places
+lazy from raftctl.backup.jobs import PlanRestore
+lazy from raftctl.backup.restoring.exposure import IsExposed
+lazy from raftctl.backup.restoring.restore import UnreadableTables
+lazy from raftctl.backup.restoring.restore_point import Plan, Target
+lazy from raftctl.backup.restoring.search import Find, Open
+lazy from raftctl.backup.restoring.side_server import RestoreInto
+lazy from raftctl.cli.this_machine import places_for
+lazy from raftctl.cli.views import backups as views
+lazy from raftctl.client.cluster import requester
+lazy from raftctl.cluster.gtid import GTIDSet
+lazy from raftctl.inventory.model import ConnectionType
+lazy from raftctl.mysql.binlog.statement_effects import format_table
+lazy from raftctl.mysql.binlog.statements import Name
+lazy from raftctl.operations.backup_places import Place, Places, name_of
+lazy from raftctl.operations.cluster_restore import ClusterRestore
+lazy from raftctl.reports.backups import Outcome
+lazy from raftctl.runner.steps import operation, plan_of
 
 ToTime = Annotated[
     str | None, text_option("--to-time", "TIME", "The state at this time; without an offset, in this machine's zone.")
@@ -60,11 +72,6 @@ def restore(
 
     Example: raftctl restore --to-time '2030-12-31 14:59' --into /var/tmp/old
     """
-    from msgspec.structs import replace
-
-    from raftctl.backup.restoring.restore_point import Target
-    from raftctl.cli.this_machine import places_for
-
     if sum(map(bool, (to_time, before_gtid, latest))) != 1:
         hint = "`raftctl backup list` shows the times, and `raftctl backup find` the transactions"
         raise UsageError("give exactly one of --to-time, --before-gtid and --latest", hint=hint)
@@ -89,8 +96,6 @@ def restore(
 
 
 def _one_gtid(text: str) -> GTIDSet:
-    from raftctl.cluster.gtid import GTIDSet
-
     with contextlib.suppress(ValueError):
         if (gtid := GTIDSet.parse(text)).count() == 1 or not text:
             return gtid
@@ -99,11 +104,6 @@ def _one_gtid(text: str) -> GTIDSet:
 
 
 def _whole_cluster(options: Options, places: Places, target: Target, *, dry_run: bool, yes: bool) -> None:
-    from raftctl.cli.views import backups as views
-    from raftctl.client.cluster import requester
-    from raftctl.operations.cluster_restore import ClusterRestore
-    from raftctl.runner.steps import operation, plan_of
-
     def report(what: str, done: float | None) -> None:
         progress(what, done)
 
@@ -132,17 +132,6 @@ def _beside(
     options: Options, places: Places, target: Target, into: str, mysqld_options: tuple[str, ...], *, dry_run: bool
 ) -> None:
     """This does not ask: it only fills an empty directory."""
-    from msgspec.structs import replace
-
-    from raftctl.backup.jobs import PlanRestore
-    from raftctl.backup.restoring.exposure import IsExposed
-    from raftctl.backup.restoring.restore import UnreadableTables
-    from raftctl.backup.restoring.search import Open
-    from raftctl.backup.restoring.side_server import RestoreInto
-    from raftctl.cli.views import backups as views
-    from raftctl.inventory.model import ConnectionType
-    from raftctl.operations.backup_places import name_of
-
     directory = os.path.abspath(os.path.expanduser(into))  # noqa: PTH100, PTH111 (it may be on another host)
     if not directory.isprintable():
         raise UsageError(f"{directory!r} has a control character", hint="choose another directory")
@@ -198,8 +187,6 @@ def _beside(
 
 
 def _report_damage(places: Places, plan: Plan) -> None:
-    from raftctl.reports.backups import Outcome
-
     with contextlib.suppress(RaftctlError):  # the result of the restore matters more
         why = f"`raftctl restore` could not read the base backup {plan.route.base.copy[:8]}, or the archive after it"
         places.report(plan.route, Outcome.DAMAGED, why)
@@ -207,8 +194,6 @@ def _report_damage(places: Places, plan: Plan) -> None:
 
 def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name | None:
     """Return a table that the named transaction has changed."""
-    from raftctl.backup.restoring.search import Find
-
     if not target.before:
         return None
     try:
@@ -223,11 +208,6 @@ def _table_of(places: Places, place: Place, plan: Plan, target: Target) -> Name 
 def _say_how_to_use(
     options: Options, places: Places, place: Place, plan: Plan, directory: str, table: Name | None
 ) -> None:
-    from raftctl.cli.views import backups as views
-    from raftctl.mysql.binlog.statement_effects import format_table
-    from raftctl.mysql.binlog.statements import Name
-    from raftctl.operations.backup_places import name_of
-
     seen, socket, table = places.look(), f"{directory}/mysqld.sock", table or Name("DB", "TABLE")
     primary = next((host for host in places.inventory.hosts if seen and host.name == seen.state.primary), None)
     commands = views.commands_for_copy(places.inventory, place, socket, table=table, primary=primary)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -11,10 +11,12 @@ from raftctl.cli.confirmation import DryRun, Yes, run_approved, warn
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.render import result
 from raftctl.errors import RaftctlError
-
-if TYPE_CHECKING:
-    from raftctl.inventory.model import ClusterInventory
-    from raftctl.runner.steps import Runner, Step
+lazy from raftctl.client.lookup import managed_cluster
+lazy from raftctl.inventory.model import ClusterInventory
+lazy from raftctl.operations import certificate_rotation as rotation
+lazy from raftctl.operations.access import voiding_steps
+lazy from raftctl.operations.password_rotation import TIMEOUT_SECONDS, rotate_passwords
+lazy from raftctl.runner.steps import Runner, Step, operation
 
 app = App(help="Replace raftctl's own certificates and passwords.\n\nExample: raftctl rotate passwords --dry-run")
 
@@ -37,11 +39,6 @@ def certificates(options: Options, authority: Authority = False, dry_run: DryRun
 
     Example: raftctl rotate certificates --dry-run
     """
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.operations import certificate_rotation as rotation
-    from raftctl.operations.access import voiding_steps
-    from raftctl.runner.steps import Step, operation
-
     cluster = managed_cluster(options)
     question = f"Replace the certificates of {cluster.name}?"
     with operation(cluster, "rotate certificates", dry_run=dry_run) as runner:
@@ -65,10 +62,6 @@ def passwords(options: Options, dry_run: DryRun = False, yes: Yes = False) -> No
 
     Example: raftctl rotate passwords --dry-run
     """
-    from raftctl.client.lookup import managed_cluster
-    from raftctl.operations.password_rotation import TIMEOUT_SECONDS, rotate_passwords
-    from raftctl.runner.steps import operation
-
     cluster = managed_cluster(options)
     question = f"Replace the passwords of {cluster.name}?"
     with operation(cluster, "rotate passwords", dry_run=dry_run) as runner:

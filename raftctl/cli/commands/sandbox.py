@@ -10,7 +10,7 @@ import shutil
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -21,10 +21,16 @@ from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftctl.sandbox.base import Target
-    from raftctl.sandbox.cluster import AnySandbox
+lazy from raftctl.cli.commands.demo import run
+lazy from raftctl.client.waiting import on_all
+lazy from raftctl.inventory.fields import parse_duration
+lazy from raftctl.sandbox.base import Target
+lazy from raftctl.sandbox.cluster import AnySandbox, exclusive, open_sandbox
+lazy from raftctl.sandbox.dba_files import read_argument
+lazy from raftctl.sandbox.distribution import find_or_fetch
+lazy from raftctl.sandbox.layout import BASE_IMAGE, Shape, changeable, with_absolute_paths
+lazy from raftctl.sandbox.up import bring_up
+lazy from raftctl.sandbox.zones import hosts_in, learn_zones
 
 app = App(help="Run a test cluster on this machine and cause faults in it.\n\nExample: raftctl sandbox up /tmp/s")
 
@@ -57,8 +63,6 @@ class Part(enum.StrEnum):
 
     @property
     def target(self) -> Target:
-        from raftctl.sandbox.base import Target
-
         return Target(self.value)
 
 
@@ -110,8 +114,6 @@ WithVIP = Annotated[
 
 
 def _open(directory: Path) -> AnySandbox:
-    from raftctl.sandbox.cluster import open_sandbox
-
     return open_sandbox(directory)
 
 
@@ -140,10 +142,6 @@ def up(
 
     Example: raftctl sandbox up /tmp/s --nodes 3
     """
-    from raftctl.sandbox.dba_files import read_argument
-    from raftctl.sandbox.layout import Shape, changeable, with_absolute_paths
-    from raftctl.sandbox.up import bring_up
-
     values = with_absolute_paths(parse_settings(settings or ()))
     changes = {key: values.pop(key) for key in changeable(values)}
     shape = Shape(
@@ -171,8 +169,6 @@ def up(
 
 def _image(driver: Driver, network: Network) -> str:
     """Return the base image of the hosts, "" unless they are containers. Refuses a flag of the other driver."""
-    from raftctl.sandbox.layout import BASE_IMAGE
-
     if driver is Driver.DOCKER and network is Network.NETNS:
         raise UsageError(
             "--network netns works only with --driver local", hint="omit it: containers have their own network"
@@ -196,8 +192,6 @@ def _warn(text: str) -> None:
 
 
 def _before_bootstrap(sandbox: AnySandbox) -> list[str]:
-    from raftctl.sandbox.distribution import find_or_fetch
-
     layout, inventory = sandbox.layout, shlex.quote(str(sandbox.inventory))
     servers = [member for member in layout.members if not member.witness]
     client = ["mysql"] if shutil.which("mysql") else find_or_fetch().client_argv
@@ -230,8 +224,6 @@ def add(
 
     Example: raftctl sandbox add /tmp/s
     """
-    from raftctl.sandbox.cluster import exclusive
-
     sandbox = _open(directory)
     with exclusive(sandbox.directory), shown() as progress:
         name = sandbox.add(witness=witness, vote=not non_voter, zone=zone, progress=progress)
@@ -252,9 +244,6 @@ def down(
 
     Example: raftctl sandbox down /tmp/s
     """
-    from raftctl.sandbox.cluster import exclusive
-    from raftctl.sandbox.zones import learn_zones
-
     sandbox = _open(directory)
     with exclusive(sandbox.directory):
         if purge:
@@ -268,8 +257,6 @@ class _Victims:
     """The hosts that NAME or --zone selects, and the part of them. With --zone, PART stands in the place of NAME."""
 
     def __init__(self, directory: Path, name: str | None, part: Part, zone: str | None) -> None:
-        from raftctl.sandbox.zones import hosts_in
-
         if zone is not None and part is Part.HOST and name in list(Part):
             name, part = None, Part(str(name))
         if (name is None) == (zone is None):
@@ -285,8 +272,6 @@ class _Victims:
         self.names = [name for name in self.names if is_affected(name)] or self.names
 
     def each(self, fault: Callable[[str, Target], None], *, also_if_down: bool = False) -> None:
-        from raftctl.client.waiting import on_all
-
         self._keep(lambda name: also_if_down or self.sandbox.host(name).is_on())
         if len(self.names) == 1:  # without a thread, Ctrl-C ends a long wait
             fault(self.names[0], self.target)
@@ -401,8 +386,6 @@ def partition(
     With `--zone b,c --zone a --one-way`, only what it should receive is lost.
 
     Example: raftctl sandbox partition /tmp/s db1 db2,db3"""
-    from raftctl.sandbox.zones import hosts_in
-
     if bool(sides) == bool(zones):
         raise UsageError("name either members or zones", hint="for example db1,db2, or --zone a")
     sandbox = _open(directory)
@@ -424,8 +407,6 @@ def slow_disk(
     machine when the host starts.
 
     Example: raftctl sandbox slow-disk /tmp/s db1 300ms"""
-    from raftctl.inventory.fields import parse_duration
-
     try:
         seconds = parse_duration(delay)
     except ValueError as error:
@@ -476,7 +457,5 @@ def demo(_: Options) -> None:
 
     Example: raftctl sandbox demo
     """
-    from raftctl.cli.commands.demo import run
-
     os.environ.pop(CREDENTIALS_VARIABLE, None)  # it is not for the demo's cluster
     run()

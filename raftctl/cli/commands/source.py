@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -14,9 +14,14 @@ from raftctl.cli.options import Options, with_options
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import Cell, Column, console, emit, line, result, table
 from raftctl.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftctl.client.cluster import Cluster
+lazy from raftctl.client.cluster import Cluster, open_cluster
+lazy from raftctl.client.lookup import require_administrator
+lazy from raftctl.client.wording import source_text
+lazy from raftctl.cluster.rules.sources import NAME_RULE, is_name
+lazy from raftctl.mysql.sources.login import read_login
+lazy from raftctl.operations.source_cutover import Cutover
+lazy from raftctl.operations.sources import Addition, SourceChange
+lazy from raftctl.runner.steps import operation
 
 app = App(help="Follow a MySQL outside the cluster, and cut over from it.\n\nExample: raftctl source list")
 
@@ -78,12 +83,6 @@ def add(
 
     Example: raftctl source add rds --defaults-file rds.cnf --copy shop
     """
-    from raftctl.client.wording import source_text
-    from raftctl.cluster.rules.sources import NAME_RULE, is_name
-    from raftctl.mysql.sources.login import read_login
-    from raftctl.operations.sources import Addition
-    from raftctl.runner.steps import operation
-
     if not is_name(name):
         raise UsageError(f"{name!r} cannot be the name of a source", hint=f"use {NAME_RULE}")
     if copy and only:
@@ -126,8 +125,6 @@ def list_(options: Options) -> None:
 
     Example: raftctl source list
     """
-    from raftctl.client.cluster import open_cluster
-
     cluster = open_cluster(options)
     rows = cluster.require_quorum(options.timeout).sources
     if options.output is not Output.TABLE or not rows:
@@ -161,9 +158,6 @@ def cutover(
 
     Example: raftctl source cutover rds
     """
-    from raftctl.operations.source_cutover import Cutover
-    from raftctl.runner.steps import operation
-
     cluster = _open(options)
     with operation(cluster.inventory, "source cutover", dry_run=dry_run) as runner:
         change = Cutover(cluster, name, runner.progress, options.timeout)
@@ -199,8 +193,6 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
     Example: raftctl source remove rds
     """
-    from raftctl.operations.sources import SourceChange
-
     cluster = _open(options)
     change = SourceChange(cluster, name, lambda _: None, options.timeout)
     source = change.source
@@ -217,9 +209,6 @@ def remove(options: Options, name: Name, dry_run: DryRun = False, yes: Yes = Fal
 
 
 def _open(options: Options) -> Cluster:
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.lookup import require_administrator
-
     cluster = open_cluster(options)
     require_administrator(cluster.inventory)
     return cluster

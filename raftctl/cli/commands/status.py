@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy from rich.console import RenderableType
 
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, seconds, with_options
 from raftctl.cli.several import asking
 from raftctl.cli.views import render
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftctl.client.overview import Statuses
-    from raftctl.status.model import ClusterStatus
+lazy from raftctl.cli.views import status as status_view
+lazy from raftctl.cli.views.watch import watch as redraw
+lazy from raftctl.client.overview import Statuses
+lazy from raftctl.status.model import ClusterStatus
 
 BAD_SETTINGS = 2
 NO_QUORUM = 3
@@ -52,21 +51,15 @@ def status(
 
     Example: raftctl status --watch
     """
-    from raftctl.client.overview import Statuses
-
     statuses = Statuses(options)
     options.say_faulty(statuses.faulty)
     rounds = _rounds(statuses, in_logs=options.output is Output.TABLE)
 
     def draw(found: list[ClusterStatus], width: int) -> RenderableType:
-        from raftctl.cli.views import status as status_view
-
         brief = not (everything or options.wide)
         return status_view.draw(found, width, tree=tree, wide=options.wide, brief=brief)
 
     if watch and options.output is Output.TABLE:
-        from raftctl.cli.views.watch import watch as redraw
-
         redraw(lambda width: draw(next(rounds), width), lambda: time.sleep(interval), wide=options.wide)
     while True:
         found = next(rounds)

@@ -11,6 +11,10 @@ import typer
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, with_options
 from raftctl.cli.views import render
+lazy from raftctl.client.cluster import open_cluster
+lazy from raftctl.client.credential import named_grant
+lazy from raftctl.web.board import Board
+lazy from raftctl.web.server import Server
 
 Port = Annotated[
     int,
@@ -32,11 +36,6 @@ def web(options: Options, port: Port = 0) -> None:
 
     Example: raftctl web --port 8080
     """
-    from raftctl.client.cluster import open_cluster
-    from raftctl.client.credential import named_grant
-    from raftctl.web.board import Board
-    from raftctl.web.server import Server
-
     if named_grant():
         open_cluster(options).status(options.timeout)  # raises if the credential is refused
     with contextlib.closing(Board(options)) as board, Server(board.page, port=port) as server:

@@ -23,6 +23,7 @@ from raftctl.mysql.binlog.statement_effects import format_table
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from raftctl.operations.backup_places import Place, Places
+lazy from raftctl.hosts.ssh.route import ssh_command
 
 _BASES: Final = (
     *(Column("BACKUP"), Column("FINISHED"), Column("MEMBER", 1), Column("SIZE", 2, right=True)),
@@ -224,8 +225,6 @@ def commands_for_copy(
 def _on(place: Place, command: list[str], *ssh_options: str) -> str:
     if place is None or place.connection is ConnectionType.LOCAL:
         return shlex.join(command)
-    from raftctl.hosts.ssh.route import ssh_command
-
     *ssh, host = ssh_command(place.ssh)
     sudo = ["sudo", "-H"] if place.ssh.become and place.ssh.user != "root" else []
     return shlex.join([*ssh, *ssh_options, host, shlex.join([*sudo, *command])])

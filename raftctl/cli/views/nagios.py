@@ -17,6 +17,7 @@ from raftctl.status import advice
 from raftctl.status.entry import Topic
 from raftctl.status.model import ClusterStatus, Issue, IssueCode, MemberRow
 from raftctl.status.waiting import belongs_to
+lazy from raftctl.inventory.fields import parse_duration
 
 TEXTS_MAX = 3  # problems to list at most, because an alert shows only one line
 _BROAD = (Topic.ALL, Topic.AVAILABILITY)
@@ -43,7 +44,6 @@ class Range:
     @classmethod
     def parse(cls, text: str) -> Range:
         """Read `10`, `10:`, `~:10`, `10:60` or `@10:60`. A number may have a unit: `90s`, `2m`. Raises UsageError."""
-        from raftctl.inventory.fields import parse_duration
 
         def number(part: str) -> float:
             return parse_duration(part if part[-1:].isalpha() else part + "s")

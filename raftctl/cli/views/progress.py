@@ -13,6 +13,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+lazy from rich.text import Text
+
 from raftctl.cli.views.advised import before_command
 from raftctl.cli.views.render import console
 
@@ -56,8 +58,6 @@ def shown(*, lines: bool = True) -> Iterator[Report]:
     if not sys.stderr.isatty():
         yield for_a_log(lambda text: sys.stderr.write(f"{text}\n")) if lines else lambda *_: None
         return
-    from rich.text import Text
-
     screen, pace = console(sys.stderr), Pace()
     with screen.status("") as status:
         keep = _each_once(lambda text: screen.print(text, style="dim")) if lines else lambda *_: None

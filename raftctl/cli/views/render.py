@@ -12,16 +12,21 @@ import os
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
+
+lazy import msgspec
+lazy import yaml
+lazy from rich.console import Console, ConsoleOptions, Group, JustifyMethod, RenderableType
+lazy from rich.segment import Segment
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from raftctl.cli.app import Output
 from raftctl.cli.shipped import locations, with_paths
 from raftctl.cli.views.advised import before_command, has_command, with_selection, wrapped
 from raftctl.controller.process.log_lines import printable
 from raftctl.errors import RaftctlError, RefusedError
-
-if TYPE_CHECKING:
-    from rich.console import Console, JustifyMethod, RenderableType
+lazy from raftctl.cluster.codec import to_json, to_plain
 
 _GAP = 2  # blanks between columns
 _UNLIMITED = 10_000
@@ -57,9 +62,6 @@ def console(file: TextIO | None = None, *, wide: bool = False) -> Console:
     Markup and highlighting are off. Control characters are escaped, so text from a host cannot control the
     terminal. The width is unlimited with `wide`. For a pipe or file it is unlimited unless $COLUMNS is set.
     A line with a command is neither broken nor cut: the terminal wraps it, so it can be pasted."""
-    from rich.console import Console, ConsoleOptions
-    from rich.segment import Segment
-    from rich.text import Text
 
     class SafeConsole(Console):
         def print(self, *objects: Any, **settings: Any) -> None:
@@ -102,10 +104,6 @@ def taken_documents() -> Iterator[dict[str, Any]]:
 
 def emit(value: object, output: Output, *, compact: bool = False) -> None:
     """Write `value` as JSON or YAML."""
-    import msgspec
-
-    from raftctl.cluster.codec import to_json, to_plain
-
     plain = to_plain(value)
     if _held:
         _held[-1].append((plain, output, compact))
@@ -114,8 +112,6 @@ def emit(value: object, output: Output, *, compact: bool = False) -> None:
         data = to_json(plain)
         sys.stdout.write((data if compact else msgspec.json.format(data, indent=2)).decode() + "\n")
     else:
-        import yaml
-
         sys.stdout.write("---\n" if compact else "")
         yaml.safe_dump(plain, sys.stdout, sort_keys=False, allow_unicode=True, width=120)
     sys.stdout.flush()
@@ -123,9 +119,6 @@ def emit(value: object, output: Output, *, compact: bool = False) -> None:
 
 def table(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int) -> RenderableType:
     """Draw a table without lines, with the columns that fit into `width`."""
-    from rich.table import Table
-    from rich.text import Text
-
     widths = [_width(column, [row[at].text for row in rows]) for at, column in enumerate(columns)]
     kept = _fitting(columns, widths, width)
     if columns[-1].cuts:
@@ -153,9 +146,6 @@ def _cut(text: str, room: int) -> str:
 
 def _with_commands(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], width: int) -> RenderableType:
     """Draw a table in which only the last column wraps, between commands. Without room, that one goes below its row."""
-    from rich.console import Group
-    from rich.text import Text
-
     widths = [max(len(printable(row[at].text)) for row in rows) for at in range(len(columns) - 1)]
     left = sum(widths) + _GAP * len(widths)
     needed = min(_WRAPPED_MIN, max(len(printable(row[-1].text)) for row in rows))
@@ -194,8 +184,6 @@ def line(text: str, style: str = "", *, label: str = "", file: TextIO | None = N
 
     `label` is printed before the text. If there is a label, `style` applies only to the label. With `wraps`, a terminal
     gets word wrap, unless the line has a command: a line break would be pasted with it."""
-    from rich.text import Text
-
     file, text = file or sys.stdout, with_selection(text)
     shown = Text.assemble((label, style), text) if label else Text(text, style)
     console(file).print(shown, soft_wrap=not (wraps and file.isatty()))

@@ -482,7 +482,7 @@ async def _json_errors(request: web.Request, handler: Handler) -> web.StreamResp
 def _word(status: int) -> str:
     """Return the name of an HTTP status, such as `bad-request` for 400."""
     if status == http.HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
-        return "request-entity-too-large"  # Python 3.13 has renamed it
+        return "request-entity-too-large"  # its phrase is "Content Too Large"
     return http.HTTPStatus(status).phrase.lower().replace(" ", "-")
 
 

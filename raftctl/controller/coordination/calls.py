@@ -10,7 +10,7 @@ import logging
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -46,15 +46,13 @@ from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.reports.scheduled_events import EventList
 from raftctl.secret import Secret
 
-Result = TypeVar("Result")
-
 PEER_SECONDS: Final = 5.0
 TRANSACTIONS_SECONDS: Final = 2.0
 
 logger = logging.getLogger(__name__)
 
 
-class Calls(Generic[Result]):
+class Calls[Result]:
     """Tracks requests to other controllers until the answers arrive."""
 
     def __init__(self, send: Callable[[str, bytes], bool]) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -36,7 +36,6 @@ from raftctl.reports.hook_facts import FAILURE_SECONDS, HookFacts, HookFailure
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 HOOK_SECONDS: Final = 60.0
 
@@ -225,7 +224,7 @@ class RoleHooks:
         if not outcome.began:
             await asyncio.sleep(RETRY_SECONDS)
 
-    async def _looking(self, hook: Coroutine[Any, Any, T]) -> T:
+    async def _looking[T](self, hook: Coroutine[Any, Any, T]) -> T:
         """Wait for the hook, and `look` meanwhile: a lease can end, or the state be confirmed, without any news."""
         running = asyncio.create_task(hook)
         try:

@@ -90,7 +90,7 @@ def ask(files: FlusherFiles, question: Question, *, timeout: float) -> Answer | 
             connection.sendall(question.encode())
             with connection.makefile("rb") as stream:
                 line = stream.readline(_ANSWER_BYTES_MAX)
-        except (FileNotFoundError, ConnectionError):
+        except FileNotFoundError, ConnectionError:
             return None
         except BlockingIOError:  # its queue of connections is full
             raise TimeoutError from None
@@ -99,5 +99,5 @@ def ask(files: FlusherFiles, question: Question, *, timeout: float) -> Answer | 
     try:
         program, serves, has_failed, error, *_later_fields = json.loads(line)
         return Answer(program, Orders.parse(*serves), has_failed, error)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise OSError("the flusher's answer cannot be read") from None

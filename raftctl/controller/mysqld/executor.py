@@ -327,7 +327,7 @@ class ActionExecutor:
         try:
             conn = self._log_in(is_aside=is_aside)
             self._may_have_pool = variables.read(conn, "thread_handling") != "one-thread-per-connection"
-        except (ConnectTimeout, StatementTimeout):
+        except ConnectTimeout, StatementTimeout:
             self._may_have_pool = not is_aside
             raise
         if self._may_have_pool == is_aside:

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from raftctl.cluster.commands import CancelRebuild
 from raftctl.cluster.events import Event
@@ -59,7 +59,6 @@ from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _MIB: Final = 20  # bytes >> 20 are MiB
 _GIB: Final = 30
@@ -406,7 +405,7 @@ class Rebuilder:
             await asyncio.sleep(POLL_SECONDS)
         raise MySQLError("the primary has changed")
 
-    async def _act(self, step: Callable[..., T], *arguments: object) -> T:
+    async def _act[T](self, step: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self.acting, step, *arguments)
 
     async def _clear(self, donor: str, epoch: int) -> Clearance | None:
@@ -608,7 +607,7 @@ class Rebuilder:
     async def _free(self, epoch: int) -> None:
         """End what blocks the CLONE on this server. The donor's sessions and transactions are never touched."""
 
-        def run(step: Callable[[Connection], T]) -> T:
+        def run[T](step: Callable[[Connection], T]) -> T:
             with connect(self.context.endpoint, timeout=FREE_SECONDS) as conn:
                 return step(conn)
 

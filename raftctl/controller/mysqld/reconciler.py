@@ -35,7 +35,7 @@ from raftctl.controller.watchers.applications.refused_writers import RefusedWrit
 from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.applications.session_drain import SessionDrain
-from raftctl.controller.watchers.base import W, Watcher
+from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.binlogs.backups import BackupWatch
 from raftctl.controller.watchers.binlogs.expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.binlogs.rotation import BinlogRotationWatch
@@ -214,7 +214,7 @@ class MysqldReconciler:
         self.clone_mismatch = self._rebuilder.mismatch
         log.listen(self._state_changed)
 
-    def watcher(self, kind: type[W]) -> W:
+    def watcher[W: Watcher](self, kind: type[W]) -> W:
         return cast(W, self.watchers[kind])
 
     def _announce_clone(self, shown: str) -> None:

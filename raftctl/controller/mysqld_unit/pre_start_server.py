@@ -92,8 +92,6 @@ class PreStartServer:
                 await writer.drain()
         except (OSError, ValueError, msgspec.DecodeError) as error:
             logger.warning("the connection to mysqld's pre-start check failed: %s", error)
-        except asyncio.CancelledError:
-            pass  # the controller is stopping; if we re-raise, Python 3.11's asyncio logs a traceback
         finally:
             self.note("")
             writer.close()

@@ -14,11 +14,10 @@ import time
 import zlib
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.5
 WORKS_SECONDS: Final = 5.0  # a task that has run this long counts as working again
@@ -37,7 +36,7 @@ def start_task(coroutine: Coroutine[Any, Any, None]) -> None:
     task.add_done_callback(_background.discard)
 
 
-async def in_own_thread(work: Callable[[], T]) -> T:
+async def in_own_thread[T](work: Callable[[], T]) -> T:
     """Like `asyncio.to_thread`, for work that may take long: the process does not wait for it when it ends."""
     result: Future[T] = Future()
 

@@ -14,14 +14,12 @@ import json
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftctl.cluster.events import Event
 from raftctl.controller.fencing import Fenced
 
 DATAGRAM_BYTES_MAX: Final = 4096
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -74,7 +72,7 @@ def encode(message: Renewal | WatchdogAnswer | FailsafeProof) -> bytes:
     return json.dumps(vars(message)).encode()
 
 
-def decode(datagram: bytes, kind: type[T]) -> T:
+def decode[T](datagram: bytes, kind: type[T]) -> T:
     """Decode a message of type `kind`. Raises ValueError."""
     try:
         return kind(**json.loads(datagram))

@@ -412,7 +412,7 @@ def recall(files: WatchdogFiles) -> float:
         return float(json.loads(files.memory.read_text())["ttl"])
     except FileNotFoundError:
         return 0.0
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return USUAL_LEASE_SECONDS
 
 

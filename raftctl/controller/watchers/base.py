@@ -9,7 +9,7 @@ import asyncio
 import dataclasses
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raftctl.cluster.state import Phase
 from raftctl.controller.mysqld.context import MysqldContext
@@ -25,9 +25,6 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.step import LocalStep
 from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MemberReport
-
-T = TypeVar("T")
-W = TypeVar("W", bound="Watcher")
 
 
 class Mysqld(Protocol):
@@ -49,7 +46,7 @@ class Mysqld(Protocol):
     @property
     def takes_clients(self) -> bool: ...
     def poke(self) -> None: ...
-    def watcher(self, kind: type[W]) -> W: ...
+    def watcher[W: Watcher](self, kind: type[W]) -> W: ...
 
 
 class Watcher(Periodic):
@@ -88,10 +85,10 @@ class Watcher(Periodic):
         waits = mysql is None or mysql.commits_wait_seconds or mysql.stall or mysql.disk_stalled
         return self._context.log.state.phase is Phase.STEADY and not waits
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
-    async def _save(self, file: StateFile[T], value: T) -> bool:
+    async def _save[T](self, file: StateFile[T], value: T) -> bool:
         return await asyncio.to_thread(file.try_save, self._context.directory, value)
 
 

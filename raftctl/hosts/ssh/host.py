@@ -130,7 +130,7 @@ class SSHHost:
                 break
             try:
                 return connection, connection.transport.open_session(timeout=deadline.left)
-            except (paramiko.SSHException, OSError, EOFError):
+            except paramiko.SSHException, OSError, EOFError:
                 connection.sessions.release()
                 if connection.transport.is_active() or not may_try_again:
                     raise

@@ -114,7 +114,7 @@ def _agent_keys(agent: str) -> list[bytes]:
     """Return the agent's public keys and certificates. Like ssh, go on without an agent that does not answer."""
     try:
         answer = _ask_agent(agent, _LIST, b"") if agent else paramiko.Message()
-    except (OSError, paramiko.SSHException):
+    except OSError, paramiko.SSHException:
         return []
     keys_and_comments = [answer.get_string() for _ in range(2 * min(answer.get_int(), 1000))]
     return keys_and_comments[::2]

@@ -94,7 +94,7 @@ class KnownHost:
             if not isinstance(certificate, serialization.SSHCertificate):
                 return False
             certificate.verify_cert_signature()
-        except (ValueError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, InvalidSignature, UnsupportedAlgorithm:
             return False
         signer = certificate.signature_key().public_bytes(
             serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH

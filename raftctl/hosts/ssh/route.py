@@ -177,7 +177,7 @@ def _home() -> str:
 def _local_user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return str(os.getuid())
 
 

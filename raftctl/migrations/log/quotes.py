@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -18,8 +18,6 @@ from raftctl.migrations.log.version5.commands import Record
 from raftctl.reports.error_texts import applier_failure
 from raftctl.reports.hook_facts import HookFailure
 from raftctl.reports.publishing import Publication
-
-T = TypeVar("T")
 
 _OF_APPLIER: Final = re.compile(
     r"Coordinator stopped because|Worker \d+ failed executing transaction|Could not execute \w+ event on table"
@@ -36,7 +34,7 @@ _SIGN_OF_HOOK: Final = re.compile(_HOOK_ENDED.encode())
 _NUMBER: Final = re.compile(r"(?:Error_code: (?:MY-)?|\(MySQL error )(\d+)")
 
 
-def without_quotes(value: T, encoded: bytes) -> T:
+def without_quotes[T](value: T, encoded: bytes) -> T:
     """Return `value` with what today's release would tell. `encoded`: its bytes, which are quicker to search."""
     cleaned: T = rewritten(value, str, _text) if any(sign in encoded for sign in _SIGNS) else value
     if _SIGN_OF_HOOK.search(encoded):  # a refusal keeps the output: it goes only to whoever has asked
@@ -45,7 +43,7 @@ def without_quotes(value: T, encoded: bytes) -> T:
     return cleaned
 
 
-def rewritten(value: Any, kind: type[T], change: Callable[[T], T]) -> Any:
+def rewritten[T](value: Any, kind: type[T], change: Callable[[T], T]) -> Any:
     """Return `value` with `change` applied to each part of the type `kind`."""
     if type(value) is kind:
         return change(value)

@@ -327,7 +327,7 @@ def can_be_rolled_back(last: BinlogEvent) -> bool:
     if last.type == EventType.QUERY:
         try:
             return is_flush(last.body) or is_atomic_ddl(last.body)
-        except (MalformedEvent, struct.error):
+        except MalformedEvent, struct.error:
             return False
     return last.type in (EventType.XID, EventType.TRANSACTION_PAYLOAD)
 

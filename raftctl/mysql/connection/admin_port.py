@@ -23,7 +23,7 @@ def remembered(directory: str | Path) -> int:
         known = json.loads((Path(directory) / FILES).read_bytes())
         port = int(known.get("admin_port", 0))
         return port if port and _listeners("tcp").get(f"{_LOOPBACK}:{port:04X}") == known["owner"] else 0
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return 0
 
 
@@ -40,7 +40,7 @@ def mysqld_listens(directory: str | Path, port: int) -> bool:
         known = json.loads((Path(directory) / FILES).read_bytes())
         own = {f"{_in_proc(ip)}:{port:04X}" for ip, at in known.get("listeners", ()) if at == port}
         return any(users.get(address) == known["owner"] for address in own or users)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return True
 
 

@@ -220,7 +220,7 @@ class Connection:
             finally:
                 result.unbuffered_active = False  # else PyMySQL would read the rest
 
-    def command(self, code: int, payload: bytes) -> Generator[bytes, None, None]:
+    def command(self, code: int, payload: bytes) -> Generator[bytes]:
         """Send a command of MySQL's protocol, and yield the packets of the answer without their first byte.
 
         `timeout` applies to each of them. Errors: see `execute`. Afterwards the connection is closed."""
@@ -283,12 +283,11 @@ class Connection:
 
     def server_certificates(self) -> tuple[bytes, ...]:
         """Return the server's certificate and then its issuers, in DER. Needs TLS."""
-        shown = self._session._sock._sslobj.get_unverified_chain()  # public from Python 3.13 on
-        return tuple(ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in shown)
+        return tuple(self._session._sock.get_unverified_chain())
 
     def verifying_root(self) -> bytes:
         """Return the trusted certificate at which the server's chain has ended, in DER. Needs verified TLS."""
-        return ssl.PEM_cert_to_DER_cert(self._session._sock._sslobj.get_verified_chain()[-1].public_bytes())
+        return bytes(self._session._sock.get_verified_chain()[-1])
 
     def certificates_expire_at(self) -> float:
         """Return when the first of `server_certificates` expires, in seconds since 1970."""

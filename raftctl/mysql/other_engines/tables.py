@@ -147,7 +147,7 @@ def _in(schema: Path) -> Iterator[str]:
     """MySQL writes each name of a table's file in ASCII."""
     try:
         names = os.listdir(schema)  # noqa: PTH208 (a schema may have very many files)
-    except (PermissionError, FileNotFoundError):  # lost+found; a schema that has just been dropped
+    except PermissionError, FileNotFoundError:  # lost+found; a schema that has just been dropped
         return
     for name in names:
         if name[0] != "#" and (name[-4:] in SUFFIXES or name.endswith(".sdi")):

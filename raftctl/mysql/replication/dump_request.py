@@ -54,7 +54,7 @@ def surely_serves(conn: Connection, has: GTIDSet) -> bool:
     return False
 
 
-def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = None) -> Generator[bytes, None, None]:
+def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = None) -> Generator[bytes]:
     """Yield the events of all other transactions, up to the log's present end. `start`: a file and an offset."""
     conn.execute(
         "SET @source_binlog_checksum = @@GLOBAL.binlog_checksum, @master_binlog_checksum = @@GLOBAL.binlog_checksum"

@@ -7,15 +7,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
 from raftctl.mysql.replication.relay_files import listed, require_all, sync_all
 from raftctl.waiting import result_within
-
-T = TypeVar("T")
 
 # How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
 UNSYNCED_EVENTS: Final = 10_000
@@ -58,7 +56,7 @@ class RelayLogs:
         in_time(lambda: sync_all(self.datadir, self.index, self.owner), f"the relay log in {self.datadir}", timeout)
 
 
-def in_time(sync: Callable[[], T], what: str, timeout: float) -> T:
+def in_time[T](sync: Callable[[], T], what: str, timeout: float) -> T:
     """Run `sync` with a deadline. Raises NotVerified, and MySQLError with an OSError as its cause."""
     done = _syncing.submit(sync)
     try:

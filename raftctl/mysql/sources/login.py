@@ -167,7 +167,7 @@ def _authorities(path: Path, name: str) -> str:
     text = "".join(f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n" for body in bodies)
     try:
         unverified_tls().load_verify_locations(cadata=text)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         hint = "ssl-ca names a file with `-----BEGIN CERTIFICATE-----` blocks"
         raise UsageError(f"{file} has no certificate in PEM format, or a damaged one", hint=hint) from None
     return text

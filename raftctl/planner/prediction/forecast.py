@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -15,8 +15,6 @@ from raftctl.reports.facts import Forecast
 from raftctl.reports.observation import MySQLObservation
 
 OPEN_SECONDS: Final = 0.2  # to fence, to promote, and to attach the replicas
-
-_Answer = TypeVar("_Answer", bound=Explanation)
 
 
 def forecast(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> Forecast:
@@ -54,7 +52,9 @@ def _with_tolerable_lag(seen: MySQLObservation) -> MySQLObservation:
     )
 
 
-def with_forecast(state: ClusterState, view: ClusterView, found: _Answer, lost: tuple[str, ...]) -> _Answer:
+def with_forecast[Answer: Explanation](
+    state: ClusterState, view: ClusterView, found: Answer, lost: tuple[str, ...]
+) -> Answer:
     """Add the length of the outage to an answer of `explain` in which another member takes over."""
     if not found.promoted or not (expected := forecast(state, view, lost)).cause:
         return found

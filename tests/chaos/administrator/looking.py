@@ -135,5 +135,5 @@ def _serves_reads(stage: Stage, member: str) -> bool | None:
         with contextlib.closing(connection):
             connection.request("GET", f"/replica?lag={LAG_LIMIT_SECONDS:g}s")
             return connection.getresponse().status == http.HTTPStatus.OK
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None

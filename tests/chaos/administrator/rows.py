@@ -174,5 +174,5 @@ def _returned_by(stage: Stage, member: str) -> frozenset[str] | None:
 def _status(stage: Stage) -> dict[str, Any]:
     try:
         return json.loads(stage.raftctl("status", "-o", "json", timeout=COMMAND_SECONDS).stdout)
-    except (subprocess.TimeoutExpired, ValueError):
+    except subprocess.TimeoutExpired, ValueError:
         return {}

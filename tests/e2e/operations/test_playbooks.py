@@ -23,7 +23,6 @@ from raftctl.mysql.connection.client import Endpoint, connect
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.network import free_ports
 from raftctl.secret import Secret
-from tests.support import archives
 from tests.support.programs.haproxy import HAProxy, haproxy_command, missing, running
 from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
@@ -144,7 +143,7 @@ def test_haproxy_knows_only_the_old_authority(proxy: Proxy) -> None:
 @contextlib.contextmanager
 def restored(archive: Path, directory: Path, mysqld: str) -> Iterator[Endpoint]:
     """Start a mysqld on the archive's data."""
-    archives.unpack(archive, directory / "data")
+    shutil.unpack_archive(archive, directory / "data")
     place = directory / "r.sock"
     command = [mysqld, "--no-defaults", "--user=root", f"--datadir={directory}/data", f"--socket={place}"]
     command += ["--skip-networking", "--mysqlx=OFF", "--skip-replica-start", f"--log-error={directory}/r.log"]

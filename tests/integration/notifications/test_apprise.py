@@ -78,7 +78,7 @@ def test_notify_test_succeeds_with_a_receiver_and_is_refused_without(tmp_path) -
     ("there", "hint"), [({}, "raftctl bootstrap"), ({"URL 1 (json)": "refused"}, "check the URLs")]
 )
 def test_the_hint_tells_a_host_without_the_url_from_one_that_fails(tmp_path, monkeypatch, there, hint) -> None:
-    monkeypatch.setattr("raftctl.bootstrap.receivers.try_on", lambda *_: there)
+    monkeypatch.setattr("raftctl.cli.commands.notify.try_on", lambda *_: there)
     with a_webhook() as hook:
         done = CliRunner().invoke(app, ["-i", str(an_inventory(tmp_path, hook.url)), "notify", "test", "--hosts"])
     assert hint in done.exception.hint

@@ -24,7 +24,6 @@ from raftctl.sandbox.mysqld import greets
 from raftctl.secret import Secret
 from tests.e2e.operations.test_playbooks import PLAYBOOKS, programs
 from tests.integration.playbooks.test_shared_tasks import LOCAL, script
-from tests.support import archives
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql]
@@ -139,7 +138,7 @@ def test_an_unusual_server_is_backed_up_and_restored(distribution: MySQLDistribu
     (archive,) = (home / "archives").iterdir()
     with tarfile.open(archive) as packed:
         assert [name for name in packed.getnames() if name.endswith(("keys", ".my", "file.cnf"))] == []
-    archives.unpack(archive, home / "restored")
+    shutil.unpack_archive(archive, home / "restored")
     told = json.loads((home / "restored" / "raftctl-backup.json").read_text())
     assert told["needs_keyring"] is True
     with running([*mysqld, f"--datadir={home}/restored", *told["mysqld_options"]], home, PASSWORD) as conn:

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from raftctl.bootstrap.install import runtime
-from tests.support import archives
 
 PROJECT = Path(__file__).resolve().parents[3]
 SOURCES = ("pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "inventory.example.yaml")
@@ -33,7 +32,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
         shutil.copytree(PROJECT / name, home / "clone" / name, symlinks=True, ignore=shutil.ignore_patterns("__py*"))
     for name in SOURCES:
         shutil.copy(PROJECT / name, home / "clone")
-    archives.unpack(build("sdist", home / "clone", home / "sdist"), home / "unpacked")
+    shutil.unpack_archive(build("sdist", home / "clone", home / "sdist"), home / "unpacked")
     shutil.rmtree(home / "clone")
     wheel = build("wheel", next((home / "unpacked").iterdir()), home / "wheel")
     shutil.rmtree(home / "unpacked")

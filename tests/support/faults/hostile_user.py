@@ -270,7 +270,7 @@ def check_start(place: Place) -> str:
     with Controllers(place.state) as controllers, contextlib.redirect_stderr(log):
         try:
             PreStartCheck(place.state, seconds=HUNG_SECONDS).pass_through()
-        except (OSError, RaftctlError):
+        except OSError, RaftctlError:
             assert controllers.history.waiting, "it failed without a word to the controller"
     return " ".join([log.getvalue(), *(f"{record.kind}: {record.why}" for record in controllers.history.waiting)])
 

@@ -57,7 +57,7 @@ class Impostor:
             client.settimeout(_SECONDS)
             try:
                 self._talk(client)
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 pass  # refused, as it should be
             finally:
                 client.close()

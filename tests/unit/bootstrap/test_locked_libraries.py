@@ -27,7 +27,7 @@ def test_the_lock_agrees_with_the_project() -> None:
     assert disagreeing == []
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
+@pytest.mark.parametrize("python", ["3.15", "3.16"])
 def test_the_lock_contains_the_dependencies_of_each_library(python: str) -> None:
     host = HOST | {"python_version": python, "python_full_version": f"{python}.0"}
     missing, checked = [], 0

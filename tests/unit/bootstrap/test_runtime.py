@@ -117,7 +117,9 @@ def test_a_newer_python_beside_the_usual_one_is_found(tmp_path: Path, monkeypatc
     assert newer == TargetPython((3, usual + 2), HERE.machine, HERE.libc, str(tmp_path / f"python3.{usual + 2}"))
 
 
-@pytest.mark.parametrize(("version", "is_suitable"), [((3, 9), False), ((3, 11), True), ((3, 14), True)])
+@pytest.mark.parametrize(
+    ("version", "is_suitable"), [((3, 9), False), ((3, 14), False), ((3, 15), True), ((3, 16), True)]
+)
 def test_old_python_versions_are_refused(version: tuple[int, int], is_suitable: bool) -> None:
     found = Platform(python=version, machine="x86_64", release="", mysqld_unit="", option_directory="")
     assert (found.misfit == "") is is_suitable

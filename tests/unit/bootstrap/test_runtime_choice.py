@@ -35,7 +35,7 @@ HOST = LocalHost("db1")
     ("own", "host", "chosen"),
     [
         (OWN, {}, OWN),
-        (OWN, {"python": (3, 13)}, OWN),
+        (OWN, {"python": (3, 15)}, OWN),
         (OWN, {"bundles": (SAME,)}, SAME),
         (OWN, {"bundles": (REBUILT,)}, OWN),
         (OWN, {"machine": "aarch64", "bundles": (ARM,)}, ARM),
@@ -45,7 +45,7 @@ HOST = LocalHost("db1")
         (OWN, {"libc": "musl 1.2"}, None),
         (None, {"bundles": (REBUILT,)}, REBUILT),
         (None, {"bundles": (OLDER,)}, None),
-        (None, {"python": (3, 11), "bundles": (SAME,)}, TargetPython((3, 11), "x86_64", "glibc 2.28")),
+        (None, {"python": (3, 15), "bundles": (SAME,)}, TargetPython((3, 15), "x86_64", "glibc 2.28")),
     ],
 )
 def test_what_a_host_gets(monkeypatch, own, host, chosen):

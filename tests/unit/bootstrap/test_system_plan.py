@@ -45,7 +45,7 @@ def disk(tmp_path: Path) -> Disk:
 
 
 def platform(**changes: object) -> Platform:
-    found = Platform(python=(3, 13), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/my.d")
+    found = Platform(python=(3, 15), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/my.d")
     return msgspec.structs.replace(found, **changes)
 
 

@@ -273,7 +273,7 @@ def test_the_credentials_that_the_survivors_log_accepts_are_named(orders, monkey
     """That log may lack a revocation."""
     orders.serve(healthy())
     Hosts({}).replace(monkeypatch, ALONE, ALONE)
-    monkeypatch.setattr("raftctl.operations.access.valid_names", lambda *_: ["nagios"])
+    monkeypatch.setattr("raftctl.cli.commands.force_members.valid_names", lambda *_: ["nagios"])
     done = CliRunner().invoke(
         app, ["-i", str(orders.inventory), "-o", "json", "force-members", "db2", "--confirm", "orders"]
     )

@@ -109,7 +109,7 @@ def test_a_dry_run_with_a_plan_also_reports_the_members_that_do_not_tell(orders,
 
     serve(orders, WAITS)
     monkeypatch.setattr(RollingRestart, "prepare", prepare)
-    monkeypatch.setattr("raftctl.client.lookup.require_administrator", lambda _: None)
+    monkeypatch.setattr("raftctl.cli.commands.restart.require_administrator", lambda _: None)
     options = ["-i", str(orders.inventory), "--via", "api", "-o", "json"]
     done = CliRunner().invoke(app, [*options, "restart", "--pending", "--dry-run"], catch_exceptions=False)
     assert json.loads(done.stdout) == {"plan": ["restart db2"], "pending_unknown": ["db1"]}

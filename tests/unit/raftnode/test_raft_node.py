@@ -145,7 +145,7 @@ async def propose(members: list[Member], data: bytes) -> Any:
         while True:
             try:
                 return await (await leader_of(members)).node.propose(data, 10)
-            except (NotLeader, ProposalLost):
+            except NotLeader, ProposalLost:
                 continue
 
 
@@ -155,7 +155,7 @@ async def change(members: list[Member], voters: tuple[str, ...], learners: tuple
         while True:
             try:
                 return await (await leader_of(members)).node.change_membership(voters, learners, 30)
-            except (NotLeader, ProposalLost):
+            except NotLeader, ProposalLost:
                 continue
             except ChangeRefused as refused:
                 if refused.reason is not ChangeRefusal.NOT_CAUGHT_UP:

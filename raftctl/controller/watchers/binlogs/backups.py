@@ -228,8 +228,8 @@ class BackupWatch(Watcher):
                 self._heard(last := from_json(line, Message))
                 writer.write(to_json(self._order()) + b"\n")
                 await writer.drain()
-        except (OSError, ValueError, msgspec.DecodeError, asyncio.CancelledError):
-            pass  # for a cancelled handler, Python 3.11's asyncio would log a traceback
+        except OSError, ValueError, msgspec.DecodeError:
+            pass
         finally:
             writer.close()
             if last is not None and last.duty and last.status.runs:

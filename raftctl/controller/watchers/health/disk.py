@@ -62,7 +62,7 @@ def writes_completed(device: int) -> int | None:
     try:
         stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text()
         return int(stat.split()[_WRITES_COMPLETED])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
 
 

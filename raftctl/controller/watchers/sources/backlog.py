@@ -134,7 +134,7 @@ class BacklogWatch(Watcher):
             is_delivered = self._is_delivered(channel.name, backlog, await self._survey(channel.name))
             try:
                 await self._keep(channel.name, backlog, is_delivered=is_delivered)
-            except (OSError, MySQLError):
+            except OSError, MySQLError:
                 if not is_delivered:
                     raise
 

@@ -126,7 +126,7 @@ def test_failures(found: dict[str, Any], check: str, what: str) -> None:
 
 def test_an_address_that_mysqld_cannot_listen_on_is_named() -> None:
     platform = Platform(
-        python=(3, 11), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/my.cnf.d"
+        python=(3, 15), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/my.cnf.d"
     )
     stopped = {"mysql": None, "mysql_error": "no mysqld listens there", "mysql_bound": "127.0.0.1,192.0.2.99"}
     (complaint,) = failures(findings(**stopped, platform=platform))
@@ -223,7 +223,7 @@ def test_the_clusters_own_controller_passes() -> None:
 
 
 PLATFORM = Platform(
-    python=(3, 13), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/mysql/conf.d"
+    python=(3, 15), machine="x86_64", release="", mysqld_unit="loaded", option_directory="/etc/mysql/conf.d"
 )
 
 
