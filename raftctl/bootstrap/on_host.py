@@ -11,7 +11,7 @@ from typing import Final
 import raftctl
 from raftctl import errors, socket_owner, waiting
 from raftctl.bootstrap.install.system import recent_python
-from raftctl.hosts import base, held_process, services
+from raftctl.hosts import base, held_process, pidfds, services
 from raftctl.hosts.programs import program_source
 from raftctl.hosts.reach import installed, located, own_place, reach
 from raftctl.inventory.model import InventoryHost
@@ -27,6 +27,7 @@ _KILL_MODULES: Final = (
     socket_owner,
     base,
     services,
+    pidfds,
     held_process,
     admin_port,
 )

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import raftctl.hosts.pidfds  # noqa: F401
 from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager, Unit
 from raftctl.socket_owner import peer_credentials, require_mysqld
@@ -46,7 +47,7 @@ class HeldProcess:
         self.pid = pid
         try:
             self._descriptor, self._is_pidfd = os.pidfd_open(pid), True
-        except AttributeError, OSError:  # an older systemd's filter may also forbid the call
+        except OSError:  # an older systemd's filter may also forbid the call
             self._descriptor, self._is_pidfd = _open_in_proc(pid), False
 
     def __del__(self) -> None:
@@ -219,7 +220,7 @@ def watch_threads(pid: int) -> list[int]:
 
     Each descriptor becomes readable when one thread of the process ends. Before Linux 6.9, the list is empty."""
     descriptors = []
-    with contextlib.suppress(OSError, AttributeError):  # Python may be built without pidfd_open
+    with contextlib.suppress(OSError):
         # The list is sorted oldest first. Skip the main thread: Linux reports its end only after all other threads.
         # The last thread ends late, because it frees the memory. Of two threads, at least one is not the last.
         for thread in list(Path(f"/proc/{pid}/task").iterdir())[1:3]:

@@ -41,9 +41,6 @@ def run(number: int) -> int:
     """Run one shard."""
     from tests.shards import run as running
 
-    if not hasattr(os, "pidfd_open"):
-        print("this Python lacks os.pidfd_open, which earlier releases need: make .venv with another", file=sys.stderr)
-        return 1
     (shard,) = (shard for shard in SHARDS if shard.number == number)
     result = running.run(shard, PROJECT, int(os.environ.get("WORKERS") or 0))
     print(*result.problems, f"shard {number}: {results.describe(shard, PROJECT)}", sep="\n")

@@ -10,6 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from raftctl.hosts import pidfds
+
 RELEASES = Path(__file__).resolve().parents[1] / "compatibility" / "releases"
 LAST_RELEASE = max((path.name for path in RELEASES.iterdir()), key=lambda name: [*map(int, name.split("."))])
 
@@ -22,6 +24,7 @@ class Release:
         self.tree = directory / f"raftctl-{version}"
         if not self.tree.exists():
             shutil.unpack_archive(RELEASES / version / "source.tar.xz", self.tree)
+            shutil.copy(pidfds.__file__, self.tree / "sitecustomize.py")  # they expect a Python with these calls
 
     @property
     def environment(self) -> dict[str, str]:

@@ -33,7 +33,7 @@ for name in sys.argv[1:]:
         print(name)
 """
 PIDFDS = """
-import errno, os, signal, subprocess
+import os, signal, subprocess, raftctl.hosts.held_process
 child = subprocess.Popen(["sleep", "60"])
 handle = os.pidfd_open(child.pid)
 signal.pidfd_send_signal(handle, signal.SIGKILL)

@@ -11,15 +11,13 @@ import pytest
 from raftctl.hosts.held_process import HeldProcess
 
 
-@pytest.fixture(autouse=True, params=["pidfd", "old Python", "old kernel"])
+@pytest.fixture(autouse=True, params=["pidfd", "old kernel"])
 def _system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     def missing(_pid: int) -> int:
         raise OSError(errno.ENOSYS, "Function not implemented")
 
-    if request.param == "old Python":
-        monkeypatch.delattr(os, "pidfd_open", raising=False)
-    elif request.param == "old kernel":
-        monkeypatch.setattr(os, "pidfd_open", missing, raising=False)
+    if request.param == "old kernel":
+        monkeypatch.setattr(os, "pidfd_open", missing)
 
 
 def test_it_is_killed() -> None:
