@@ -1921,6 +1921,13 @@ MUTANTS += [
         "tests/unit/controller/watchers/test_unsynced.py",
     ),
     Mutant(
+        "R13: overlook a sync that has failed",
+        "controller/watchers/data/unsynced.py",
+        "if known != self._failed_syncs and not",
+        "if False and not",
+        "tests/unit/controller/watchers/test_unsynced.py",
+    ),
+    Mutant(
         "R13: tell the planner nothing of a tear",
         "controller/watchers/data/unsynced.py",
         "torn=mark.is_suspect",

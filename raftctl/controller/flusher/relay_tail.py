@@ -12,11 +12,15 @@ from typing import Final
 
 from raftctl import untrusted_files
 from raftctl.controller.flusher.protocol import Place
-from raftctl.mysql.replication.relay_files import INDEX_SECONDS, LOOK_SECONDS, listed, sync_all
+from raftctl.mysql.replication.relay_files import (
+    INDEX_SECONDS,
+    LOOK_SECONDS,
+    LOSES_PAGES,
+    listed,
+    require_all,
+    sync_all,
+)
 from raftctl.waiting import Deadline
-
-# After these, Linux has dropped the pages that it could not write, and the next sync succeeds without them.
-_LOSES_PAGES: Final = frozenset({errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS})
 
 _syncing_all: Final = threading.Lock()
 
@@ -40,12 +44,9 @@ class RelayTail:
         self._synced_bytes = 0
 
     def open(self) -> None:
-        """Find the files. The next `sync` is a full one."""
-        for _ in Deadline(INDEX_SECONDS).tries(LOOK_SECONDS):
-            with contextlib.suppress(FileNotFoundError):  # mysqld is replacing the index, or has just purged the file
-                self._open()
-                return
-        self._open()
+        """Find the files, all of which must exist. The next `sync` is a full one."""
+        self._find()
+        require_all(Path(self._index_path), self._place.owner, lambda name: Path(self._place.datadir, name).exists())
 
     def sync(self) -> None:
         """Return when all that mysqld has written before this call is on disk."""
@@ -56,7 +57,7 @@ class RelayTail:
                 os.fdatasync(self._file)
                 self._synced_bytes = size
         except OSError as error:
-            if error.errno in _LOSES_PAGES:
+            if error.errno in LOSES_PAGES:
                 self._on_loss()
             raise
 
@@ -79,10 +80,18 @@ class RelayTail:
     def _sync_all(self) -> None:
         if self._index:
             os.fdatasync(self._file)  # mysqld only logs a failed sync in a rotation, but each descriptor learns of it
-        self.open()
+        self._find()
         with _syncing_all:
             sync_all(Path(self._place.datadir), self._index_path, self._place.owner)
+        os.fdatasync(self._file)  # a descriptor that is opened after another one has seen an error never gets it
         self._index = self._opened_index
+
+    def _find(self) -> None:
+        for _ in Deadline(INDEX_SECONDS).tries(LOOK_SECONDS):
+            with contextlib.suppress(FileNotFoundError):  # mysqld is replacing the index, or has just purged the file
+                self._open()
+                return
+        self._open()
 
     def _open(self) -> None:
         """Open the index before reading it: a later change then shows at the next look."""

@@ -43,7 +43,7 @@ from raftctl.mysql.connection.sessions import WATCHER, end_own_sessions, kill
 from raftctl.mysql.erasing import Clearance
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.profile import EngineProfile, profile_for
-from raftctl.mysql.replication import clone, replica, semisync
+from raftctl.mysql.replication import clone, relay_log, replica, semisync
 from raftctl.mysql.replication.clone import AfterClone
 from raftctl.mysql.replication.replica import Source
 from raftctl.mysql.sources import channel as source_channel
@@ -179,7 +179,7 @@ class ActionExecutor:
                 self._login.remember(source.password.reveal(), source.authority)
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
-                self._unsynced.note_role(conn, acknowledges=on)
+                self._unsynced.note_role(relay_log.locate(conn), acknowledges=on)
             case _:
                 return self._as_source(conn, action)
         return None
@@ -194,8 +194,8 @@ class ActionExecutor:
     def _change_mark(self, conn: Connection, action: do.Action, seconds: float) -> None:
         match action:
             case do.SyncRelayLog(each_event=True):
-                self._unsynced.end(conn, timeout=seconds)
-                self._unsynced.note_role(conn, acknowledges=bool(variables.read(conn, "rpl_semi_sync_replica_enabled")))
+                acknowledges = bool(variables.read(conn, "rpl_semi_sync_replica_enabled"))
+                self._unsynced.end(conn, acknowledges=acknowledges, timeout=seconds)
             case do.SyncRelayLog(flushed=flushed):
                 if flushed:
                     self._flusher.require_in_use(conn)

@@ -16,6 +16,8 @@ from raftctl.waiting import Deadline
 
 INDEX_SECONDS: Final = 2.0  # how long to wait while mysqld replaces its relay log index
 LOOK_SECONDS: Final = 0.001
+# After these, Linux has dropped the pages that it could not write, and the next sync succeeds without them.
+LOSES_PAGES: Final = frozenset({errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS})
 
 # The relay logs as they were before their last sync. A long backlog has many files, and only the last one changes.
 _synced: dict[Path, tuple[int, ...]] = {}

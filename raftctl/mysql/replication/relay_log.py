@@ -12,7 +12,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
-from raftctl.mysql.replication.relay_files import listed, require_all, sync_all
+from raftctl.mysql.replication.relay_files import LOSES_PAGES, listed, require_all, sync_all
 from raftctl.waiting import result_within
 
 # How many events MySQL may write between two syncs where it does not sync each one (MySQL's default).
@@ -20,6 +20,12 @@ UNSYNCED_EVENTS: Final = 10_000
 
 # An fsync has no deadline and cannot be cancelled. If a disk stalls, only this thread waits.
 _syncing = ThreadPoolExecutor(1, thread_name_prefix="relay-log")
+_failed_syncs = 0
+
+
+def failed_syncs() -> int:
+    """Return how often a sync in this process has lost data. That counts a sync whose caller had given up on it."""
+    return _failed_syncs
 
 
 @dataclass(frozen=True)
@@ -53,7 +59,15 @@ class RelayLogs:
         """Sync the files. This is cheap if they are on disk already.
 
         Raises NotVerified after `timeout` seconds, and MySQLError if they cannot be read."""
-        in_time(lambda: sync_all(self.datadir, self.index, self.owner), f"the relay log in {self.datadir}", timeout)
+        in_time(self._sync, f"the relay log in {self.datadir}", timeout)
+
+    def _sync(self) -> None:
+        global _failed_syncs  # noqa: PLW0603 (only the one thread that syncs changes it)
+        try:
+            sync_all(self.datadir, self.index, self.owner)
+        except OSError as error:
+            _failed_syncs += error.errno in LOSES_PAGES
+            raise
 
 
 def in_time[T](sync: Callable[[], T], what: str, timeout: float) -> T:

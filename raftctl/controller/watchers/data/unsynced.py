@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import boot_id
@@ -58,6 +58,7 @@ class UnsyncedRelayLog:
         self._changing = threading.RLock()
         self._mark = FILE.load(directory)
         self._forgot_again = False
+        self._failed_syncs = relay_log.failed_syncs()
 
     @property
     def exists(self) -> bool:
@@ -98,22 +99,25 @@ class UnsyncedRelayLog:
             self._store(UnsyncedMark(boot, str(logs.datadir), logs.index, logs.owner, flushed))
         relay_log.sync_each_event(conn, on=False, timeout=timeout)
 
-    def end(self, conn: Connection, *, timeout: float) -> None:
+    def end(self, conn: Connection, *, timeout: float, acknowledges: bool = False) -> None:
         """Let mysqld sync each event, and sync what it has received. Raises OSError, MySQLError."""
         relay_log.sync_each_event(conn, on=True, timeout=timeout)
+        logs = relay_log.locate(conn)
         with self.noticing_errors():
-            relay_log.sync_relay_logs(conn, timeout=timeout)
-        self._remove()
+            logs.sync(timeout=timeout)
+        with self._changing:
+            if acknowledges and not self.is_suspect:
+                with contextlib.suppress(OSError):
+                    return self._store(self._for_each_event(logs))
+            return self._remove()
 
-    def note_role(self, conn: Connection, *, acknowledges: bool) -> None:
-        """Keep a mark while mysqld acknowledges with a sync for each event. Raises MySQLError.
+    def note_role(self, logs: RelayLogs, *, acknowledges: bool) -> None:
+        """Keep a mark while mysqld acknowledges with a sync for each event.
 
         A disk that refuses the mark must not keep the replica from acknowledging."""
         with self._changing, contextlib.suppress(OSError):
             if acknowledges and self._mark is None:
-                logs = relay_log.locate(conn)
-                place = str(logs.datadir), logs.index, logs.owner
-                self._store(UnsyncedMark(self._boot, *place, flushed=True, each_event=True))
+                self._store(self._for_each_event(logs))
             elif not acknowledges and not self.is_marked:
                 self._remove()
 
@@ -148,13 +152,19 @@ class UnsyncedRelayLog:
 
     @contextlib.contextmanager
     def noticing_errors(self) -> Iterator[None]:
-        """Put this around each sync of the relay log: Linux drops what it cannot write, and says so only once."""
+        """Put this around each sync of the relay log: Linux drops what it cannot write, and says so only once.
+
+        A mysqld that syncs each event has acknowledged nothing that such a sync can lose."""
         try:
             yield
-        except MySQLError as error:
-            if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO and self.is_marked:
-                self.forget()
-            raise
+        finally:
+            with self._changing:
+                known, self._failed_syncs = self._failed_syncs, relay_log.failed_syncs()
+                if known != self._failed_syncs and not (self._mark and self._mark.each_event):
+                    self.forget()
+
+    def _for_each_event(self, logs: RelayLogs) -> UnsyncedMark:
+        return UnsyncedMark(self._boot, str(logs.datadir), logs.index, logs.owner, flushed=True, each_event=True)
 
     def _set_boot(self, boot: str) -> None:
         with self._changing:
@@ -209,6 +219,15 @@ class RelayLogWatch(Watcher):
         reported = self._report.observation
         if self.unsynced.is_marked and (not is_idle or (reported and reported.in_memory)):
             sync = self._mysqld.memory.synced.sync_begins()
-            if await asyncio.to_thread(self.unsynced.sync_marked, _SLOW_SECONDS):
+            if await asyncio.to_thread(self._sync):
                 self._mysqld.memory.synced.sync_done(sync)
             self._synced = seen
+        # An adopted replica acknowledges without any action of its controller, and a full disk refuses the mark.
+        syncs_each_event = seen and seen.semi_sync.replica_enabled and seen.relay_log_synced and seen.channel
+        if syncs_each_event and not self.unsynced.exists and (files := self._mysqld.files):
+            logs = RelayLogs(Path(files.datadir), files.relay_log_index, files.owner)
+            await asyncio.to_thread(self.unsynced.note_role, logs, acknowledges=True)
+
+    def _sync(self) -> bool:
+        """Return whether all is on disk. A sync also succeeds after the flusher has taken its error."""
+        return self.unsynced.sync_marked(_SLOW_SECONDS) and not FlusherFiles(self._context.directory).failed.exists()

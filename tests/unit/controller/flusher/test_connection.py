@@ -201,6 +201,27 @@ def test_a_missing_file_passes_nothing_and_is_no_failed_sync(link, files):
     assert (link.source.recv(1), link.losses) == (b"", [])
 
 
+def test_a_missing_older_file_is_found_before_the_source_is_contacted(files):
+    files.last.unlink()
+    files.rotate()
+    with contextlib.closing(RelayTail(files.place, list)) as tail, pytest.raises(FileNotFoundError):
+        tail.open()
+
+
+def test_the_first_sync_asks_the_descriptor_that_was_opened_first(files, monkeypatch):
+    """The controller may take the error before a later descriptor is opened."""
+    losses = []
+
+    def fail(_):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "fdatasync", fail)
+    tail = RelayTail(files.place, lambda: losses.append(True))
+    with contextlib.closing(tail), pytest.raises(OSError, match="Input/output"):
+        tail.sync()
+    assert losses == [True]
+
+
 def test_a_link_in_place_of_the_relay_log_is_not_followed(files, tmp_path):
     (tmp_path / "other").touch()
     files.last.unlink()

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import threading
 from types import SimpleNamespace
 
 import pytest
 
+from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.controller.watchers.data import unsynced as module
 from raftctl.controller.watchers.data.unsynced import UnsyncedRelayLog
 from raftctl.errors import MySQLError
 from raftctl.hosts.boot import SANDBOX_BOOT, boot_id
+from raftctl.mysql.replication.relay_log import locate
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from tests.support.builders.planner_builders import a_replica, a_state, gtids
@@ -80,19 +83,19 @@ def test_the_mark_is_on_disk_whenever_mysqld_does_not_sync(server, relay_syncs):
 @pytest.mark.parametrize(("ending", "is_torn"), [("power cut", True), ("shutdown", False), ("promotion", False)])
 def test_a_replica_that_syncs_each_event_knows_of_a_power_cut(server, ending, is_torn):
     log = UnsyncedRelayLog(server.directory, boot="first")
-    log.note_role(server, acknowledges=True)
+    log.note_role(locate(server), acknowledges=True)
     assert (log.is_marked, log.is_flushed) == (False, False)
     if ending == "shutdown":
         log.mysqld_stopped(timeout=10)
     if ending == "promotion":
-        log.note_role(server, acknowledges=False)
+        log.note_role(locate(server), acknowledges=False)
     later = UnsyncedRelayLog(server.directory, boot="second")
     assert (later.is_suspect, later.forgot) == (is_torn, False)
 
 
 @pytest.mark.parametrize("acknowledges", [True, False])
 def test_a_change_of_role_keeps_the_mark_of_an_unsynced_relay_log(server, acknowledges):
-    begun(server).note_role(server, acknowledges=acknowledges)
+    begun(server).note_role(locate(server), acknowledges=acknowledges)
     assert forgets(server)
 
 
@@ -112,7 +115,7 @@ def test_an_orderly_shutdown_forgets_nothing(server, relay_syncs):
     assert (len(relay_syncs), forgets(server)) == (1, False)
 
 
-@pytest.mark.parametrize(("code", "forgot"), [(errno.EIO, True), (errno.EMFILE, False)])
+@pytest.mark.parametrize(("code", "forgot"), [(errno.EIO, True), (errno.ENOSPC, True), (errno.EMFILE, False)])
 def test_a_failed_sync_keeps_the_mark(server, relay_syncs, code, forgot):
     log = begun(server)
     relay_syncs.append(OSError(code, os.strerror(code)))
@@ -133,6 +136,40 @@ def test_a_failed_sync_voids_the_catching_up_that_is_under_way(server, relay_syn
     assert (log.forgot, forgets(server, boot)) == (again, again)
     log.caught_up()
     assert not log.forgot
+
+
+def test_a_sync_that_fails_after_its_deadline_makes_it_forget(server, monkeypatch):
+    log, given_up, fsync = begun(server, flushed=True), threading.Event(), os.fsync
+
+    def stalling(_):
+        monkeypatch.setattr(os, "fsync", fsync)
+        assert given_up.wait(10)
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "fsync", stalling)
+    with pytest.raises(MySQLError):
+        log.sync_marked(0.2)
+    given_up.set()
+    log.sync_marked(10)
+    assert (log.forgot, forgets(server, "first")) == (True, True)
+
+
+@pytest.mark.parametrize("syncs_each_event", [False, True])
+def test_a_failed_sync_counts_unless_mysqld_has_synced_each_event(server, relay_syncs, syncs_each_event):
+    log = UnsyncedRelayLog(server.directory, boot="first")
+    log.note_role(locate(server), acknowledges=syncs_each_event)
+    relay_syncs.append(OSError(errno.EIO, os.strerror(errno.EIO)))
+    with pytest.raises(MySQLError), log.noticing_errors():
+        locate(server).sync(timeout=10)
+    assert log.forgot != syncs_each_event
+
+
+def test_a_replica_that_leaves_its_flusher_is_never_without_a_mark(server, monkeypatch):
+    log = begun(server, flushed=True)
+    monkeypatch.setattr(type(module.FILE), "remove", pytest.fail)
+    log.end(server, acknowledges=True, timeout=10)
+    later = UnsyncedRelayLog(server.directory, boot="second")
+    assert (log.is_marked, later.is_suspect, later.forgot) == (False, True, False)
 
 
 def test_a_damaged_mark_counts_as_forgotten(server):
@@ -233,6 +270,25 @@ def test_a_sync_proves_only_what_was_observed_before_it(server, monkeypatch):
     assert in_memory("A:1-120") == gtids("A:101-120")
     asyncio.run(watch.check())  # although the received set is the same as at the last sync
     assert not in_memory("A:1-120")
+
+
+def test_a_sync_proves_nothing_after_the_flusher_has_taken_an_error(server):
+    begun(server, boot_id(), flushed=True)
+    watch, mysqld = a_watch(server)
+    mysqld.last_probe = probe = ProbeResult(1, a_replica(received="A:1-110"))
+    FlusherFiles(server.directory).failed.touch()
+    for _ in range(2):
+        mysqld.memory.observed(a_state(), probe, watch.add_facts(Circumstances(confirmed=True), probe), 0.0)
+        asyncio.run(watch.check())
+    assert mysqld.memory.report.observation.in_memory == gtids("A:101-110")
+
+
+def test_a_missing_mark_of_a_replica_that_acknowledges_is_restored(server):
+    watch, mysqld = a_watch(server)
+    mysqld.files = SimpleNamespace(datadir=server.datadir, relay_log_index="relay.index", owner=None)
+    mysqld.last_probe = ProbeResult(1, a_replica())
+    asyncio.run(watch.check())
+    assert UnsyncedRelayLog(server.directory, boot="later").is_suspect
 
 
 def test_the_relay_log_is_synced_unless_nothing_has_arrived(server, relay_syncs, monkeypatch):
