@@ -79,6 +79,8 @@ class ConsulRecord:
         self._access, self._dial = access, dial
         self._url = urllib.parse.urlsplit(access.address)
         self._tls = ssl.create_default_context() if self._url.scheme == "https" else None
+        if self._tls:  # Consul itself accepts a CA from a plain `openssl req -x509`, which lacks some extensions
+            self._tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
     def read(self) -> Found[Content]:
         pairs = self._get(f"/v1/kv/{self._key}?recurse&consistent", list[_Pair]) or []
