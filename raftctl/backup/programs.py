@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any, Final
 
+from raftctl import presence
 from raftctl.errors import HostError, RefusedError
 from raftctl.hosts.activity import BLIND_SECONDS, moved_bytes
 from raftctl.hosts.hook_process import memory_file
@@ -153,7 +154,7 @@ def reserve_of(total_bytes: int) -> int:
 
 def require_room(directory: Path, needed: int = 0, *, hint: str = "free some space") -> None:
     """Raise RefusedError unless `needed` more bytes leave a reserve: a working mysqld may use the same disk."""
-    disk = shutil.disk_usage(next(path for path in (directory, *directory.parents) if path.exists()))
+    disk = shutil.disk_usage(next(path for path in (directory, *directory.parents) if presence.exists(path)))
     reserve = reserve_of(disk.total)
     if disk.free < needed + reserve:
         text = (

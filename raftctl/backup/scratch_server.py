@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Final
 
-from raftctl import untrusted_files
+from raftctl import presence, untrusted_files
 from raftctl.backup.programs import Child, as_user, require_room
 from raftctl.errors import HostError, MySQLError
 from raftctl.mysql import copies, full_texts
@@ -112,7 +112,7 @@ class ScratchServer:
         with self.as_owner():
             self.directory.mkdir(mode=0o700, exist_ok=True)
             for path in sorted(self.directory.iterdir(), key=lambda path: path.suffix == ".json"):  # a mark goes last
-                shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+                shutil.rmtree(path) if presence.is_dir(path) and not path.is_symlink() else path.unlink()
 
     def remove(self) -> None:
         with self.as_owner():
@@ -309,7 +309,7 @@ class ScratchServer:
             return []
         plugins, keys = self.directory / "plugin", self.directory / "keys"
         with self.as_owner():
-            if not plugins.exists():
+            if not presence.exists(plugins):
                 plugins.mkdir()
                 if keyring.file:
                     keys.touch(0o600)

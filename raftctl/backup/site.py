@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.backup.programs import Child
 from raftctl.backup.scratch_server import Mysqld, ScratchServer, hand_over
 from raftctl.backup.storage.repository import Repository
@@ -74,7 +75,7 @@ class Site:
     def aside(self, job: str) -> ScratchServer:
         """Return the place for this job's copy of the data. Use it only while `alone`."""
         parent = Path(self.settings.work_dir)
-        if not parent.exists():  # only packages bring it along
+        if not presence.exists(parent):  # only packages bring it along
             hand_over(parent, self.mysqld.owner)
             if restorecon := shutil.which("restorecon"):  # SELinux gives a new directory the label of its parent
                 with Child([restorecon, str(parent)]) as child:

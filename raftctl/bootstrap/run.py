@@ -13,7 +13,7 @@ from functools import partial
 
 import msgspec
 
-from raftctl import __version__
+from raftctl import __version__, presence
 from raftctl.bootstrap import flushers, formation, set_up, version_rise
 from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks import variable_checks
@@ -107,7 +107,7 @@ def bootstrap(
     `migrations` open a cluster that no rolling upgrade can. `keep_way_back`: leave the cluster version as it is.
     `take_over_name`: replace a published record even if it leads to another cluster.
     Without `may_create`, raises UsageError unless the cluster exists."""
-    if not may_create and not (cluster.credentials / "secrets.json").exists():
+    if not may_create and not presence.exists(cluster.credentials / "secrets.json"):
         raise _not_set_up(cluster)
     attempt = partial(
         _Bootstrap,
@@ -145,7 +145,7 @@ def _not_set_up(cluster: ClusterInventory) -> UsageError:
 
 def begin(cluster: ClusterInventory, *, dry_run: bool) -> contextlib.AbstractContextManager[Runner]:
     """Lock the cluster for a bootstrap. Raises RaftctlError."""
-    if not (cluster.credentials / "secrets.json").exists():
+    if not presence.exists(cluster.credentials / "secrets.json"):
         require_layout(cluster)  # a new cluster: refuse before asking any host
     return operation(cluster, "bootstrap", dry_run=dry_run)
 
@@ -181,7 +181,7 @@ def examine(
         findings += survey.findings(credentials.secrets.cluster_id)
     except (UsageError, HostError) as error:
         findings.append(failure(cluster.name, "backup", str(error), error.hint))
-    old = [name for name in new if (cluster.credentials / name).exists() and name.endswith(".crt")]
+    old = [name for name in new if presence.exists(cluster.credentials / name) and name.endswith(".crt")]
     if old:
         what = f"{', '.join(old)} in {cluster.credentials}: expired, or valid for less than a year"
         findings.append(warning(cluster.name, "certificate", what, "run `raftctl bootstrap`"))

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.bootstrap.checks.startup import read_startup, replace_file
 from raftctl.bootstrap.install.mysqld_options import OWN_PART, is_own, same, without_include
 from raftctl.bootstrap.install.system import remove_runtime
@@ -264,7 +265,7 @@ def give_up_flusher(config_path: Path) -> None:
         return
     with _log_in(config, config.mysql.socket) as conn:
         leave_flusher(conn, timeout=COMMAND_SECONDS)
-    if (orders := FlusherFiles(config.directory).orders).exists():
+    if presence.exists(orders := FlusherFiles(config.directory).orders):
         services = local_services(socket_path=config.services.socket, mysqld_unit=config.services.mysqld_unit)
         services.stop(Unit.FLUSHER, timeout=COMMAND_SECONDS)
         orders.unlink()

@@ -13,6 +13,7 @@ import tempfile
 from importlib.util import find_spec
 from pathlib import Path
 
+from raftctl import presence
 from raftctl.backup.restoring.side_server import installed_mysqld
 from raftctl.backup.scratch_server import Mysqld
 from raftctl.client.selection import Selection
@@ -34,7 +35,7 @@ def scratch_directory() -> Path:
     with contextlib.suppress(OSError, RuntimeError):  # no home
         directory = cache_directory().absolute() / "backup"
         # sudo may keep another user's HOME
-        if next(path for path in directory.parents if path.exists()).stat().st_uid == os.geteuid():
+        if next(path for path in directory.parents if presence.exists(path)).stat().st_uid == os.geteuid():
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             found = directory.lstat()
             if (found.st_uid, stat.S_IMODE(found.st_mode)) == (os.geteuid(), 0o700):
@@ -58,7 +59,7 @@ def _mysqld_for(cluster: ClusterInventory) -> Mysqld:
 def own_command(cluster: ClusterInventory) -> list[str]:
     """Return how the DBA runs this raftctl for this cluster, from any directory."""
     path = Path(sys.argv[0])
-    is_program = path.name == "raftctl" and path.is_file() and os.access(path, os.X_OK)
+    is_program = path.name == "raftctl" and presence.is_file(path) and os.access(path, os.X_OK)
     program = [str(path.absolute())] if is_program else [sys.executable, "-P", "-m", "raftctl"]
     return [*program, f"--inventory={cluster.path.absolute()}", f"--cluster={cluster.name}"]
 

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raftctl import tls
+from raftctl import presence, tls
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.state import Member
 from raftctl.errors import OR_RECOVER, HostError, NoQuorumError, RaftctlError, RefusedError, UsageError, of_member
@@ -107,13 +107,13 @@ class ApiClient:
         Raises UsageError, or NoCertificatesError if there are none."""
         key = directory / "client.key"
         try:
-            if not (directory / "ca.crt").exists():
+            if not presence.exists(directory / "ca.crt"):
                 raise NoCertificatesError(
                     f"no certificates of the cluster in {directory}",
                     hint="run `raftctl bootstrap`, or copy the directory from the machine where you ran it. "
                     + OR_RECOVER,
                 )
-            if key.exists() and key.stat().st_mode & 0o077:
+            if presence.exists(key) and key.stat().st_mode & 0o077:
                 raise UsageError(
                     f"{key}: other users can read this key and control the cluster",
                     hint=f"chmod 600 {shlex.quote(str(key))}",

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from raftctl import tls
+from raftctl import presence, tls
 from raftctl.client import refusals
 from raftctl.client.api import HUNG_UP, ApiClient, CallError, in_parallel
 from raftctl.client.credential import ASK_AGAIN, CredentialError
@@ -465,7 +465,7 @@ def _open(inventory: ClusterInventory, via: Via) -> Cluster:
     if isinstance(inventory, OwnCluster):
         if via is Via.SSH:
             raise UsageError("--via ssh needs the inventory, and this host has none", hint="omit --via ssh")
-        own, has_passwords = inventory.api, (inventory.credentials / "secrets.json").exists()
+        own, has_passwords = inventory.api, presence.exists(inventory.credentials / "secrets.json")
         client = ApiClient(tls.client_context(own.ca, own.cert, own.key), ca=own.ca)
         return Cluster(inventory, via if has_passwords else Via.API, direct=client, tunnelled=None)
     direct = ApiClient.from_directory(inventory.credentials)

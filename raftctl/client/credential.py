@@ -18,6 +18,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.client.selection import CREDENTIALS_VARIABLE
 from raftctl.cluster.rules.access import NOT_ALLOWED
 from raftctl.cluster.rules.maintenance import utc
@@ -84,7 +85,7 @@ def named_grant() -> Grant | None:
         return None
     path = directory / FILE
     try:
-        if not path.exists() and any((directory / name).exists() for name in _ADMINISTRATORS_FILES):
+        if not presence.exists(path) and any(presence.exists(directory / name) for name in _ADMINISTRATORS_FILES):
             return None
         return from_stored(path.read_bytes(), Grant, name=str(path))
     except OSError as error:

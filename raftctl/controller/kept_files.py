@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl import untrusted_files
+from raftctl import presence, untrusted_files
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.controller.mysqld_unit.pre_start_protocol import SAVED
 from raftctl.durable_file import sync_directory
@@ -113,7 +113,7 @@ def size_of(paths: Iterable[Path]) -> int:
     total = 0
     for path in paths:
         below = (Path(root, name) for root, _, names in os.walk(path) for name in names)
-        for file in below if path.is_dir() else (path,):
+        for file in below if presence.is_dir(path) else (path,):
             with contextlib.suppress(FileNotFoundError):
                 total += file.stat().st_blocks * 512
     return total
@@ -158,7 +158,7 @@ def backlog_in(directory: Path) -> GTIDSet:
 
 
 def backlog_of(copies: Iterable[KeptCopy]) -> GTIDSet:
-    kept = (copy for copy in copies if copy.backlog and Path(copy.path).exists())
+    kept = (copy for copy in copies if copy.backlog and presence.exists(Path(copy.path)))
     return GTIDSet.union_of(GTIDSet.parse(copy.backlog) for copy in kept)
 
 

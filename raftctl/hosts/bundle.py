@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.errors import HostError
 from raftctl.hosts.base import BUNDLE_PYTHON, BUNDLED_PYTHONS, Host, python_command
 from raftctl.hosts.scratch import Archive, stage
@@ -64,7 +65,7 @@ def libc_version(libc: str) -> tuple[int, ...]:
 @functools.cache
 def own_bundle() -> Bundle | None:
     """Return the bundle that this program runs from, None if it was installed in another way. Raises HostError."""
-    return _read_manifest() if (ROOT / "lib" / "raftctl").is_dir() and (ROOT / MANIFEST).exists() else None
+    return _read_manifest() if presence.is_dir(ROOT / "lib" / "raftctl") and presence.exists(ROOT / MANIFEST) else None
 
 
 def _read_manifest() -> Bundle:
@@ -114,7 +115,9 @@ def own_archive() -> Archive:
 def _own_archive() -> Archive:
     # Only these: people keep inventories and credentials in an unpacked tarball.
     tops = [ROOT / name for name in (MANIFEST, "raftctl", "python", "lib", "licenses", "share")]
-    paths = sorted(path for top in tops for path in (top, *top.rglob("*")) if path.is_symlink() or path.is_file())
+    paths = sorted(
+        path for top in tops for path in (top, *top.rglob("*")) if path.is_symlink() or presence.is_file(path)
+    )
     archive = pack((str(path.relative_to(ROOT)), path) for path in paths)
     if _read_manifest() != own_bundle():
         raise HostError("raftctl's package was replaced while this command ran", hint="run the same command again")

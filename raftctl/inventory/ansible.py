@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
+from raftctl import presence
 from raftctl.errors import UsageError
 from raftctl.inventory.groups import Origin
 from raftctl.inventory.yaml_file import UnsafeText, VaultText, read_bytes
@@ -130,7 +131,7 @@ def _find() -> Path | None:
     if named := os.environ.get("ANSIBLE_CONFIG"):
         paths[:0] = [Path(named).expanduser(), Path(named, here).expanduser()]
     for path in paths:
-        usable = os.access(path, os.R_OK) and path.is_file()
+        usable = os.access(path, os.R_OK) and presence.is_file(path)
         if usable and (path is not here or (is_safe(path) and not path.parent.stat().st_mode & stat.S_IWOTH)):
             return path
     return None

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raftctl import presence
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.rules.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
 from raftctl.cluster.settings.defaults import USUAL, default_heartbeat, default_settings
@@ -95,7 +96,7 @@ def find_inventory(
     if named:
         source = "-i" if explicit else "RAFTCTL_INVENTORY"
         try:
-            if Path(named).exists():  # a directory can also be an inventory
+            if presence.exists(Path(named)):  # a directory can also be an inventory
                 return Path(named)
         except OSError as error:  # no permission for the directory, or a name that is too long
             raise UsageError(f"cannot read {named}: {error.strerror}", hint=f"check {source}") from None
@@ -107,7 +108,7 @@ def find_inventory(
     ]
     for path in usual:
         with contextlib.suppress(OSError):  # a file that this user may not read does not count
-            if path.is_file():
+            if presence.is_file(path):
                 if path != usual[0] or is_safe(path):
                     return path
                 ignored(path)
@@ -237,7 +238,7 @@ def _values(host: str, tree: GroupTree, path: Path) -> dict[str, Any]:
     is_address = re.fullmatch(r"[0-9.]+|.*:.*", host)
     values = {variable: origin.value for variable, origin in tree.variables_of(host).items()}
     values |= {"inventory_hostname": host, "inventory_hostname_short": host if is_address else host.partition(".")[0]}
-    return values | {"inventory_dir": os.path.abspath(path if path.is_dir() else path.parent)}  # noqa: PTH100
+    return values | {"inventory_dir": os.path.abspath(path if presence.is_dir(path) else path.parent)}  # noqa: PTH100
 
 
 def changed_settings(path: Path, cluster: str, running: Settings, changes: Mapping[str, Any]) -> Settings:
@@ -262,7 +263,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
     for name, value in values.items():
         if str(name).partition(".")[0] in ("backup", "publish"):
             hint = "write it into the inventory, and run `raftctl bootstrap`: writes go on meanwhile"
-            if path.with_name("sandbox.json").exists():
+            if presence.exists(path.with_name("sandbox.json")):
                 hint = f"run `raftctl sandbox up {shlex.quote(str(path.parent))} --set KEY=VALUE`"
             fault((*where, *name.split(".")), "is a setting that bootstrap checks and copies to the hosts", hint=hint)
         if name not in known and name not in SETTINGS:

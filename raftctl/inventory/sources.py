@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from raftctl import presence
 from raftctl.errors import UsageError
 from raftctl.inventory import ansible
 from raftctl.inventory.ansible import HASH_BEHAVIOUR, configured
@@ -45,7 +46,7 @@ def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
     defaults = configured()
     behaviour = defaults.pop(HASH_BEHAVIOUR, None)
     tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
-    is_directory = path.is_dir()
+    is_directory = presence.is_dir(path)
     for source in _files(path, _is_source):
         data = read_bytes(source)
         try:
@@ -59,13 +60,13 @@ def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
             if document is not None or not is_directory:
                 tree.add(document, name=str(source))
     base = path if is_directory else path.parent
-    directories = {kind: base / kind for kind in ("group_vars", "host_vars") if (base / kind).is_dir()}
+    directories = {kind: base / kind for kind in ("group_vars", "host_vars") if presence.is_dir(base / kind)}
     tree.finish(functools.partial(_variables, directories, skips_unreadable=skips_unreadable))
     return tree
 
 
 def _is_source(entry: Path) -> bool:
-    return not _NO_SOURCE.fullmatch(entry.name) and (entry.is_dir() or entry.is_file())
+    return not _NO_SOURCE.fullmatch(entry.name) and (presence.is_dir(entry) or presence.is_file(entry))
 
 
 def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
@@ -109,12 +110,12 @@ def _variables(
 def _holds_variables(entry: Path) -> bool:
     if entry.name.startswith(".") or entry.name.endswith("~"):
         return False
-    return (entry.is_dir() and not entry.suffix) or (entry.is_file() and entry.suffix in ("", *_YAML))
+    return (presence.is_dir(entry) and not entry.suffix) or (presence.is_file(entry) and entry.suffix in ("", *_YAML))
 
 
 def _files(path: Path, is_wanted: Callable[[Path], bool], depth: int = 0) -> Iterator[Path]:
     """Yield `path`, or if it is a directory, the wanted files in it and in its wanted directories."""
-    if not path.is_dir():
+    if not presence.is_dir(path):
         yield path
         return
     if depth > _DEPTH_MAX:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from raftctl import presence
 from raftctl.cluster.commands import ForceMembers, Rejection
 from raftctl.cluster.state import ClusterState
 from raftctl.consensus.types import EntryKind
@@ -56,7 +57,7 @@ def logged_state(config_path: Path) -> ClusterState:
     directory = Path(settings.directory)
     try:
         log = incarnation.log_directory(directory, incarnation.current(directory))
-        if not log.exists():  # no controller has run since `join_with_empty_log`
+        if not presence.exists(log):  # no controller has run since `join_with_empty_log`
             return edge.initial_state()
         with tempfile.TemporaryDirectory(dir=directory, prefix=".log-") as copy:
             shutil.copytree(log, copy, dirs_exist_ok=True)

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.durable_file import write_durably
 from raftctl.errors import CorruptLogError
 from raftctl.formats import from_stored, to_stored
@@ -92,7 +93,7 @@ def require_log(directory: Path, owner: LogOwner) -> None:
 
     With an empty log the host could vote twice in one term, and would lack entries that it has acknowledged."""
     log = log_directory(directory, owner.incarnation) / FILE_NAME
-    if _OWNER.load(directory) == owner and not log.exists():
+    if _OWNER.load(directory) == owner and not presence.exists(log):
         raise CorruptLogError(
             f"{log} is missing. This file records the host's votes and the decisions that the host acknowledged",
             hint="if the file was moved, move it back. Otherwise, replace the host: `raftctl member remove NAME`, "

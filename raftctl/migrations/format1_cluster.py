@@ -20,6 +20,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials.cluster_ca import COPY_DIRECTORY
 from raftctl.bootstrap.credentials.files import NEXT_SECRETS
@@ -129,7 +130,7 @@ class Migration:
 
     def _check_credentials(self) -> None:
         directory, ours = self._cluster.credentials, self._old_credentials
-        if not (directory / "secrets.json").exists():
+        if not presence.exists(directory / "secrets.json"):
             raise _refusal(f"{directory} has no secrets.json", "other-passwords", COPY_DIRECTORY)
         keys = set()
         for host in self._configured:
@@ -140,7 +141,7 @@ class Migration:
                 keys |= {theirs.cluster_key, *theirs.accepted_keys}
         # New passwords must not come from a key that was replaced, perhaps because it had leaked.
         is_untouched = keys and all(self._files[host.name].is_old for host in self._configured)
-        if ours and is_untouched and ours.cluster_key not in keys and not (directory / NEXT_SECRETS).exists():
+        if ours and is_untouched and ours.cluster_key not in keys and not presence.exists(directory / NEXT_SECRETS):
             raise _refusal(f"the passwords in {directory} are outdated", "other-passwords", COPY_DIRECTORY)
 
     def _check_members(self) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from raftctl import untrusted_files
+from raftctl import presence, untrusted_files
 from raftctl.cluster.settings.variables import canonical
 from raftctl.durable_file import sync_directory, write_durably
 from raftctl.mysql import erasing
@@ -101,7 +101,7 @@ def remove_unlisted_copies(files: ServerFiles) -> list[str]:
         beside = {Path(path).parent for path in (files.system_tablespace, *listed) if path}
         found = [*Path(files.datadir).rglob(f"*{_CLONED}"), *(p for one in beside for p in one.glob(f"*{_CLONED}"))]
         for path in found:
-            if os.path.realpath(path) not in known and path.is_file():
+            if os.path.realpath(path) not in known and presence.is_file(path):
                 erasing.delete(path, erasing.clear(erasing.NOTHING))  # a part of the donor's data
                 removed.append(str(path))
     return removed

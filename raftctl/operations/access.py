@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials.files import read_pair
 from raftctl.client.api import ApiClient
@@ -146,7 +147,7 @@ class Granting:
 
     def carry_out(self) -> list[str]:
         """Return the members that are not known to have applied the grant."""
-        late, one, is_new = list[str](), self.grant.credential, not self._out.exists()
+        late, one, is_new = list[str](), self.grant.credential, not presence.exists(self._out)
         with _held(self._out) as directory:
             if _content(directory) != self._found:
                 raise UsageError(f"{self._out} has changed meanwhile", hint="run the command again")

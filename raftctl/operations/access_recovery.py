@@ -21,6 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.bootstrap import formation
 from raftctl.bootstrap.credentials import cluster_ca, files, recovery
 from raftctl.client.api import ApiClient
@@ -77,7 +78,7 @@ class AccessRecovery:
         self.is_new = mark is None
         self.began = mark.began if mark else f"{self._now:%Y-%m-%d %H:%M} UTC"
         self.replaces_authority = self.is_new or is_unfinished(self._directory)
-        self._replaces_passwords = self.replaces_authority or (self._directory / files.NEXT_SECRETS).exists()
+        self._replaces_passwords = self.replaces_authority or presence.exists(self._directory / files.NEXT_SECRETS)
         left = mark.left if mark and not self.replaces_authority else names  # a member may have been added
         self.left = {name: _unfinished(name) for name in names if name in left}
         self.aside: Path | None = None

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.bootstrap.credentials import cluster_ca, recovery
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
@@ -62,14 +63,14 @@ def rotate_certificates(cluster: ClusterInventory, timeout: float, *, authority:
 def is_unfinished(directory: Path) -> bool:
     """Whether a replacement of the certificate authority began and did not finish."""
     certificate = directory / "ca.crt"
-    several = certificate.exists() and certificate.read_bytes().count(b"BEGIN CERTIFICATE") > 1
-    return several or (directory / f"{_NEXT}.crt").exists()
+    several = presence.exists(certificate) and certificate.read_bytes().count(b"BEGIN CERTIFICATE") > 1
+    return several or presence.exists(directory / f"{_NEXT}.crt")
 
 
 def refuse_during_recovery(directory: Path) -> None:
     """Only `access recover` may finish the rotations that it has begun: it also ends the old sessions."""
-    if (directory / recovery.FILE).exists() and (
-        is_unfinished(directory) or (directory / own_files.NEXT_SECRETS).exists()
+    if presence.exists(directory / recovery.FILE) and (
+        is_unfinished(directory) or presence.exists(directory / own_files.NEXT_SECRETS)
     ):
         hint = "finish it first, with `raftctl access recover`"
         raise RefusedError("the administrator's directory is being replaced", reason="change-under-way", hint=hint)
@@ -96,7 +97,7 @@ class CertificateRotation:
         self._write("client", cluster_ca.issue_administrator(authority, now=self._now))
 
     def replace_authority(self) -> Iterator[Step]:
-        if (self._directory / f"{_NEXT}.crt").exists() or not is_unfinished(self._directory):
+        if presence.exists(self._directory / f"{_NEXT}.crt") or not is_unfinished(self._directory):
             yield from self._introduce()
         authority = self._read("ca")
         new = cluster_ca.first(authority.certificate)
@@ -124,7 +125,7 @@ class CertificateRotation:
 
     def _introduce(self) -> Iterator[Step]:
         """Make all hosts trust the new authority, then make it the one that signs certificates."""
-        if not (self._directory / f"{_NEXT}.crt").exists():
+        if not presence.exists(self._directory / f"{_NEXT}.crt"):
             new = cluster_ca.create_authority(self._cluster.name, now=self._now, previous=self._read("ca"))
             self._write(_NEXT, new)
         new = self._read(_NEXT)

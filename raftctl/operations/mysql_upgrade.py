@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from raftctl import presence
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, passed, warning
 from raftctl.bootstrap.checks.startup import Startup, read_startup
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in, own_endpoint
@@ -45,7 +46,7 @@ def _examine(cluster: ClusterInventory, host: InventoryHost, target: ServerVersi
         with log_in(admin_endpoint(host, cluster.admin, admin_secret(cluster.admin))) as conn:
             state, native = read_state(conn), upgrades.native_accounts(conn)
     except AccessDenied as error:
-        if not (secrets := cluster.credentials / "secrets.json").exists():
+        if not presence.exists(secrets := cluster.credentials / "secrets.json"):
             raise
         with log_in(own_endpoint(host, load_secrets(secrets))) as conn:
             state, native = read_state(conn), []

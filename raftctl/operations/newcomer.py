@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.bootstrap import undo
 from raftctl.bootstrap.checks.finding import Finding, failures
 from raftctl.bootstrap.checks.host_facts import HostFacts, as_found, gather_facts, gather_members
@@ -66,7 +67,7 @@ def addition(request: MemberRequest, progress: Progress, *, erases: bool) -> tup
 
     `erases`: the host may have data that the cluster lacks. Raises RaftctlError."""
     cluster, name = request.cluster.inventory, request.name
-    if (cluster.credentials / NEXT_SECRETS).exists():  # the new member's passwords would soon be invalid
+    if presence.exists(cluster.credentials / NEXT_SECRETS):  # the new member's passwords would soon be invalid
         refuse_during_recovery(cluster.credentials)
         hint = "run `raftctl rotate passwords` to finish it"
         raise RefusedError("a rotation of the passwords was interrupted", reason="rotation-unfinished", hint=hint)

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, Self
 
-from raftctl import __version__
+from raftctl import __version__, presence
 from raftctl.consensus.types import Entry, HardState, Snapshot
 from raftctl.durable_file import sync_directory
 from raftctl.errors import CorruptLogError, RaftctlError
@@ -74,7 +74,7 @@ class Wal:
         lock_fd = _lock(directory)
         try:
             wal = cls(directory, lock_fd, FileHeader(FORMAT_VERSION, cluster_id, node_id, __version__))
-            if not wal._path.exists():
+            if not presence.exists(wal._path):
                 wal._replace_file(Recovered())
                 return wal, Recovered()
             return wal, wal._recover()
@@ -239,7 +239,7 @@ def _make_directory(directory: Path) -> None:
     """Create the directory and its parents, and sync them to disk.
 
     Without the sync, a power failure could destroy the directory and the Raft log in it."""
-    if not directory.exists():
+    if not presence.exists(directory):
         _make_directory(directory.parent)
         directory.mkdir(mode=0o700, exist_ok=True)
         sync_directory(directory.parent)

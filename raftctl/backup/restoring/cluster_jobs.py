@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from raftctl import presence
 from raftctl.backup.job_clock import cluster_time, remembered_boot
 from raftctl.backup.jobs import Job
 from raftctl.backup.link import Link
@@ -80,7 +81,7 @@ class CheckFit(Job[None], frozen=True, kw_only=True):
     def run(self, site: Site, progress: Progress) -> None:
         progress("checking the version and the free space", None)
         aside, base = ScratchServer(Path(site.settings.work_dir, f"raftctl-{_NAME}"), site.mysqld), self.route.base
-        if not aside.directory.exists():  # else `build` checks, once the earlier copy has made room
+        if not presence.exists(aside.directory):  # else `build` checks, once the earlier copy has made room
             restore.require_fit(self.route, site.mysqld, aside.directory)
         with site.connect() as conn:
             _require_room_for(conn, base.bytes)

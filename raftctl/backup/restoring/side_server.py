@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.backup.jobs import Job
 from raftctl.backup.programs import Child, in_memory
 from raftctl.backup.restoring import restore
@@ -64,7 +65,7 @@ def installed_version(command: Sequence[str], owner: int | None = None) -> Serve
 
 def require_no_manifest(program: str) -> None:
     """With one, every mysqld of this machine opens the same keyring, and may write to it. Raises HostError."""
-    if (manifest := Path(program).resolve().with_name("mysqld.my")).exists():
+    if presence.exists(manifest := Path(program).resolve().with_name("mysqld.my")):
         raise HostError(f"{manifest} would give it the keyring of another server")
 
 
@@ -128,7 +129,7 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
         aside = ScratchServer(Path(self.directory), _mysqld_of(site))
         if why := _objection(aside, Path(site.settings.work_dir)):
             raise RefusedError(f"cannot restore into {aside.directory}: {why}", reason="bad-directory", hint=_ELSEWHERE)
-        if aside.directory.exists():
+        if presence.exists(aside.directory):
             with _claimed(aside):
                 pass
         try:
@@ -171,7 +172,7 @@ def _objection(aside: ScratchServer, work_dir: Path) -> str:
     if {":", "\\"} & set(str(directory)):
         return "mysqld cannot use a path with a colon or a backslash"
     nearest = next(path for path in (directory, *directory.parents) if os.path.lexists(path))
-    if directory.is_symlink() or not nearest.is_dir():
+    if directory.is_symlink() or not presence.is_dir(nearest):
         return f"{nearest} is {'a symbolic link' if nearest.is_symlink() else 'not a directory'}"
     real, work_dir = directory.resolve(), work_dir.resolve()
     if real == work_dir or f"{real}".startswith(f"{work_dir}/raftctl-"):
@@ -210,7 +211,7 @@ def _claimed(aside: ScratchServer) -> Iterator[int]:
 @contextlib.contextmanager
 def _borrowed(aside: ScratchServer) -> Iterator[None]:
     """Give the directory to mysqld's user. After an error, undo that, and remove what was made."""
-    missing = [path for path in (aside.directory, *aside.directory.parents) if not path.exists()]
+    missing = [path for path in (aside.directory, *aside.directory.parents) if not presence.exists(path)]
     umask = os.umask(0o022)  # that user must get through new parents
     try:
         aside.directory.mkdir(mode=0o700, parents=True, exist_ok=True)

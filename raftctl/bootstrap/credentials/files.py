@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from raftctl import presence
 from raftctl.bootstrap.credentials.cluster_ca import (
     COPY_DIRECTORY,
     KeyPair,
@@ -43,7 +44,7 @@ class Credentials(NamedTuple):
 
 def choose_next_passwords(directory: Path) -> None:
     """Begin a rotation of the passwords, unless one has begun. Raises RaftctlError."""
-    if not (directory / NEXT_SECRETS).exists():
+    if not presence.exists(directory / NEXT_SECRETS):
         renewed = replace(load_secrets(directory / "secrets.json"), mysql_key=new_key())
         save(directory, {NEXT_SECRETS: dump_secrets(renewed)})
 
@@ -68,7 +69,7 @@ def prepare(directory: Path, cluster: str, *, now: dt.datetime) -> tuple[Credent
     if client is None or not is_current(client, authority.certificate, now=now):
         new |= files_of("client", issue_administrator(authority, now=now))
     path = directory / "secrets.json"
-    if path.exists():
+    if presence.exists(path):
         secrets = load_secrets(path)
     else:
         secrets = Secrets(cluster_id=random.token_hex(8), mysql_key=new_key())
@@ -83,7 +84,7 @@ def _authority(directory: Path, *, now: dt.datetime) -> KeyPair | None:
         return None  # expired; skip the key check, because an interrupted renewal may have replaced the key already
     authority = read_pair(directory, "ca")
     if authority is None:
-        if (directory / "secrets.json").exists():
+        if presence.exists(directory / "secrets.json"):
             raise UsageError(f"{directory} has secrets.json but no ca.crt", hint=COPY_DIRECTORY)
         return None
     try:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 import raftctl
+from raftctl import presence
 from raftctl.bootstrap.install import wheels
 from raftctl.bootstrap.install.wheels import TargetPython
 from raftctl.errors import HostError
@@ -175,6 +176,6 @@ def _own_files() -> tuple[Path, ...]:
         sorted(
             path
             for path in root.rglob("*")
-            if path.is_file() and "__pycache__" not in path.parts and left_out.isdisjoint({path, *path.parents})
+            if presence.is_file(path) and "__pycache__" not in path.parts and left_out.isdisjoint({path, *path.parents})
         )
     )

@@ -20,6 +20,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.errors import HostError
 from raftctl.hosts.bundle import libc_version
 from raftctl.inventory.model import PYTHON
@@ -74,7 +75,7 @@ def files_for(target: TargetPython) -> list[tuple[str, Path]]:
     except OSError as error:
         hint = "set XDG_CACHE_HOME to a directory that you can write to"
         raise HostError("cannot store the hosts' libraries on this machine", causes=[error], hint=hint) from None
-    return [(str(path.relative_to(directory)), path) for path in sorted(directory.rglob("*")) if path.is_file()]
+    return [(str(path.relative_to(directory)), path) for path in sorted(directory.rglob("*")) if presence.is_file(path)]
 
 
 @functools.cache
@@ -93,7 +94,7 @@ def _library_files() -> Iterator[tuple[str, Path]]:
     for distribution in _libraries().values():
         for file in distribution.files or ():
             path = Path(str(file.locate()))
-            if ".." not in file.parts and "__pycache__" not in file.parts and path.is_file():
+            if ".." not in file.parts and "__pycache__" not in file.parts and presence.is_file(path):
                 yield str(file), path
 
 
@@ -104,7 +105,7 @@ def _fetched(target: TargetPython) -> Path:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "raftctl" / "libraries"
     key = hashlib.sha256(LOCK.read_bytes() + target.platforms[0].encode()).hexdigest()[:12]
     directory = cache / f"{dotted(target.python)}-{key}"
-    if not directory.exists():
+    if not presence.exists(directory):
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as parent:
             draft = Path(parent) / "new"

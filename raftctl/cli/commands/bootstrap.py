@@ -12,6 +12,7 @@ from typing import Annotated
 import typer
 lazy from rich.text import Text
 
+from raftctl import presence
 from raftctl.cli.app import Output
 from raftctl.cli.confirmation import DryRun, Yes, approved, show_plan
 from raftctl.cli.in_turn import Change, Plan, change_in_turn
@@ -305,7 +306,7 @@ def playbooks(options: Options) -> None:
     Example: raftctl playbooks
     """
     directory = (SHARE / "playbooks").resolve()
-    if not directory.is_dir():
+    if not presence.is_dir(directory):
         raise UsageError(
             "this installation has no playbooks: `raftctl bootstrap` does not copy them to the hosts",
             hint="run this command on the machine where you ran `raftctl bootstrap`",

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from raftctl import presence
 from raftctl.cli.app import App, Output
 from raftctl.cli.options import Options, seconds, with_options
 from raftctl.cli.views.render import emit
@@ -77,7 +78,7 @@ def haproxy(
     authority, script = own_authority, SCRIPT
     if directory is not None:
         authority, script = _copy_of_authority(cluster, directory), directory.absolute() / SCRIPT.name
-    elif not authority.is_file():
+    elif not presence.is_file(authority):
         raise UsageError(
             f"HAProxy needs the CA certificate of {cluster.name}, and there is no {authority}",
             hint="run `raftctl bootstrap` first, or run this command on the machine where you ran it",
@@ -133,7 +134,7 @@ def prometheus(
     for cluster, path in clusters:
         if path != _authority(cluster):
             typer.echo(f"note: copy {_authority(cluster)} to {path}", err=True)
-    if rules and not rules.exists():
+    if rules and not presence.exists(rules):
         typer.echo(f"note: write the output of `raftctl generate alerts` to {rules.absolute()}", err=True)
 
 

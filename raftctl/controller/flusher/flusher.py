@@ -16,6 +16,7 @@ import sys
 import threading
 from typing import Final, NoReturn
 
+from raftctl import presence
 from raftctl.controller.flusher.connection import Connection
 from raftctl.controller.flusher.protocol import PROGRAM, Answer, FlusherFiles, Orders, Question, Source, read_orders
 from raftctl.controller.flusher.relay_tail import RelayTail
@@ -36,7 +37,7 @@ class Flusher:
     def __init__(self, files: FlusherFiles) -> None:
         self._files = files
         self._place = read_orders(files).place
-        self._has_failed = files.failed.exists()
+        self._has_failed = presence.exists(files.failed)
         self._error = ""
         self._connections: set[Connection] = set()
         self._sources: list[Source] = []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.controller.flusher.protocol import Answer, FlusherFiles, Place, Question, ask
 from raftctl.errors import HostError, MySQLError
 from raftctl.hosts.services import ServiceManager, Unit
@@ -38,7 +39,7 @@ class FlusherLink:
 
         A frozen one's socket would go on confirming the source's bytes, and so keep the failsafe alive (rule R14)."""
         answer = self._ask_or_kill(Question.HANG_UP)
-        return not (answer.has_failed if answer else self.files.failed.exists())
+        return not (answer.has_failed if answer else presence.exists(self.files.failed))
 
     def _ask_or_kill(self, question: Question) -> Answer | None:
         try:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from raftctl import untrusted_files
+from raftctl import presence, untrusted_files
 from raftctl.controller.flusher.protocol import Place
 from raftctl.mysql.replication.relay_files import (
     INDEX_SECONDS,
@@ -46,7 +46,9 @@ class RelayTail:
     def open(self) -> None:
         """Find the files, all of which must exist. The next `sync` is a full one."""
         self._find()
-        require_all(Path(self._index_path), self._place.owner, lambda name: Path(self._place.datadir, name).exists())
+        require_all(
+            Path(self._index_path), self._place.owner, lambda name: presence.exists(Path(self._place.datadir, name))
+        )
 
     def sync(self) -> None:
         """Return when all that mysqld has written before this call is on disk."""

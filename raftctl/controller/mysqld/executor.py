@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
@@ -593,7 +594,7 @@ class _Remembered:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._digest = path.read_text() if path.exists() else ""
+        self._digest = path.read_text() if presence.exists(path) else ""
 
     def is_known(self, *values: str) -> bool:
         return self._digest == _digest(values)

@@ -13,7 +13,7 @@ from typing import Final, cast
 
 import msgspec
 
-from raftctl import waiting
+from raftctl import presence, waiting
 from raftctl.cluster.events import Event, Severity
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
@@ -170,7 +170,7 @@ class MysqldReconciler:
         self._holdings_lock = asyncio.Lock()
         self._death = DeathWatch(context.endpoint, died=self.poke, is_primary=lambda: log.state.primary == context.me)
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
-        was_primary = WatchdogFiles(context.directory).failsafe.exists()
+        was_primary = presence.exists(WatchdogFiles(context.directory).failsafe)
         self.step = LocalStep(self.memory, lease, context.clock(), was_primary=was_primary, returns=returns)
         self._is_notice_stale = False  # its file could not be removed
         self._read_notice()

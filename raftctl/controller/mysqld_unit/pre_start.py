@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from raftctl import untrusted_files
+from raftctl import presence, untrusted_files
 from raftctl.cluster.codec import from_json, to_json
 from raftctl.cluster.events import Event
 from raftctl.controller import kept_files
@@ -102,7 +102,7 @@ class PreStartCheck:
             mark = self._directory / protocol.NEW_UUID
             rebuilt = clone_mark.count_start(self._directory)
             self._remove_clone_leftovers(files, is_rebuilt=rebuilt)
-            if mark.exists():
+            if presence.exists(mark):
                 unacknowledged.renew_uuid(files)
                 mark.unlink()
                 self._start("its data were replaced, so it gets a new server UUID")
@@ -172,7 +172,7 @@ class PreStartCheck:
 
     def _is_open(self, limit: StartLimit) -> bool:
         """Whether mysqld may start: the check passed, `skip-pre-start` exists, or time is up."""
-        if not self._open and self._override.exists():
+        if not self._open and presence.exists(self._override):
             self._start(f"{self._override} exists")
         if not self._open and limit.has_ended():
             self._start(f"the check reached its time limit of {self._seconds:g} s")
@@ -312,7 +312,7 @@ def _starts_read_only(files: ServerFiles) -> bool:
 
 def run(config_path: Path) -> None:
     """Wait until mysqld may start. Raises RaftctlError if it must not start."""
-    if not config_path.exists():
+    if not presence.exists(config_path):
         return  # the host is not a member of a cluster yet
     settings = config.load(config_path)
     if settings.mysql is None:
@@ -329,7 +329,9 @@ def run(config_path: Path) -> None:
             Path(settings.directory),
             seconds=settings.mysql.pre_start_seconds,
             # raftctl may be uninstalled during the wait
-            why_to_wait=lambda has_answered: surroundings().why_to_wait(has_answered) if config_path.exists() else "",
+            why_to_wait=lambda has_answered: (
+                surroundings().why_to_wait(has_answered) if presence.exists(config_path) else ""
+            ),
         ).pass_through()
     except OSError as error:
         raise HostError(f"mysqld's pre-start check failed: {error}") from error

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from raftctl import presence
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.formats import to_stored
 from raftctl.hosts.boot import boot_id
@@ -92,7 +93,7 @@ def remember(directory: Path, files: ServerFiles, *, sync: bool = False) -> None
 
 def is_remembered(directory: Path, files: ServerFiles) -> bool:
     """Whether this release has saved just that. Raises OSError."""
-    return (directory / FILES).exists() and (directory / FILES).read_bytes() == to_stored(files)
+    return presence.exists(directory / FILES) and (directory / FILES).read_bytes() == to_stored(files)
 
 
 def remembered(directory: Path) -> ServerFiles | None:
@@ -109,7 +110,7 @@ def leave_notice(directory: Path) -> None:
 def withdraw_notice(directory: Path) -> bool:
     """Return whether the notice is gone. While that fails, no controller can start: it must replace its sockets."""
     try:
-        if (directory / NOTICE).exists():  # on a frozen file system, unlink(2) blocks even without the file
+        if presence.exists(directory / NOTICE):  # on a frozen file system, unlink(2) blocks even without the file
             (directory / NOTICE).unlink(missing_ok=True)
     except OSError:
         return False

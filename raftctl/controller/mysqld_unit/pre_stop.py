@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftctl import tls
+from raftctl import presence, tls
 from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.rules.group import members_needed
@@ -63,7 +63,7 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
     Wait up to `timeout` seconds for a switchover. Then make sure that mysqld accepts no more writes.
     Raises RaftctlError if mysqld may still accept writes. The caller must then not send SIGTERM: mysqld
     would acknowledge commits that no replica has. With `stop`, the last step stops mysqld."""
-    if not config_path.exists():
+    if not presence.exists(config_path):
         yield "this host is not a member of a cluster: nothing to do"
         return
     config = load(config_path)

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.cluster.events import Event
 from raftctl.cluster.names import ADMIN_USER
 from raftctl.controller.failsafe import WHY, Failsafe, look_seconds
@@ -349,7 +350,7 @@ class Watchdog:
     def _resume_fsyncs(self) -> None:
         """End a catch-up without fsyncs that no controller watches (rule R21). The next one removes the mark."""
         try:
-            if self.files.relaxed.exists():
+            if presence.exists(self.files.relaxed):
                 with connect(self.escalation.endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
                     kept_settings.resume_fsyncs(conn, timeout=CALL_SECONDS)
         except (MySQLError, OSError) as error:

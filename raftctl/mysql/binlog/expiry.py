@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from raftctl import presence
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.mysql import erasing
 from raftctl.mysql.connection import variables
@@ -71,7 +72,7 @@ def purge_oldest(conn: Connection, files: ServerFiles, *, archived: GTIDSet, now
 
     Only one, because mysqld can neither begin a file nor serve a new replica while it deletes."""
     logs, seconds = _two_oldest(files), expiry_seconds(conn)
-    if len(logs) < 2 or not seconds or (logs[0].exists() and logs[0].stat().st_mtime >= now - seconds):
+    if len(logs) < 2 or not seconds or (presence.exists(logs[0]) and logs[0].stat().st_mtime >= now - seconds):
         return False
     head = conn.query("SHOW BINLOG EVENTS IN %s LIMIT 2", (logs[1].name,))
     before = next((GTIDSet.parse(row["Info"]) for row in head if row["Event_type"] == "Previous_gtids"), None)

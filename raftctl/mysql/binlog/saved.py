@@ -14,6 +14,7 @@ from typing import BinaryIO, Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.durable_file import replacing
 from raftctl.mysql.binlog.reader import MAGIC, BinlogError, Unreadable, binlog_files, has, open_binlog
@@ -46,7 +47,7 @@ def save_transactions(files: ServerFiles, gtids: GTIDSet, directory: Path, *, se
     Raises BinlogError if a log is unreadable or nothing can be saved. May raise OSError. A failure leaves no file."""
     first = next(iter(gtids.intervals()))
     name = f"{_prefix(second_group)}{_ERRANT}{first.uuid}-{first.first}-{gtids.count()}"
-    while (directory / name).exists():  # a file with other transactions, from a set that began alike
+    while presence.exists(directory / name):  # a file with other transactions, from a set that began alike
         name += "-more"
     found = GTIDSet()
     with new_copy(directory, name) as out:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raftctl import presence
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import NotVerified
@@ -44,7 +45,7 @@ class RelayLogs:
     def listed_files(self) -> list[Path]:
         """Return the files that the index lists, and that exist. Raises OSError if there is none."""
         names = listed(self.datadir / self.index, self.owner)
-        if found := [path for name in names if (path := self.datadir / name).exists()]:
+        if found := [path for name in names if presence.exists(path := self.datadir / name)]:
             return found
         raise FileNotFoundError(errno.ENOENT, f"{self.datadir / self.index} lists no relay log")
 
@@ -53,7 +54,7 @@ class RelayLogs:
         index = self.datadir / self.index
         if not listed(index, self.owner):
             raise FileNotFoundError(errno.ENOENT, f"{index} lists no relay log")
-        require_all(index, self.owner, lambda name: (self.datadir / name).exists())
+        require_all(index, self.owner, lambda name: presence.exists(self.datadir / name))
 
     def sync(self, *, timeout: float) -> None:
         """Sync the files. This is cheap if they are on disk already.

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl import presence
 from raftctl.cluster.events import Event
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.maintenance import utc
@@ -106,7 +107,7 @@ class KeptDataWatch(Watcher):
 
     def was_written(self) -> bool:
         """Whether somebody is known to have written to this replica, or to have opened it, since its last CLONE."""
-        return (self._directory / kept_files.WRITTEN).exists()
+        return presence.exists(self._directory / kept_files.WRITTEN)
 
     def cloned(self) -> None:
         """Record that the data are a fresh copy of another member's."""
@@ -216,7 +217,7 @@ class KeptDataWatch(Watcher):
         kept, copies = [], kept_files.recorded(self._directory)
         for at, copy in enumerate(copies):
             path = Path(copy.path)
-            if not path.exists():
+            if not presence.exists(path):
                 kept_files.record_of(self._directory, copy).unlink(missing_ok=True)
             elif not self._is_removed(copy, copies[at + 1 :]):
                 until = utc(1000 * copy.until) if copy.until else None

@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.controller.flusher.protocol import FlusherFiles
 from raftctl.controller.watchers.base import Watcher
 from raftctl.errors import MySQLError
@@ -230,4 +231,6 @@ class RelayLogWatch(Watcher):
 
     def _sync(self) -> bool:
         """Return whether all is on disk. A sync also succeeds after the flusher has taken its error."""
-        return self.unsynced.sync_marked(_SLOW_SECONDS) and not FlusherFiles(self._context.directory).failed.exists()
+        return self.unsynced.sync_marked(_SLOW_SECONDS) and not presence.exists(
+            FlusherFiles(self._context.directory).failed
+        )

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftctl import presence
 from raftctl.controller.watchers.base import Session, Watcher
 from raftctl.errors import MySQLError
 from raftctl.mysql.group import plugin
@@ -21,7 +22,7 @@ class FlowControlWatch(Watcher):
 
     def set_up(self) -> None:
         self._mark = self._context.directory / _MARK
-        self._is_off = self._mark.exists()
+        self._is_off = presence.exists(self._mark)
         self._session = Session(self._context)
 
     async def check(self) -> None:

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl import presence
 from raftctl.backoff import Backoff
 from raftctl.cluster.state import MemberRole
 from raftctl.controller.flusher.link import CALL_SECONDS, FlusherLink, place_of
@@ -115,7 +116,7 @@ class FlusherWatch(Watcher):
         await self._judge(self._answer)
 
     async def _judge(self, answer: Answer | None) -> None:
-        if answer.has_failed if answer else await self._in_thread(self._link.files.failed.exists):
+        if answer.has_failed if answer else await self._in_thread(presence.exists, self._link.files.failed):
             self._trouble = "a sync of the relay log has failed"
             await self._after_failed_sync()
         elif answer is None:
