@@ -173,7 +173,10 @@ class Build(Job[restore.Built], frozen=True, kw_only=True):
 
     def run(self, site: Site, progress: Progress) -> restore.Built:
         with site.alone(_NAME, wait_seconds=_TURN_SECONDS):
-            aside, route = site.aside(_NAME), self.plan.route
+            aside = site.aside(_NAME)
+            earlier = restore.stand_in(site.repository, self.plan.route, aside) if self.falls_back else None
+            built = earlier or restore.Built(self.plan.route)
+            route = built.route
 
             def note_events(conn: Connection) -> None:
                 events = events_at(site, route, self.plan.time, aside, conn)
@@ -186,9 +189,9 @@ class Build(Job[restore.Built], frozen=True, kw_only=True):
                     unreadable.extend(restore.unreadable_tables(conn, progress))
 
             unreadable: list[str] = []
-            built = restore.Built(route)
             is_built = restore.is_built(aside, route) and aside.read(aside.directory / _EVENTS)
             if not (is_built or restore.advance(site.repository, route, aside, progress, then=note_events)):
+                route = self.plan.route
                 built = restore.build(site.repository, route, aside, progress, falls_back=self.falls_back, then=inspect)
             built = replace(built, differences=restore.differences_of(aside))
             with site.connect() as conn:

@@ -92,11 +92,14 @@ def is_built(aside: ScratchServer, route: Route) -> bool:
 
 
 class _Doubts(msgspec.Struct):
-    """`tables`: those of `lacking` that should have kept their rows. `zones`: why a replay had another time zone."""
+    """`tables`: those of `lacking` that should have kept their rows. `zones`: why a replay had another time zone.
+
+    `unreadable`: the base backups that were tried first, in that order."""
 
     lacking: LackingRows = msgspec.field(default_factory=LackingRows)
     tables: list[str] = []
     zones: set[str] = set()
+    unreadable: list[str] = []
 
 
 def _doubts_of(aside: ScratchServer) -> _Doubts:
@@ -119,7 +122,7 @@ def mark(aside: ScratchServer, proven: Route | None) -> None:
 
 
 def _proof(route: Route) -> bytes:
-    return msgspec.json.encode({"history": route.history, "gtid_executed": str(route.gtids)})
+    return msgspec.json.encode({"history": route.history, "base": route.base.copy, "gtid_executed": str(route.gtids)})
 
 
 class Built(msgspec.Struct, frozen=True):
@@ -150,7 +153,7 @@ def build(
 
     `options`: further ones for mysqld. `falls_back`: take an earlier base backup if this one cannot be read.
     `then` runs on the proven copy. Raises RaftctlError and OSError."""
-    notes: list[str] = []
+    doubts = _Doubts()
     while True:
         try:
             _unpack(repository, route, aside, progress, options)
@@ -158,10 +161,31 @@ def build(
         except RepositoryError as error:
             if not falls_back or error.reason != "damaged":
                 raise
-            unreadable, route = route.base, _instead_of(repository.catalog(), route, error)
-            notes.append(f"the base backup {unreadable.copy[:8]} cannot be read, so {route.base.copy[:8]} was used")
-    _replay_all(repository, route, aside, progress, options=options, then=then)
-    return Built(route, tuple(notes), differences=differences_of(aside))
+            doubts.unreadable.append(route.base.copy)
+            route = _instead_of(repository.catalog(), route, error)
+    _replay_all(repository, route, aside, progress, doubts, options=options, then=then)
+    return Built(route, _notes(route, doubts), differences=differences_of(aside))
+
+
+def _notes(route: Route, doubts: _Doubts) -> tuple[str, ...]:
+    used = route.base.copy[:8]
+    return tuple(f"the base backup {copy[:8]} cannot be read, so {used} was used" for copy in doubts.unreadable)
+
+
+def stand_in(repository: Repository, route: Route, aside: ScratchServer) -> Built | None:
+    """Return the way to go on, if the copy began with an earlier base backup because that of `route` is damaged."""
+    try:
+        base, doubts = _proven(aside)["base"], _doubts_of(aside)
+    except msgspec.DecodeError, KeyError:
+        return None
+    if doubts.unreadable[:1] != [route.base.copy]:
+        return None
+    taken = repository.catalog().route(route.history, route.gtids, base_id=base)
+    return Built(taken, _notes(taken, doubts)) if taken else None
+
+
+def _proven(aside: ScratchServer) -> dict[str, str]:
+    return msgspec.json.decode(aside.read(aside.directory / _MARK), type=dict[str, str])
 
 
 def _instead_of(catalog: Catalog, route: Route, error: RepositoryError) -> Route:
@@ -180,17 +204,19 @@ def advance(
     *,
     then: Callable[[Connection], object],
 ) -> bool:
-    """Like `build`, but only replay the rest onto a proven copy of an earlier point. Return False if there is none."""
+    """Like `build`, but only replay the rest onto a proven copy of an earlier point. Return False if there is none.
+
+    Equal GTIDs are not enough: another base backup may have other rows."""
     try:
-        proof = msgspec.json.decode(aside.read(aside.directory / _MARK), type=dict[str, str])
+        proof, doubts = _proven(aside), _doubts_of(aside)
         built = GTIDSet.parse(proof["gtid_executed"])
-        _doubts_of(aside)
     except msgspec.DecodeError, KeyError, ValueError:
         return False
-    if proof.get("history") != route.history or not route.base.gtids <= built <= route.gtids:
+    is_same_way = (proof.get("history"), proof.get("base")) == (route.history, route.base.copy)
+    if not (is_same_way and route.base.gtids <= built <= route.gtids):
         return False
     mark(aside, None)
-    _replay_all(repository, route, aside, progress, built=built, then=then)
+    _replay_all(repository, route, aside, progress, doubts, built=built, then=then)
     return True
 
 
@@ -199,6 +225,7 @@ def _replay_all(
     route: Route,
     aside: ScratchServer,
     progress: Progress,
+    doubts: _Doubts,
     *,
     options: Sequence[str] = (),
     built: GTIDSet | None = None,
@@ -211,7 +238,6 @@ def _replay_all(
     state, what = (route.base.gtids, "the base backup") if built is None else (built, "the earlier copy")
     pieces = [Piece(piece.segment, left) for piece in route.pieces if (left := piece.gtids - state)]
     stages = [(name, list(part)) for name, part in itertools.groupby(pieces, lambda part: part.segment.settings)]
-    doubts = _Doubts() if built is None else _doubts_of(aside)
     for_replay = options_for(route.base.bytes, sum(piece.segment.bytes for piece in pieces)) if pieces else []
     for name, part in stages or [(route.base.settings, [])]:
         progress("starting a server on the copy", None)

@@ -161,7 +161,7 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
             restore.mark(aside, None)  # until its server runs, the same command may begin again
         progress("starting the read-only server", None)
         aside.start_for_good([*restore.options_at(built.route), *self.options, *_READ_ONLY])
-        restore.mark(aside, self.route)
+        restore.mark(aside, built.route)
         return restore.Built(built.route, (*built.notes, *built.differences, *blocking), tuple(unreadable))
 
 

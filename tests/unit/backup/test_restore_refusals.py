@@ -139,6 +139,54 @@ def test_a_copy_of_another_history_or_beyond_the_point_is_not_continued(site, ro
     assert not restore.advance(site.repository, route, aside, silent, then=silent)
 
 
+@pytest.fixture
+def attempt(site, aside, monkeypatch):
+    """Run the job that builds the copy, without MySQL. `unpacked` has the base backups that it has begun with."""
+
+    def unpack(_repository, route, *_):
+        run.unpacked.append(route.base)
+        if route.base in run.damaged:
+            raise RepositoryError("a pack is missing", reason="damaged")
+
+    def run(**target):
+        plan = plan_restore(site.repository, Target(**target))
+        return jobs.Build(plan=plan, is_rehearsed=True, falls_back="base" not in target).run(site, silent)
+
+    run.unpacked, run.damaged, site.aside.return_value = [], [], aside
+    monkeypatch.setattr(restore, "_unpack", unpack)
+    monkeypatch.setattr(restore, "in_its_zone", lambda *_: contextlib.nullcontext((mock.MagicMock(), True)))
+    monkeypatch.setattr(restore.copies, "tables", lambda _: [])
+    monkeypatch.setattr(restore.missing_files, "create", silent)
+    monkeypatch.setattr(restore, "_replay", lambda *_, **__: False)
+    monkeypatch.setattr(ScratchServer, "size", lambda _: 0)
+    for module, name in ((restore, "require_state"), (restore, "durable"), (jobs, "events_at")):
+        monkeypatch.setattr(module, name, silent)
+    monkeypatch.setattr(jobs, "_require_room_for", silent)
+    return run
+
+
+@pytest.mark.parametrize("writes", [0, 5])
+def test_a_copy_is_continued_only_for_the_same_base_backup(life, attempt, writes):
+    older, newer = life.catalog.bases()[0], life.back_up()
+    for base in (newer, newer, older, older):
+        life.write(writes)
+        assert attempt(base=base.copy).route.base == base
+    assert attempt().route.base == newer
+    assert attempt.unpacked == [newer, older, newer]
+
+
+@pytest.mark.parametrize("writes", [0, 5])
+def test_a_copy_that_stands_in_for_a_damaged_base_backup_is_continued(life, attempt, writes):
+    older, newer = life.catalog.bases()[0], life.back_up()
+    attempt.damaged.append(newer)
+    for _ in range(3):
+        life.write(writes)
+        built = attempt()
+        assert (built.route.base, built.route.gtids, len(built.notes)) == (older, gtids(len(life.rows)), 1)
+    assert attempt.unpacked == [newer, older]
+    assert reason_of(lambda: attempt(base=newer.copy)) == "damaged"
+
+
 def test_a_server_with_other_transactions_than_planned_proves_nothing(route, monkeypatch):
     monkeypatch.setattr(jobs.variables, "gtid_executed", gtids)
     jobs._require_planned(20, route)
