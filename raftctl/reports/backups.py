@@ -106,7 +106,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     `needs_base`: a base backup is due whatever the schedule says.
     `is_expiry_overdue`: it still has what should have been removed days ago.
     `history`: the one that the cluster continues. `rebuilt`: that of the newest base backup, None if unknown.
-    `origin`: likewise."""
+    `origin`: likewise. `missed`: the first tables whose rows it has failed to get. `retry_at`: when to try again."""
 
     archived: GTIDSet
     complete_to: float
@@ -119,10 +119,13 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     rebuilt: float | None = None
     verified: Verified = Verified()
     origin: BaseOrigin | None = None
+    missed: tuple[str, ...] = ()
+    retry_at: float | None = None
 
     def is_base_due(self, schedule: Schedule, now: float) -> bool:
         is_scheduled = self.last_backup is None or now >= schedule.next_after(self.last_backup)
-        return self.needs_base or is_scheduled or self.verified.is_due(now)
+        is_retried = self.retry_at is not None and now >= self.retry_at
+        return self.needs_base or is_scheduled or is_retried or self.verified.is_due(now)
 
     def misses(self, rebuilt: float) -> bool:
         """Whether no base backup has the rows that the rebuild of that time may have brought."""

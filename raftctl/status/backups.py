@@ -128,6 +128,8 @@ class _Backups:
             return (
                 f"{rebuilt} was rebuilt, and no base backup has yet the rows that it may have got without a binary log"
             )
+        if summary.missed:
+            return f"the newest base backup lacks the rows of tables such as {', '.join(summary.missed)}"
         return ""
 
     def _restorability(self, summary: Summary, row: BackupRow) -> Iterator[Issue]:

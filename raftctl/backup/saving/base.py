@@ -33,6 +33,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.watching import work_done
 from raftctl.mysql.observe.files import innodb_bytes
+from raftctl.mysql.other_engines.tables import WITH_FILES
 from raftctl.reports.backups import Order, Outcome
 from raftctl.waiting import Deadline, Patience, wait_until
 
@@ -99,6 +100,7 @@ def make_base(
                 options=options,
                 emptied=tuple(sorted({*emptied, *map(str, damaged)})),
                 has_other_engines=True,
+                uncopyable=_uncopyable(conn) if emptied or damaged else (),
                 needs_keys=encrypts_logs or copies.needs_keys(conn),
                 settings=settings.name,
                 time_zone=settings.time_zone,
@@ -148,6 +150,11 @@ def _whole_copy(
             logger.warning("%s", error)
     with aside.running([*options, copies.WITHOUT_CHANNELS]) as conn:
         yield conn, options, emptied
+
+
+def _uncopyable(conn: Connection) -> tuple[str, ...]:
+    others = (table for table in copies.tables(conn) if table.keeps_rows and table.engine != "InnoDB")
+    return tuple(str(table) for table in others if table.engine.upper() not in WITH_FILES)
 
 
 def _store_or_repair(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import datetime as dt
 import functools
+import itertools
 import math
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
@@ -29,6 +30,9 @@ from raftctl.reports.backups import Lineage, Order, Outcome, Schedule, Summary, 
 
 _ABANDONED_SECONDS: Final = 600.0
 _FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wrong clock
+_NAMED_TABLES: Final = 10
+_RETRY_SECONDS: Final = 3600.0
+_DOUBLINGS_MAX: Final = 10
 _READING_SECONDS: Final = 3600.0  # a reader may act on a list of the snapshots for so long
 _UNCLAIMED_SECONDS: Final = 3 * 86400.0
 
@@ -96,6 +100,12 @@ def _is_retried_at_once(troubles: list[Verification]) -> bool:
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
     came_with_a_new_base = bool(last.compared_at)
     return is_first_failure or not came_with_a_new_base
+
+
+def _retry_at(bases: list[Base]) -> float | None:
+    """Return when to try again for the rows that the last one has missed. The cause may last, so the pause doubles."""
+    failures = len(list(itertools.takewhile(lambda base: base.missed, reversed(bases))))
+    return bases[-1].finished + _RETRY_SECONDS * (1 << min(failures - 1, _DOUBLINGS_MAX)) if failures else None
 
 
 class Catalog:
@@ -185,13 +195,24 @@ class Catalog:
         return [base for base in inherited if base.gtids <= start.gtids] + self.bases(history)
 
     def route(self, history: str, gtids: GTIDSet, *, base_id: str = "") -> Route | None:
-        """Return the shortest way to the state `gtids`, None if there is none. `base_id`: begin with this backup."""
+        """Return the shortest way to the state `gtids`, None if there is none. `base_id`: begin with this backup.
+
+        A longer way comes first if its base backup has rows that the last one has missed."""
         bases = [
             backup for backup in self.usable_bases(history) if backup.gtids <= gtids and backup.copy.startswith(base_id)
         ]
         if not bases:
             return None
-        base = max(reversed(bases), key=lambda backup: backup.gtids.count())
+        bases = sorted(bases, key=lambda backup: backup.gtids.count())[::-1]
+        fuller = [backup for backup in bases if backup.missed < bases[0].missed and self._may_stand_in(backup)]
+        fuller.sort(key=lambda backup: len(backup.missed))
+        return next(filter(None, (self._route_from(base, history, gtids) for base in (*fuller, bases[0]))), None)
+
+    def _may_stand_in(self, base: Base) -> bool:
+        outcome = self.last_outcome(base)
+        return not (base.origin.lacks_rows or (outcome and outcome.is_damage))
+
+    def _route_from(self, base: Base, history: str, gtids: GTIDSet) -> Route | None:
         missing, pieces = gtids - base.gtids, []
         for piece in self.pieces(history):
             if needed := piece.gtids & missing:
@@ -245,6 +266,8 @@ class Catalog:
             rebuilt=own[-1].rebuilt if own else None,
             verified=self.verified(history, verify_schedule, now=now),
             origin=past[-1].origin if past else None,
+            missed=tuple(sorted(past[-1].missed)[:_NAMED_TABLES]) if past else (),
+            retry_at=_retry_at(past),
         )
 
     # --- verifications ---------------------------------------------------------------------------------
@@ -408,6 +431,7 @@ class Catalog:
         spared = self._spared(history, now=now, keep_seconds=keep_seconds)
         cutoffs = {name: -math.inf if name in spared else now - keep_seconds for name in self.histories}
         needed = [item for name, cutoff in cutoffs.items() for item in self._needed(name, cutoff)]
+        needed += [item for base in needed if isinstance(base, Base) for item in self._with_missed_rows(base)]
         passed = [it.serial for it in self.verifications(history) if it.compared_at and it.outcome is Outcome.PASSED]
         kept = {item.copy if isinstance(item, Base) else item.name for item in needed}
         claimed = {base.copy: base for base in self.bases()}
@@ -425,6 +449,21 @@ class Catalog:
             return item.name not in kept or self._is_outgrown(item, now)
 
         return list(filter(is_expired, self.stored))
+
+    def _with_missed_rows(self, base: Base) -> Iterator[Base | Segment]:
+        """Yield the last base backup with the rows of each table that `base` has missed, and the way from there."""
+        if not (left := base.missed):
+            return
+        own = self.of_same_cluster(base.history)
+        earlier = [backup for backup in self.bases() if backup.history in own and backup.at < base.at]
+        usable = [backup for backup in self.usable_bases(base.history) if backup.gtids <= base.gtids]
+        for holder in reversed(earlier + [backup for backup in usable if backup.at < base.at]):
+            if not holder.origin.lacks_rows and left - holder.missed:
+                yield holder
+                if route := self.route(base.history, base.gtids, base_id=holder.copy):
+                    yield from (piece.segment for piece in route.pieces)
+                if self._may_stand_in(holder):
+                    left &= holder.missed
 
     def _is_outgrown(self, segment: Segment, now: float) -> bool:
         """Whether a later snapshot of the same segment replaces this one. A reader may still use the last but one."""

@@ -57,6 +57,7 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
 
     `options`: what mysqld needs to open it. `emptied`: the tables whose rows it lacks. Without `has_other_engines`,
     it has only the rows of InnoDB, and `emptied` names some of the other tables, even those that keep no rows.
+    `uncopyable`: those of `emptied` whose engine no base backup can carry.
     `settings`: the name of its `ServerSettings`. `rebuilt`: as in `Order`, if it has the rows of that rebuild.
     `verification`: the serial of the one that is to follow it, 0 for none.
     `mysql`, `server_uuid`: the member's. `primary_mysql`: the version that wrote the binary log at that time. A base
@@ -82,6 +83,12 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
     server_uuid: str = ""
     primary_mysql: str = ""
     has_other_engines: bool = False
+    uncopyable: tuple[str, ...] = ()
+
+    @property
+    def missed(self) -> frozenset[str]:
+        """The tables whose rows it has failed to get: it could not lock them, or they were crashed."""
+        return frozenset(self.emptied if self.has_other_engines else ()).difference(self.uncopyable)
 
     @property
     def key_holder(self) -> str:

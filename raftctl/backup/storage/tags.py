@@ -18,7 +18,7 @@ from raftctl.errors import LaterFormatError
 
 FORMAT: Final = 1
 _SETS: Final = ("gtids", "before")
-_LISTS: Final = ("options", "emptied")
+_LISTS: Final = ("options", "emptied", "uncopyable")
 _ROWS: Final = "clock_errors"  # a list whose items have several fields, with spaces between them
 
 

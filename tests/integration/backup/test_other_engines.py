@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftctl.backup.restoring import restore
 from raftctl.backup.restoring.side_server import RestoreInto, Verify
-from raftctl.backup.saving import other_rows
+from raftctl.backup.saving import base, other_rows
 from raftctl.errors import MySQLError, RefusedError
 from raftctl.mysql.connection import variables
 from raftctl.reports.backups import Outcome
@@ -113,6 +113,18 @@ def test_a_backup_that_cannot_lock_names_the_tables_and_is_not_verified(one):
     one.sql(UNLOGGED, "REVOKE LOCK TABLES ON *.* FROM raftctl@localhost")
     assert one.verify().outcome is Outcome.SKIPPED
     assert one.repository.catalog().bases()[-1].emptied == ("t.a", "t.m")
+
+
+def test_a_restore_takes_the_rows_that_the_newest_backup_has_missed_from_an_earlier_one(one, monkeypatch):
+    one.sql(*filled("m", "MyISAM"), *filled("c", "CSV"), *filled("heap", "MEMORY"))
+    whole = one.back_up()
+    one.sql("INSERT INTO t.m VALUES (3)")
+    one.sql(UNLOGGED, "REVOKE LOCK TABLES ON *.* FROM raftctl@localhost")
+    monkeypatch.setattr(base, "WITH_FILES", {"MYISAM"})  # CSV plays an engine such as MyRocks
+    newest = one.back_up()
+    one.archive()
+    assert (newest.missed, newest.uncopyable) == ({"t.m"}, ("t.c",))
+    assert (one.restored(values("m")), one.built.route.base.copy) == ([[1, 2, 3]], whole.copy)
 
 
 def test_only_tables_that_lack_rows_may_miss_one(one):
