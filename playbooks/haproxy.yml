@@ -46,7 +46,7 @@
     - name: Generate the configuration
       ansible.builtin.import_tasks: tasks/haproxy_generate.yml
 
-    - name: Ask where the cluster's proxy listens now
+    - name: Ask where the cluster's proxy listens now  # noqa: risky-shell-pipe (the bars are awk's)
       ansible.builtin.shell:
         cmd: >-
           awk -v name={{ (generated.cluster ~ '-primary') | quote }}

@@ -45,6 +45,8 @@ def root(tmp_path: Path) -> Path:
         write(root / name, text)
     for name in ("usr/bin/another-program", "var/lib/dpkg/status"):
         write(root / name, "")
+    for name in ("dev/random", "dev/urandom"):  # this glibc has no getrandom(), and the directory may allow no devices
+        write(root / name, os.urandom(1 << 16))
     return root
 
 
