@@ -203,7 +203,7 @@ class FitnessWatch(Watcher):
         fetcher, record = self._mysqld.watcher(EmptiedWatch), self._record
         emptied = (fetcher.lacking or record.emptied or record.smaller)[:NAMES_MAX]
         return Fitness(
-            missing_rows=self._missing_rows(emptied) if emptied or is_data else "",
+            missing_rows=self._missing_rows(emptied, is_data=is_data),
             only_filtered=bool(record.applied_under_common) and not (emptied or record.skipped),
             emptied=emptied,
             fetching=fetcher.progress if fetcher.lacking and not fetcher.obstacle else "",
@@ -232,7 +232,7 @@ class FitnessWatch(Watcher):
             record = replace(record, smaller=tuple(sorted(fewer))[:NAMES_MAX])
         self._record = record
 
-    def _missing_rows(self, emptied: tuple[str, ...]) -> str:
+    def _missing_rows(self, emptied: tuple[str, ...], *, is_data: bool) -> str:
         record, rebuild = self._record, f"`raftctl member rebuild {self._context.me}`"
         if (fetcher := self._mysqld.watcher(EmptiedWatch)).lacking:
             return f"{_emptied(emptied)}: {fetcher.obstacle or 'it is fetching them'}"
@@ -240,7 +240,8 @@ class FitnessWatch(Watcher):
             return f"{_emptied(emptied)}. Run {rebuild}"
         if record.skipped:
             return f"lacks the rows of {record.skipped}, which somebody has added to gtid_purged. Run {rebuild}"
-        if removed := record.uncommon(record.applied_under_common):
+        deliberate = frozenset() if is_data else self._filters()  # an async member may keep what the others remove
+        if removed := record.uncommon(set(record.applied_under_common) - deliberate):
             return f"lacks the rows that {', '.join(removed)} dropped while all data members had it. Run {rebuild}"
         return ""
 

@@ -16,6 +16,8 @@ from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.watchers.health import fitness
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.observe.server_facts import bare_facts
+from raftctl.mysql.requirements.data_record import DataRecord
+from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.reports.facts import Fitness, Shared
 from raftctl.reports.observation import ReplicationOptions
@@ -92,3 +94,28 @@ def test_no_member_of_a_group_would_be_unfit(tmp_path: Path) -> None:
     watch = watch_of_db2(tmp_path, asyncio.Event(), db1=(), db3=())
     found = watch.observed(FILTERED, msgspec.structs.replace(state, engine=Engine.GROUP), confirmed=True)
     assert (found.unfit_as_data, [one.name for one in found.violations]) == ("", ["own-filters"])
+
+
+@pytest.mark.parametrize(
+    ("record", "own", "others", "uses"),
+    [
+        (DataRecord(), (), (), [Use.READS, Use.COPY]),
+        (DataRecord(skipped="A:5"), (), (), []),
+        (DataRecord(skipped="A:5"), FILTER, (), []),
+        (DataRecord(applied_under_common=FILTER), (), (), []),
+        (DataRecord(applied_under_common=FILTER), FILTER, (), [Use.READS]),
+        (DataRecord(applied_under_common=FILTER), FILTER, FILTER, [Use.READS]),
+        (DataRecord(applied_under=FILTER), FILTER, (), [Use.READS]),
+    ],
+    ids=["whole", "skipped", "skipped and filtered", "filter removed", "filter kept", "common filter", "own filter"],
+)
+def test_an_async_member_may_lack_only_what_its_filters_drop(
+    tmp_path: Path, record: DataRecord, own: tuple[str, ...], others: tuple[str, ...], uses: list[Use]
+) -> None:
+    fitness.FILE.save(tmp_path, record)
+    state = a_state(members=[a_member("db1"), a_member("db2", role=MemberRole.ASYNC), a_member("db3")])
+    seen = a_replica(by_hand=ReplicationOptions(filters=own))
+    watch = watch_of_db2(tmp_path, asyncio.Event(), db1=others, db3=others)
+    found = watch.observed(ProbeResult(1, seen), state, confirmed=True)
+    report = a_report("db2", state=state, seen=seen, fitness=found)
+    assert [use for use in (Use.READS, Use.COPY) if distrust(report, use) is None] == uses
