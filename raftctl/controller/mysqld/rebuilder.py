@@ -342,7 +342,7 @@ class Rebuilder:
             logger.warning("rebuild failed: %s", error)
             if isinstance(error, MySQLError) and error.code == _NO_ROOM:
                 with contextlib.suppress(OSError):
-                    if removal := await self._act(self.keeper.clone_needs_room, not self._can_wait()):
+                    if removal := await self._make_room():
                         failure += f". Free some space, or move the kept data to another disk, and run here: {removal}"
             if isinstance(error, NotVerified):
                 # The applier cannot be stopped, so kill mysqld. It then starts with the applier off until the rebuild.
@@ -350,6 +350,15 @@ class Rebuilder:
         finally:
             self.clone_watch.running = goes_on
             self.ended(failure)
+
+    async def _make_room(self) -> str:
+        """Delete a kept copy, or else return how a person does that. Raises OSError."""
+        room = await self._act(self.keeper.clone_needs_room, not self._can_wait())
+        if room.is_freed:  # that is progress, so many copies must not add up to a long pause or a cancellation
+            self._refusals = 0
+            self.clone_watch.pauses.reset()
+            self.clone_watch.pauses.began(self.context.clock())
+        return room.removal
 
     async def mismatch(self) -> str:
         """Return why MySQL would never CLONE the primary into this server, "" if nothing shows that.

@@ -25,6 +25,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.kept_files import REQUEST, KeptCopy, Request
 from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.mysqld import rebuilder as rebuilding
+from raftctl.controller.mysqld.rebuild_pauses import RETRY_SECONDS, RETRY_SECONDS_MAX
 from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
 from raftctl.controller.watchers.data import kept_data
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
@@ -100,6 +101,19 @@ async def test_a_clone_that_lacks_room_gets_that_of_the_precautionary_copies(reb
     rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
     assert await attempt(rebuilder)
     assert (rebuilder.keeper.clone_needs_room.call_count, rebuilder.kill.call_count) == (1, 0)
+
+
+@pytest.mark.parametrize("is_freed", [True, False])
+async def test_a_refusal_that_frees_room_neither_delays_nor_cancels_the_rebuild(rebuilder, is_freed):
+    rebuilder.context.log.state = a_state(rebuilds={"db2": "uuid"}, accepted_rebuilds=("db2",))
+    rebuilder.context.ask_leader = mock.AsyncMock()
+    rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
+    rebuilder.keeper.clone_needs_room.return_value = SimpleNamespace(is_freed=is_freed, removal="")
+    for _ in range(rebuilding.REFUSALS_MAX):
+        rebuilder.context.clock.return_value += RETRY_SECONDS_MAX
+        await attempt(rebuilder)
+    is_due = rebuilder.clone_watch.pauses.is_due(rebuilder.context.clock() + RETRY_SECONDS, writes_wait=False)
+    assert (is_due, rebuilder.context.ask_leader.called) == (is_freed, not is_freed)
 
 
 @pytest.mark.parametrize("rebuilds", [{"db2": "uuid"}, {}], ids=["by the leader", "by itself"])
@@ -358,8 +372,25 @@ def test_no_copy_is_requested_without_known_files_or_without_room(keeper, tmp_pa
 def test_a_clone_gets_the_room_of_a_needed_copy_only_if_writes_wait(keeper, tmp_path, writes_wait):
     (path := tmp_path / kept_files.DIRECTORY / "needed").mkdir(parents=True)
     kept_files.record(tmp_path, KeptCopy(str(path), 1, "test", 1 << 40, is_needed=True))
-    removal = keeper.clone_needs_room(writes_wait)
+    removal = keeper.clone_needs_room(writes_wait).removal
     assert (path.exists(), str(path) in removal) == (not writes_wait, not writes_wait)
+
+
+def test_each_refusal_costs_one_copy_on_the_disk_of_the_data(keeper, tmp_path, monkeypatch):
+    monkeypatch.setattr(kept_data.pre_start_protocol, "remembered", lambda _: SimpleNamespace(datadir=str(tmp_path)))
+    for name in ("1-elsewhere", "2-needed", "3-older", "4-newer"):
+        (path := tmp_path / kept_files.DIRECTORY / name).mkdir(parents=True)
+        kept_files.record(tmp_path, KeptCopy(str(path), 1, name[0], 1 << 40, is_needed="needed" in name))
+
+    def stat(path, real=Path.stat, **options):
+        found = real(path, **options)
+        return SimpleNamespace(st_mode=found.st_mode, st_dev=-1) if path.name == "1-elsewhere" else found
+
+    monkeypatch.setattr(Path, "stat", stat)
+    for left, is_freed in (("124", True), ("12", True), ("1", True), ("1", False)):
+        room = keeper.clone_needs_room(True)
+        assert "".join(copy.why for copy in kept_files.recorded(tmp_path)) == left
+        assert room == (is_freed, "")
 
 
 def test_a_clone_never_gets_the_room_of_an_only_copy(keeper, tmp_path):

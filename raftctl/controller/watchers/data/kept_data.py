@@ -10,7 +10,7 @@ import shlex
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -34,6 +34,13 @@ KEEP_SECONDS: Final = 7 * 24 * 3600  # for a copy that is only a precaution
 CHECK_SECONDS: Final = 2.0
 EMPTY_CHECK_SECONDS: Final = 30.0
 _CALL_SECONDS: Final = 10.0
+
+
+class Room(NamedTuple):
+    """`is_freed`: a copy was deleted. Else `removal` says how a person removes those in the way, "" if none is."""
+
+    is_freed: bool
+    removal: str = ""
 
 
 class KeptDataWatch(Watcher):
@@ -154,16 +161,28 @@ class KeptDataWatch(Watcher):
         inside = tuple(name for name in kept_files.names_in(files) if name not in left_out)
         return inside, sorted(path for path in wanted if not path.is_relative_to(datadir))
 
-    def clone_needs_room(self, writes_wait: bool) -> str:
-        """Delete the copies that are only a precaution. Return how a person removes the others, "" if none is left."""
+    def clone_needs_room(self, writes_wait: bool) -> Room:
+        """Delete one copy that is only a precaution: that may be enough. Raises OSError.
+
+        COVERED stays, because a new copy would take the same room again."""
         left = []
-        for copy in kept_files.recorded(self._directory):
+        for copy in sorted(self._beside_data(), key=lambda copy: copy.is_needed):
             try:
                 clearance = erasing.clear_copy(until=copy.until, now=0, is_spare=writes_wait or not copy.is_needed)
-                self._remove(copy, clearance, "the rebuild needs the room")
             except erasing.OnlyCopy:
                 left.append(_removal(Path(copy.path)))
-        return "; ".join(left)
+            else:
+                self._remove(copy, clearance, "the rebuild needs the room")
+                return Room(is_freed=True)
+        return Room(is_freed=False, removal="; ".join(left))
+
+    def _beside_data(self) -> list[KeptCopy]:
+        """Return the copies on the data directory's disk, oldest first. If that is unknown, any may be."""
+        copies = [copy for copy in kept_files.recorded(self._directory) if presence.exists(Path(copy.path))]
+        if (files := pre_start_protocol.remembered(self._directory)) is None:
+            return copies
+        device = Path(files.datadir).stat().st_dev
+        return [copy for copy in copies if Path(copy.path).stat().st_dev == device]
 
     # --- before the relay log is discarded -------------------------------------------------------------
 
