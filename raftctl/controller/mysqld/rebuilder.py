@@ -13,7 +13,7 @@ import contextlib
 import dataclasses
 import enum
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
@@ -55,6 +55,7 @@ from raftctl.planner.members.donors import near_donor, neighbours
 from raftctl.planner.members.rebuilds import may_cancel_itself
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import MySQLState
+from raftctl.reports.observation import OtherChannel
 from raftctl.waiting import ANSWER_SECONDS, POLL_SECONDS, Deadline
 
 logger = logging.getLogger(__name__)
@@ -317,10 +318,12 @@ class Rebuilder:
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure, goes_on = "", False
         is_requested = self.context.me in self.context.log.state.rebuilds
+        channels = self._own_channels(action.donor)  # now, because a later probe may fail
         try:
             if not self.clone_watch.is_marked:  # before a working mysqld is killed or taken offline (rule R23)
                 await self._ask_mysql(self.executor.check_clone, action.donor)
             self._require_wanted(is_requested=is_requested)
+            self._require_dispensable(channels)
             clearance = await self._clear(action.donor, epoch)
             if clearance is None:
                 await self._restart_to_keep()
@@ -329,6 +332,9 @@ class Rebuilder:
                 self.clone_watch.donor, self.clone_watch.replica_epoch, self._tried_neighbour = near, epoch, True
             self._require_wanted(is_requested=is_requested)
             self.context.history.add(Event.REBUILD_STARTED, action.why, epoch=epoch)
+            for one in channels:
+                why = f"the rebuild deletes the replication channel {one.name!r} from {one.source}"
+                self.context.history.add(Event.DATA_NOT_KEPT, why, epoch=epoch)
             await self._ask_mysql(self.executor.rebuild, self.clone_watch.donor, clearance)
             if self._aborted:  # to the statement, a kill looks like the restart after a complete copy
                 raise MySQLError(self._aborted)
@@ -401,6 +407,27 @@ class Rebuilder:
         if is_requested and not self.clone_watch.is_marked and me in state.cancelled_rebuilds:
             raise MySQLError("the rebuild is cancelled")
 
+    def _own_channels(self, donor: str) -> list[OtherChannel]:
+        """Return the DBA's channels that a CLONE would take away. A stopped one that `donor` has too is only a copy."""
+
+        def channels_of(member: str) -> tuple[OtherChannel, ...]:
+            report = self.context.reports().get(member)
+            return report.observation.by_hand.channels if report and report.observation else ()
+
+        theirs = {(one.name, one.source) for one in channels_of(donor)}
+        return [one for one in channels_of(self.context.me) if one.runs or (one.name, one.source) not in theirs]
+
+    def _require_dispensable(self, channels: Sequence[OtherChannel]) -> None:
+        """Raise OnlyCopy if the rebuild must wait for a person, because it would delete these channels."""
+        if channels and not self._is_accepted() and self._can_wait():
+            names = ", ".join(repr(one.name) for one in channels)
+            fix = f"Remove them, or run `raftctl member rebuild {self.context.me}`"
+            raise OnlyCopy(f"the rebuild would delete the replication channels {names} and their relay logs. {fix}")
+
+    def _is_accepted(self) -> bool:
+        """Whether an earlier CLONE, or a person, has given the present data up."""
+        return self.clone_watch.is_cleared or self.context.me in self.context.log.state.accepted_rebuilds
+
     async def _near_donor(self, primary: str, epoch: int) -> str:
         """Return a replica to copy instead of `primary`, or "". Whatever fails with one, the primary comes next."""
         context = self.context
@@ -425,14 +452,14 @@ class Rebuilder:
         executed, purged = await self._act(self.executor.executed)
         foreign = await self._act(self.executor.foreign)  # the donor may have these GTIDs
         held = await self.context.held_by(donor, for_clone=True)  # ask the donor last: it continues to write
-        state, me = self.context.log.state, self.context.me
+        state = self.context.log.state
         if gone := state.required_gtids - held:
             raise MySQLError(f"{donor} lacks {gone.count()} transactions that the cluster must keep")
         alone = (executed - held) | foreign | (executed & self.high_water().given_up)
         saved, why_not = await self._save(alone, donor, epoch)
         covered = await self._act(self.keeper.covered, self._written_here(alone))
         unsaved = alone - saved - (covered or GTIDSet())
-        is_accepted = self.clone_watch.is_cleared or me in state.accepted_rebuilds  # by an earlier CLONE, or a person
+        is_accepted = self._is_accepted()
         try:
             await self.keep_backlogs()
         except (OSError, MySQLError) as error:

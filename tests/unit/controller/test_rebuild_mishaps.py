@@ -46,6 +46,7 @@ from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import Fitness, MySQLState
+from raftctl.reports.observation import OtherChannel, ReplicationOptions
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
@@ -136,7 +137,7 @@ async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_write
     ids=["group", "replica", "unacknowledged writes of a former primary"],
 )
 async def test_a_members_own_uuid_proves_a_write_unless_it_was_the_primary(rebuilder, state, erases):
-    report = SimpleNamespace(observation=SimpleNamespace(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness())
+    report = SimpleNamespace(observation=a_replica(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness())
     rebuilder.context.log.state, rebuilder.context.reports = state, lambda: {"db2": report}
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.saved = lambda: gtids("B:1-3")
@@ -196,6 +197,42 @@ async def test_writes_also_wait_if_the_other_replica_is_dead(rebuilder, lacks_ro
         rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
         await attempt(rebuilder)
         rebuilder.keeper.clone_needs_room.assert_called_once_with(erases)
+
+
+SHOP = OtherChannel("shop", "shop.example:3306", runs=False)
+
+
+@pytest.mark.parametrize(
+    ("changes", "own", "donors", "erases", "told"),
+    [
+        ({}, SHOP, (), False, False),
+        ({"rebuilds": {"db2": "uuid"}}, SHOP, (), False, False),
+        ({"rebuilds": {"db2": "uuid"}, "accepted_rebuilds": ("db2",)}, SHOP, (), True, True),
+        ({"sync_set": ("db1",)}, SHOP, (), True, True),
+        ({}, SHOP, (replace(SHOP, runs=True),), True, False),
+        ({}, SHOP, (replace(SHOP, source="other.example:3306"),), False, False),
+        ({}, replace(SHOP, runs=True), (SHOP,), False, False),
+    ],
+    ids=["by itself", "by the leader", "accepted", "writes wait", "also on the donor", "another source", "in use"],
+)
+async def test_a_dbas_channel_is_not_deleted_unasked(rebuilder, changes, own, donors, erases, told):
+    state = rebuilder.context.log.state = a_state(**{"sync_set": ("db1", "db3")} | changes)
+    rebuilder.context.reports = lambda: {
+        name: a_report(name, state=state, seen=a_replica(by_hand=ReplicationOptions(channels=channels)))
+        for name, channels in (("db1", donors), ("db2", (own,)))
+    }
+    failure = await attempt(rebuilder)
+    assert (rebuilder.executor.cloned, repr(own.name) in failure) == (erases, not erases)
+    entries = [call.args for call in rebuilder.context.history.add.call_args_list]
+    assert [own.source in why for kind, why in entries if kind is Event.DATA_NOT_KEPT] == [True] * told
+
+
+async def test_a_dbas_channel_does_not_hold_up_the_repair_of_a_half_copied_server(rebuilder, tmp_path):
+    clone_mark.save(tmp_path, clone_mark.CloneMark("db1"))
+    state = rebuilder.context.log.state = a_state(sync_set=("db1", "db3"))
+    seen = a_replica(by_hand=ReplicationOptions(channels=(SHOP,)))
+    rebuilder.context.reports = lambda: {"db2": a_report("db2", state=state, seen=seen)}
+    assert (await attempt(rebuilder), rebuilder.executor.cloned) == ("", True)
 
 
 async def test_a_server_whose_applier_cannot_be_stopped_is_restarted(rebuilder):
