@@ -24,16 +24,19 @@ from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.other_engines import tables
 from raftctl.mysql.other_engines.stage import Ask, Stage
 from raftctl.mysql.replication.clone import last_clone
-from raftctl.reports.table_files import Answer, ListFiles, Lock, Table, Unlock
+from raftctl.reports.table_files import BLOCK_BYTES, Answer, ListFiles, Lock, Read, Table, Unlock
 
 IDEMPOTENT: Final = "IDEMPOTENT"
-_CLOSE_SECONDS: Final = 1.0  # a replica that lags more does not ask for the lock
-_APPLY_SECONDS: Final = 2.0
+_CLOSE_SECONDS: Final = 10  # a replica that lags more does not ask for the lock
 _INSTALL_SECONDS: Final = 600
 
 
 class Behind(MySQLError):
     """The replica lags too much for a brief lock."""
+
+
+class BehindUnderLock(Behind):
+    """That has shown only while the donor's writers waited."""
 
 
 class Emptied(msgspec.Struct, frozen=True):
@@ -72,18 +75,18 @@ def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, 
     Raises MySQLError and OSError. The next attempt sends only what `stage` lacks."""
     with connect() as conn:
         stage.create_missing(tables.durable(conn), ask)
-        _await(conn, ask(ListFiles()), _CLOSE_SECONDS)
+        _come_close(conn, ask)
     seconds = stage.approach(ask_slowly)
     stage.sync()
     with connect() as conn, connect() as other:
-        _await(conn, ask(ListFiles()), _CLOSE_SECONDS)
+        lag = _come_close(conn, ask)
         locked = ask(Lock())
         carried = tables.with_files(locked.tables)
         try:
             if locked.broken:
                 raise MySQLError(f"the primary cannot open {locked.broken[0]}. Run REPAIR TABLE there")
             stage.update(locked, ask, seconds=seconds)
-            _await(conn, locked, _APPLY_SECONDS)
+            _reach_lock(conn, locked, ask, seconds=2 * lag)
             tables.require_free(conn, carried)
             tables.lock(conn, carried, idle_seconds=_INSTALL_SECONDS)
             executed = variables.gtid_executed(conn)
@@ -110,9 +113,26 @@ def _purge_logs(conn: Connection) -> None:
         raise MySQLError("a reader still uses the binary logs from before the rows arrived")
 
 
-def _await(conn: Connection, donor: Answer, seconds: float) -> None:
-    if conn.scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(donor.gtids), seconds)):
-        raise Behind("this replica must first catch up")
+def _come_close(conn: Connection, ask: Ask) -> int:
+    """Wait for what the donor has executed now. Return the seconds that this took, rounded up."""
+    listed = ask(ListFiles())
+    for seconds in range(1, _CLOSE_SECONDS + 1):
+        if _applies_within_a_second(conn, listed):
+            return seconds
+    raise Behind(f"this replica must first catch up: it lags more than {_CLOSE_SECONDS} s")
+
+
+def _reach_lock(conn: Connection, locked: Answer, ask: Ask, *, seconds: int) -> None:
+    for _ in range(seconds):
+        if _applies_within_a_second(conn, locked):
+            return
+        for file in locked.files[:1]:  # an idle lock ends (`tables.IDLE_SECONDS`). Past the end, no data are sent
+            ask(Read(file.name, file.size // BLOCK_BYTES + 1))
+    raise BehindUnderLock(f"this replica has not caught up during a lock of {seconds} s")
+
+
+def _applies_within_a_second(conn: Connection, donor: Answer) -> bool:
+    return not conn.scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", (str(donor.gtids), 1))
 
 
 def what_is_left(emptied: Emptied, carried: tuple[Table, ...], newest_in_innodb: int) -> Emptied:

@@ -19,7 +19,7 @@ from raftctl.mysql.other_engines import recipient, tables
 from raftctl.mysql.other_engines.donor import Donor
 from raftctl.mysql.other_engines.stage import DIRECTORY, Stage
 from raftctl.mysql.replication.clone import clone_from
-from raftctl.mysql.replication.replica import applier_state
+from raftctl.mysql.replication.replica import applier_state, set_delay
 from raftctl.reports.table_files import BLOCK_BYTES, ListFiles, Lock, Read, Unlock
 from tests.support.mysql_members import DEADLINE_S, executed, follow, start_members
 from tests.support.waiting import wait_until
@@ -261,6 +261,24 @@ def test_a_table_that_the_donor_cannot_open_holds_back_no_other(pair):
         True,
         False,
     )
+
+
+def test_they_arrive_at_a_replica_that_lags_longer_than_an_idle_lock_lasts(pair):
+    def write_first(question):
+        if isinstance(question, ListFiles | Lock):
+            run(pair.db1, "INSERT INTO t.sheet VALUES (8, 8)")
+        return pair.donor.answer(question)
+
+    with pair.db2.admin() as conn, pair.stage() as stage:
+        recipient.set_exec_mode(conn, recipient.IDEMPOTENT)
+        set_delay(conn, tables.IDLE_SECONDS + 2, timeout=DEADLINE_S)
+        try:
+            left = recipient.carry(pair.emptied, stage, pair.db2.admin, ask=write_first, ask_slowly=pair.donor.answer)
+        finally:
+            set_delay(conn, 0, timeout=DEADLINE_S)
+            recipient.set_exec_mode(conn, "STRICT")
+    assert left.tables == ()
+    pair.assert_equal()
 
 
 def test_a_renamed_table_arrives_and_a_converted_one_stays_named(pair):

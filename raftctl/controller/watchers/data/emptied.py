@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Collection
@@ -27,7 +28,7 @@ from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.observe import running_facts
 from raftctl.mysql.observe.files import ServerFiles
 from raftctl.mysql.other_engines import missing_files, recipient, tables
-from raftctl.mysql.other_engines.recipient import IDEMPOTENT, Behind, Emptied
+from raftctl.mysql.other_engines.recipient import IDEMPOTENT, Behind, BehindUnderLock, Emptied
 from raftctl.mysql.other_engines.stage import Ask, Stage
 from raftctl.mysql.replication import replica
 from raftctl.reports.observation import MySQLObservation
@@ -140,6 +141,7 @@ class EmptiedWatch(Watcher):
         self._is_tidy = False
         self._fetched_bytes = 0
         self._error, self._failing_since = "", 0.0
+        self._least_lag = math.inf  # since the attempts began to fail
 
     @property
     def lacking(self) -> tuple[str, ...]:
@@ -196,12 +198,10 @@ class EmptiedWatch(Watcher):
             left = await self._in_thread(self._carry, emptied, self._asker(primary, epoch))
             if left.delay_seconds:
                 await self._in_thread(self._set_delay, left.delay_seconds)
-        except Behind:
-            self.pause_seconds, self._error = RETRY_SECONDS, ""
-            return
         except (MySQLError, OSError) as error:
-            self._failing_since = self._failing_since if self._error else self._context.clock()
-            self._error, self.pause_seconds = str(error), min(2 * (self.pause_seconds or 0), RETRY_SECONDS_MAX)
+            self._note_failure(error)
+            if isinstance(error, Behind):
+                return
             raise
         await self._in_thread(self.tables.change, emptied, replace(left, delay_seconds=0, is_short=shared.may_be_short))
         await self._in_thread(self._discard_stage)
@@ -210,6 +210,17 @@ class EmptiedWatch(Watcher):
             self._context.history.add(Event.TABLES_EMPTIED, f"lacks the rows of {names}: {left.why_for_good}")
         self._error = ""
         self._mysqld.poke()
+
+    def _note_failure(self, error: Exception) -> None:
+        """A wait without the lock harms nobody, and is progress as long as the lag falls (rule R18)."""
+        now, lag = self._context.clock(), self._report.mysql.lag_seconds if self._report.mysql else None
+        if not self._error:
+            self._failing_since, self._least_lag = now, math.inf
+        self._error = str(error)
+        if not isinstance(error, Behind) or isinstance(error, BehindUnderLock):
+            self.pause_seconds = min(2 * (self.pause_seconds or 0), RETRY_SECONDS_MAX)
+        elif lag is not None and lag < self._least_lag - 1:
+            self._failing_since, self._least_lag = now, lag
 
     def _asker(self, primary: str, epoch: int) -> Ask:
         loop = asyncio.get_running_loop()
