@@ -89,7 +89,8 @@ class ActionExecutor:
     """Carries out the planner's actions on this host's mysqld. Use it in one thread only.
 
     The callback `spare` returns the ids of MySQL sessions that no action may kill.
-    `cloning` is called just before a CLONE statement is sent. `kill` is `MysqldKiller.kill`."""
+    `cloning` is called just before a CLONE statement is sent. `kill` is `MysqldKiller.kill`.
+    `lifted_delay` returns the SOURCE_DELAY that raftctl has lifted for now, 0 if none."""
 
     def __init__(
         self,
@@ -103,6 +104,7 @@ class ActionExecutor:
         kill: Callable[[], None],
         source_password: Callable[[str], Secret | None] = lambda _: None,
         spare_backlog: Callable[[], GTIDSet] = GTIDSet,
+        lifted_delay: Callable[[], int] = int,
     ) -> None:
         self._context = context
         self._authorities = authorities
@@ -111,6 +113,7 @@ class ActionExecutor:
         self._kill_mysqld = kill
         self._source_password = source_password
         self._spare_backlog = spare_backlog
+        self._lifted_delay = lifted_delay
         self._conn: Connection | None = None
         self._may_have_pool = False
         self._locking_epoch = 0
@@ -521,7 +524,7 @@ class ActionExecutor:
         """Clone `donor`. The next pre-start check gives this server a new UUID."""
         conn, source, directory = self._open(), self._donor(donor), self._context.directory
         was_complete = clone_mark.load(directory) is None
-        if was_complete and ((delay := replica.read_delay(conn)) or _DELAY.load(directory)):
+        if was_complete and ((delay := replica.read_delay(conn) or self._lifted_delay()) or _DELAY.load(directory)):
             _DELAY.try_save(directory, _Delay(delay))
         self._cloning(clone.last_clone(conn))
         new_uuid = directory / pre_start_protocol.NEW_UUID

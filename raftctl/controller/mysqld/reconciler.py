@@ -196,6 +196,7 @@ class MysqldReconciler:
             kill=kill,
             source_password=self.watcher(SourceWatch).password,
             spare_backlog=lambda: self.watcher(BacklogWatch).spare,
+            lifted_delay=lambda: self.watcher(EmptiedWatch).lifted_delay,
         )
         self._rebuilder = Rebuilder(
             errant=lambda: self.watcher(ErrantWatch).known,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -11,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from raftctl.cluster.state import ClusterState, Engine, Phase
+from raftctl.cluster.state import ClusterState, Engine, MemberRole, Phase
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
 from raftctl.controller.mysqld.context import MysqldContext
@@ -24,7 +25,7 @@ from raftctl.member_files import clone_mark
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.mysql.connection.errors import ConnectTimeout, NotVerified, StatementTimeout
 from raftctl.mysql.erasing import NOTHING, clear
-from raftctl.mysql.replication import clone
+from raftctl.mysql.replication import clone, replica
 from raftctl.planner.local import actions as do
 from raftctl.secret import Secret
 from tests.support.builders.planner_builders import a_change, a_state
@@ -107,6 +108,25 @@ def test_a_refused_clone_leaves_the_mark_in_a_mysql_group(tmp_path: Path, monkey
     monkeypatch.setattr(clone, "last_clone", lambda _: "")
     _rebuild(tmp_path, a_state(engine=Engine.GROUP), monkeypatch)
     assert (tmp_path / clone_mark.FILE).exists()
+
+
+@pytest.mark.parametrize(("configured", "lifted", "restored"), [(0, 3600, 3600), (60, 3600, 60), (0, 0, 0)])
+def test_a_clone_keeps_a_delay_that_raftctl_has_lifted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, configured: int, lifted: int, restored: int
+) -> None:
+    executor = a_new_controller(tmp_path, a_state())
+    context = dataclasses.replace(executor._context, members=lambda: {"db1": mock.Mock(role=MemberRole.ASYNC)})
+    monkeypatch.setattr(executor, "_context", context)
+    monkeypatch.setattr(executor, "_lifted_delay", lambda: lifted)
+    monkeypatch.setattr(executor, "_open", lambda: None)
+    monkeypatch.setattr(executor, "_donor", lambda _: None)
+    monkeypatch.setattr(clone, "clone_from", mock.Mock())
+    monkeypatch.setattr(clone, "last_clone", lambda _: "")
+    monkeypatch.setattr(replica, "read_delay", lambda _: configured)
+    monkeypatch.setattr(replica, "point_to", point_to := mock.Mock())
+    executor.rebuild("db2", clear(NOTHING))
+    executor._point_to(mock.Mock(), mock.Mock(), 1.0)
+    assert point_to.call_args.kwargs["first_delay"] == restored
 
 
 def _rebuild(directory: Path, state: ClusterState, monkeypatch: pytest.MonkeyPatch) -> None:

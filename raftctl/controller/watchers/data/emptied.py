@@ -142,11 +142,18 @@ class EmptiedWatch(Watcher):
         self._fetched_bytes = 0
         self._error, self._failing_since = "", 0.0
         self._least_lag = math.inf  # since the attempts began to fail
+        self._stuck_since = math.inf  # the first failure that was no wait to catch up
+        self._delayed_until = -math.inf  # a restored delay is not lifted before
 
     @property
     def lacking(self) -> tuple[str, ...]:
         emptied = self.tables.record.emptied
         return tuple(map(str, emptied.tables)) if emptied else ()
+
+    @property
+    def lifted_delay(self) -> int:
+        emptied = self.tables.record.emptied
+        return emptied.delay_seconds if emptied else 0
 
     @property
     def obstacle(self) -> str:
@@ -168,6 +175,7 @@ class EmptiedWatch(Watcher):
         with contextlib.suppress(MySQLError), self._session.another() as conn:
             self.tables.create_missing(tables.durable(conn))
         self.tables.announce(before)
+        self._stuck_since, self._delayed_until = math.inf, -math.inf
 
     def decided(self) -> None:
         if self.pause_seconds is None and (self.lacking or not self._is_tidy) and self._mysqld.files:
@@ -188,11 +196,17 @@ class EmptiedWatch(Watcher):
 
     async def _attempt(self, emptied: Emptied, primary: str, epoch: int) -> None:
         report = self._context.reports().get(primary)
-        if report is None or report.knows_version < CLUSTER_VERSION or (shared := report.fitness.shared) is None:
+        is_old = report is not None and report.knows_version < CLUSTER_VERSION
+        if emptied.delay_seconds and (is_old or self._context.clock() - self._stuck_since > PATIENCE_SECONDS):
+            await self._restore_delay(emptied, lasts=not is_old)
+            return
+        if report is None or is_old or (shared := report.fitness.shared) is None:
             return
         if (seen := self._mysqld.last_probe.observation) and (delay := seen.by_hand.delay_seconds):
-            await self._in_thread(self.tables.change, emptied, replace(emptied, delay_seconds=delay))
-            await self._in_thread(self._set_delay, 0)  # it must catch up once
+            if self._context.clock() >= self._delayed_until:
+                self._stuck_since = math.inf
+                await self._in_thread(self.tables.change, emptied, replace(emptied, delay_seconds=delay))
+                await self._in_thread(self._set_delay, 0)  # it must catch up once
             return
         try:
             left = await self._in_thread(self._carry, emptied, self._asker(primary, epoch))
@@ -211,6 +225,13 @@ class EmptiedWatch(Watcher):
         self._error = ""
         self._mysqld.poke()
 
+    async def _restore_delay(self, emptied: Emptied, *, lasts: bool) -> None:
+        """Each attempt brings the replica to the present. So a delay that `lasts` stays for its own length."""
+        await self._in_thread(self._set_delay, emptied.delay_seconds)
+        await self._in_thread(self.tables.change, emptied, replace(emptied, delay_seconds=0))
+        if lasts:
+            self._delayed_until = self._context.clock() + emptied.delay_seconds
+
     def _note_failure(self, error: Exception) -> None:
         """A wait without the lock harms nobody, and is progress as long as the lag falls (rule R18)."""
         now, lag = self._context.clock(), self._report.mysql.lag_seconds if self._report.mysql else None
@@ -219,6 +240,7 @@ class EmptiedWatch(Watcher):
         self._error = str(error)
         if not isinstance(error, Behind) or isinstance(error, BehindUnderLock):
             self.pause_seconds = min(2 * (self.pause_seconds or 0), RETRY_SECONDS_MAX)
+            self._stuck_since = min(self._stuck_since, now)
         elif lag is not None and lag < self._least_lag - 1:
             self._failing_since, self._least_lag = now, lag
 

@@ -19,6 +19,7 @@ from tests.support.builders.planner_builders import a_state
 from tests.support.builders.watched_mysqld import a_mysqld
 
 LONG = PATIENCE_SECONDS + 1
+DELAY = 3600
 
 
 class Fetcher:
@@ -67,3 +68,37 @@ async def test_each_lock_in_vain_doubles_the_pause(fetcher):
         await fetcher.attempt(error("lags"))
         pauses.append(fetcher.watch.pause_seconds / RETRY_SECONDS)
     assert pauses == [1, 2, 2, 4]
+
+
+async def lift_delay(fetcher):
+    fetcher.by_hand.delay_seconds = DELAY
+    await fetcher.attempt()
+    assert (fetcher.by_hand.delay_seconds, fetcher.watch.lifted_delay) == (0, DELAY)
+
+
+@pytest.mark.parametrize("error", [MySQLError("broken"), recipient.BehindUnderLock("lags")])
+async def test_the_delay_returns_while_fetching_fails(fetcher, error):
+    await lift_delay(fetcher)
+    for after in (0, LONG, 0, 0, DELAY - 1):
+        await fetcher.attempt(error, after=after)
+    assert (fetcher.by_hand.delay_seconds, fetcher.watch.lifted_delay, bool(fetcher.watch.obstacle)) == (DELAY, 0, True)
+    await fetcher.attempt(after=1)
+    assert fetcher.by_hand.delay_seconds == 0
+    await fetcher.attempt()
+    assert (fetcher.by_hand.delay_seconds, fetcher.watch.lacking) == (DELAY, ())
+
+
+async def test_the_delay_stays_lifted_for_a_long_catch_up(fetcher):
+    await lift_delay(fetcher)
+    for error in (Behind("lags"), Behind("lags"), Behind("lags"), MySQLError("busy")):
+        await fetcher.attempt(error, after=LONG)
+    await fetcher.attempt()
+    assert (fetcher.by_hand.delay_seconds, fetcher.watch.lacking) == (DELAY, ())
+
+
+async def test_the_delay_returns_under_a_primary_that_cannot_send_the_tables(fetcher):
+    await lift_delay(fetcher)
+    fetcher.primary.knows_version -= 1
+    for _ in range(2):
+        await fetcher.attempt()
+        assert fetcher.by_hand.delay_seconds == DELAY
