@@ -151,6 +151,7 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
 
     # The server
     held_up: bool = False  # the last action timed out waiting for a lock, or the applier has work but makes no progress
+    has_passed_backlog: bool = False  # it has executed nothing, and its applier idles (`stalls.reset_applier`)
     disk_stalled: bool = False  # for some seconds, mysqld's disk has been full or has not completed any write
     was_super_read_only: bool = True  # in the previous observation
 

@@ -39,6 +39,7 @@ from raftctl.planner.local.stalls import (
     Stopwatch,
     backlog_awaits_members,
     closed_primary,
+    reset_applier,
     stalled_applier,
 )
 from raftctl.planner.local.synced import SyncedBacklog
@@ -204,6 +205,7 @@ class Memory:
         self.synced = SyncedBacklog()
         self._flusher = FlusherChoice()
         self._applier = stalled_applier()
+        self._reset = reset_applier()
         self._rate = ApplyRate()
         self._closed = closed_primary()
         self._applier_backoff = ApplierRetryBackoff()
@@ -236,6 +238,7 @@ class Memory:
             self._commits,
             self._closed,
             self._applier,
+            self._reset,
             self._rate,
             self._applier_backoff,
             self._join_backoff,
@@ -398,6 +401,7 @@ class Memory:
             kept_backlog=known.kept_backlog,
             spare_backlog=known.spare_backlog,
             held_up=self._lock_wait or self._applier.is_due(now),
+            has_passed_backlog=self._reset.is_due(now),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
             data=_data(known),

@@ -15,6 +15,7 @@ from raftctl.reports.observation import MySQLObservation
 FLUSH_AFTER_SECONDS: Final = 1.0  # commits wait this long before the first FlushPendingAcks
 FLUSH_AFTER_SECONDS_MAX: Final = 60.0
 APPLIER_SECONDS: Final = 2.0  # an applier without progress for this time counts as stalled
+IDLE_APPLIER_SECONDS: Final = 20.0  # an applier that begins nothing for this time has passed its backlog
 APPLIER_REST_SECONDS: Final = 5.0  # the first pause before a stopped applier is started again
 APPLIER_REST_SECONDS_MAX: Final = 60.0
 JOIN_SECONDS: Final = 2.0  # the shortest time between two attempts to join a MySQL group
@@ -148,6 +149,22 @@ class NoProgress:
 def stalled_applier() -> NoProgress:
     """Detect an applier that has transactions to apply, but makes no progress."""
     return NoProgress(lambda seen: not seen.holds <= seen.gtid_executed, APPLIER_SECONDS)
+
+
+def reset_applier() -> NoProgress:
+    """Detect an applier that has passed the transactions whose GTIDs somebody has reset.
+
+    The server has executed nothing, and has received the very first transactions. A running applier would own one of
+    them, however long that takes or waits for a lock. `stalled_applier` also counts the time while it is stopped."""
+
+    def is_idle(seen: MySQLObservation) -> bool:
+        channel = seen.channel
+        if seen.gtid_executed or channel is None or not channel.applier_running or seen.by_hand.delay_seconds:
+            return False
+        is_busy = seen.gtid_owned or seen.gtid_reserved or channel.applier_error_code
+        return not is_busy and any(one.first == 1 for one in seen.gtid_received.intervals())
+
+    return NoProgress(is_idle, IDLE_APPLIER_SECONDS)
 
 
 def closed_primary() -> NoProgress:

@@ -203,6 +203,8 @@ def _why_replication_cannot_repair(state: ClusterState, me: str, seen: MySQLObse
     if any(lost.first == 1 for lost in context.lost.intervals()):
         # Older data lack only the last transactions. Here the rows may still exist, and must not be applied twice.
         return "its GTIDs were reset"
+    if context.has_passed_backlog and not context.disk_stalled:  # MySQL does not send again what it has received
+        return "its GTIDs were reset"
     return ""
 
 

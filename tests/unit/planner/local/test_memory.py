@@ -16,7 +16,7 @@ from raftctl.planner.local.proofs import Answer, Proofs
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.plans import LocalPlan
 from raftctl.reports.facts import MySQLState
-from raftctl.reports.observation import MySQLObservation
+from raftctl.reports.observation import MySQLObservation, ReplicationOptions
 from tests.support.builders.planner_builders import (
     a_change,
     a_channel,
@@ -414,3 +414,45 @@ def test_the_reason_why_a_rebuild_waits_stays_visible() -> None:
     memory.rebuilt("")
     memory.observed(state, ProbeResult(0, a_replica()), HEALTHY, 2.0)
     assert "cannot save" not in memory.report.note
+
+
+RESET = a_replica(executed="", received="A:1-10")
+STOPPED = a_replica(executed="", received="A:1-10", channel=a_channel(applier_running=False))
+
+
+def plan_after(*steps: tuple[float, MySQLObservation], known: Circumstances = HEALTHY) -> LocalPlan:
+    """Return db2's last plan in a new cluster, whose state requires no transaction yet."""
+    memory, state = memory_of("db2"), a_state(required_gtids=gtids(""))
+    return [memory.observed(state, ProbeResult(1, seen), known, now) for now, seen in steps][-1]
+
+
+def test_a_replica_whose_applier_never_comes_to_its_first_transactions_was_reset() -> None:
+    assert do.StopReceiver() in plan_after((0, RESET), (60, RESET)).actions
+    stopped = msgspec.structs.replace(RESET, channel=a_channel(receiver="OFF"))
+    assert plan_after((0, RESET), (60, RESET), (61, stopped)).needs_rebuild
+
+
+@pytest.mark.parametrize(
+    ("before", "seen"),
+    [
+        (STOPPED, RESET),
+        (None, STOPPED),
+        (None, a_replica(executed="", received="A:1-10", owned="A:1")),
+        (None, a_replica(executed="", received="A:1-10", gtid_reserved=gtids("A:1"))),
+        (None, a_replica(executed="", received="A:1-10", by_hand=ReplicationOptions(delay_seconds=3600))),
+        (None, a_replica(executed="A:1-100", received="A:101-110")),
+        (None, a_replica(executed="C:1-100", received="A:1-10")),
+        (None, a_replica(executed="")),
+    ],
+    ids=["just started", "stopped", "long or locked", "reserved", "delayed", "cloned", "new primary", "no write yet"],
+)
+def test_a_sound_replica_that_applies_nothing_was_not_reset(
+    before: MySQLObservation | None, seen: MySQLObservation
+) -> None:
+    plan = plan_after((0, before or seen), (60, seen), (63, seen))
+    assert (do.StopReceiver() in plan.actions, plan.needs_rebuild) == (False, "")
+
+
+def test_an_applier_that_waits_for_the_disk_shows_no_reset() -> None:
+    known = msgspec.structs.replace(HEALTHY, disk_waits_seconds=60.0)
+    assert do.StopReceiver() not in plan_after((0, RESET), (60, RESET), known=known).actions
