@@ -25,6 +25,7 @@ from raftctl.controller.coordination.history import History
 from raftctl.controller.kept_files import REQUEST, KeptCopy, Request
 from raftctl.controller.mysqld import executor as executing
 from raftctl.controller.mysqld import rebuilder as rebuilding
+from raftctl.controller.mysqld.rebuild_pauses import RETRY_SECONDS, RETRY_SECONDS_MAX
 from raftctl.controller.mysqld.rebuilder import BLOCKED_SECONDS, STALL_STEP_SECONDS, CloneWatch, Rebuilder
 from raftctl.controller.watchers.data import kept_data
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
@@ -45,6 +46,7 @@ from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import Fitness, MySQLState
+from raftctl.reports.observation import OtherChannel, ReplicationOptions
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 from tests.support.builders.planner_builders import UUIDS, a_replica, a_report, a_state, gtids
@@ -102,6 +104,19 @@ async def test_a_clone_that_lacks_room_gets_that_of_the_precautionary_copies(reb
     assert (rebuilder.keeper.clone_needs_room.call_count, rebuilder.kill.call_count) == (1, 0)
 
 
+@pytest.mark.parametrize("is_freed", [True, False])
+async def test_a_refusal_that_frees_room_neither_delays_nor_cancels_the_rebuild(rebuilder, is_freed):
+    rebuilder.context.log.state = a_state(rebuilds={"db2": "uuid"}, accepted_rebuilds=("db2",))
+    rebuilder.context.ask_leader = mock.AsyncMock()
+    rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
+    rebuilder.keeper.clone_needs_room.return_value = SimpleNamespace(is_freed=is_freed, removal="")
+    for _ in range(rebuilding.REFUSALS_MAX):
+        rebuilder.context.clock.return_value += RETRY_SECONDS_MAX
+        await attempt(rebuilder)
+    is_due = rebuilder.clone_watch.pauses.is_due(rebuilder.context.clock() + RETRY_SECONDS, writes_wait=False)
+    assert (is_due, rebuilder.context.ask_leader.called) == (is_freed, not is_freed)
+
+
 @pytest.mark.parametrize("rebuilds", [{"db2": "uuid"}, {}], ids=["by the leader", "by itself"])
 @pytest.mark.parametrize(("sync_set", "erases"), [(("db1", "db3"), False), (("db1",), True)])
 async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_writes_wait(
@@ -122,7 +137,7 @@ async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_write
     ids=["group", "replica", "unacknowledged writes of a former primary"],
 )
 async def test_a_members_own_uuid_proves_a_write_unless_it_was_the_primary(rebuilder, state, erases):
-    report = SimpleNamespace(observation=SimpleNamespace(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness())
+    report = SimpleNamespace(observation=a_replica(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness())
     rebuilder.context.log.state, rebuilder.context.reports = state, lambda: {"db2": report}
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.saved = lambda: gtids("B:1-3")
@@ -182,6 +197,42 @@ async def test_writes_also_wait_if_the_other_replica_is_dead(rebuilder, lacks_ro
         rebuilder.executor.rebuild = failing(MySQLError("not enough space", code=rebuilding._NO_ROOM))
         await attempt(rebuilder)
         rebuilder.keeper.clone_needs_room.assert_called_once_with(erases)
+
+
+SHOP = OtherChannel("shop", "shop.example:3306", runs=False)
+
+
+@pytest.mark.parametrize(
+    ("changes", "own", "donors", "erases", "told"),
+    [
+        ({}, SHOP, (), False, False),
+        ({"rebuilds": {"db2": "uuid"}}, SHOP, (), False, False),
+        ({"rebuilds": {"db2": "uuid"}, "accepted_rebuilds": ("db2",)}, SHOP, (), True, True),
+        ({"sync_set": ("db1",)}, SHOP, (), True, True),
+        ({}, SHOP, (replace(SHOP, runs=True),), True, False),
+        ({}, SHOP, (replace(SHOP, source="other.example:3306"),), False, False),
+        ({}, replace(SHOP, runs=True), (SHOP,), False, False),
+    ],
+    ids=["by itself", "by the leader", "accepted", "writes wait", "also on the donor", "another source", "in use"],
+)
+async def test_a_dbas_channel_is_not_deleted_unasked(rebuilder, changes, own, donors, erases, told):
+    state = rebuilder.context.log.state = a_state(**{"sync_set": ("db1", "db3")} | changes)
+    rebuilder.context.reports = lambda: {
+        name: a_report(name, state=state, seen=a_replica(by_hand=ReplicationOptions(channels=channels)))
+        for name, channels in (("db1", donors), ("db2", (own,)))
+    }
+    failure = await attempt(rebuilder)
+    assert (rebuilder.executor.cloned, repr(own.name) in failure) == (erases, not erases)
+    entries = [call.args for call in rebuilder.context.history.add.call_args_list]
+    assert [own.source in why for kind, why in entries if kind is Event.DATA_NOT_KEPT] == [True] * told
+
+
+async def test_a_dbas_channel_does_not_hold_up_the_repair_of_a_half_copied_server(rebuilder, tmp_path):
+    clone_mark.save(tmp_path, clone_mark.CloneMark("db1"))
+    state = rebuilder.context.log.state = a_state(sync_set=("db1", "db3"))
+    seen = a_replica(by_hand=ReplicationOptions(channels=(SHOP,)))
+    rebuilder.context.reports = lambda: {"db2": a_report("db2", state=state, seen=seen)}
+    assert (await attempt(rebuilder), rebuilder.executor.cloned) == ("", True)
 
 
 async def test_a_server_whose_applier_cannot_be_stopped_is_restarted(rebuilder):
@@ -358,8 +409,25 @@ def test_no_copy_is_requested_without_known_files_or_without_room(keeper, tmp_pa
 def test_a_clone_gets_the_room_of_a_needed_copy_only_if_writes_wait(keeper, tmp_path, writes_wait):
     (path := tmp_path / kept_files.DIRECTORY / "needed").mkdir(parents=True)
     kept_files.record(tmp_path, KeptCopy(str(path), 1, "test", 1 << 40, is_needed=True))
-    removal = keeper.clone_needs_room(writes_wait)
+    removal = keeper.clone_needs_room(writes_wait).removal
     assert (path.exists(), str(path) in removal) == (not writes_wait, not writes_wait)
+
+
+def test_each_refusal_costs_one_copy_on_the_disk_of_the_data(keeper, tmp_path, monkeypatch):
+    monkeypatch.setattr(kept_data.pre_start_protocol, "remembered", lambda _: SimpleNamespace(datadir=str(tmp_path)))
+    for name in ("1-elsewhere", "2-needed", "3-older", "4-newer"):
+        (path := tmp_path / kept_files.DIRECTORY / name).mkdir(parents=True)
+        kept_files.record(tmp_path, KeptCopy(str(path), 1, name[0], 1 << 40, is_needed="needed" in name))
+
+    def stat(path, real=Path.stat, **options):
+        found = real(path, **options)
+        return SimpleNamespace(st_mode=found.st_mode, st_dev=-1) if path.name == "1-elsewhere" else found
+
+    monkeypatch.setattr(Path, "stat", stat)
+    for left, is_freed in (("124", True), ("12", True), ("1", True), ("1", False)):
+        room = keeper.clone_needs_room(True)
+        assert "".join(copy.why for copy in kept_files.recorded(tmp_path)) == left
+        assert room == (is_freed, "")
 
 
 def test_a_clone_never_gets_the_room_of_an_only_copy(keeper, tmp_path):
