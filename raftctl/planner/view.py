@@ -29,6 +29,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `age`: time since the report arrived.
     `heard_seconds`: how long reports have been arriving. It restarts at 0 after a long gap.
     `receiving_age`: time since the last report that showed a working replication connection to any primary.
+    `running_seconds`: time since its mysqld was last known to be down.
     `hung_up_seconds`: time since the member's controller closed its connection to the leader, or died.
         None if the member is connected. Also None if the leader closed the connection.
     `shut_out_seconds`: how long the member has tried in vain to connect to a primary that works.
@@ -46,6 +47,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     age: float
     heard_seconds: float = float("inf")
     receiving_age: float = float("inf")
+    running_seconds: float = float("inf")
     hung_up_seconds: float | None = None
     shut_out_seconds: float = 0.0
     fenced_seconds: float = float("inf")

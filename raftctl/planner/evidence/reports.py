@@ -33,7 +33,7 @@ class _Kept:
         self.executed: deque[tuple[float, GTIDSet]] = deque()  # about one a second, the oldest first
         self.started = now  # when this process of the controller first reported
         self.brief_lives = 0
-        self.receiving_at = float("-inf")
+        self.receiving_at = self.down_at = float("-inf")
         self.shut_out, self.closed = Stopwatch(), Stopwatch()
         self.shut_out_at = float("-inf")
         self.committed, self.committed_in = GTIDSet(), (0, 0)
@@ -57,6 +57,8 @@ class _Kept:
             self.brief_lives = 0
         if is_well(state, report) != is_well(state, last):
             self.steady_since = now
+        if last.mysql is not None and last.mysql.state is MySQLState.DOWN:
+            self.down_at = now
         self._note_primary(report, state, now)
         self.report, self.at = report, now
 
@@ -187,6 +189,7 @@ class ReportBook:
                     age=now - kept.at,
                     heard_seconds=now - kept.heard_since,
                     receiving_age=now - kept.receiving_at,
+                    running_seconds=now - kept.down_at,
                     hung_up_seconds=hung_up.get(name),
                     shut_out_seconds=kept.shut_out.seconds(kept.at),
                     fenced_seconds=now - kept.fenced_since,

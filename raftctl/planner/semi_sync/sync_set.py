@@ -130,6 +130,8 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     zone = state.members[member].zone
     is_next = zone and zone in zones_of(state, state.locked) and view.up(state, member) is None
     waited = min(receiving_age, view.listening_seconds if is_next else view.waited_seconds)
+    if primary := view.members.get(state.primary):  # no replica could receive while the primary's mysqld was down
+        waited = min(waited, primary.running_seconds)
     if waited < GRACE_SECONDS and not _is_replaced(state, view, member):
         return None
     if waited < ATTACHED_SECONDS and _has_attached_unobserved(state, view, member):

@@ -9,6 +9,7 @@ import pytest
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
+from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView
@@ -59,6 +60,17 @@ def test_a_replica_that_stopped_receiving_is_locked_out() -> None:
 )
 def test_no_member_is_locked_out_too_early(view: ClusterView) -> None:
     assert decide(STEADY, view).command is None
+
+
+@pytest.mark.parametrize(("seconds", "is_locked_out"), [(1, False), (GRACE_SECONDS + 1, True)])
+def test_the_grace_of_a_replica_begins_when_the_primary_is_back(seconds, is_locked_out):
+    book, view = ReportBook(0.0), a_view(STEADY, receiving_ages={"db3": LONG})
+    book.add(a_report("db1", state=STEADY, mysql=MySQLState.DOWN), STEADY, 99.0)
+    book.add(view.members["db1"].report, STEADY, 100.0)
+    kept = book.view(now=100.0 + seconds, version_since=0.0, failover_since=0.0, hung_up={}).members["db1"]
+    primary = msgspec.structs.replace(view.members["db1"], running_seconds=kept.running_seconds)
+    command = decide(STEADY, msgspec.structs.replace(view, members=view.members | {"db1": primary})).command
+    assert isinstance(command, c.Lockout) is is_locked_out
 
 
 def test_the_only_replica_leaves_before_it_can_be_admitted_again() -> None:
