@@ -121,7 +121,9 @@ def _none_can_take_over(state: ClusterState, view: ClusterView, up: list[MemberR
     refusals = [one for r in up if (one := refuse_promotion(state, r, Use.FAILOVER, accepts_loss=view.accepts_loss))]
     if len(refusals) == len(up):
         first = min(refusals, key=lambda refusal: refusal.reason is not Reason.WOULD_LOSE_WRITES)
-        return Refusal(first.reason, "; ".join(refusal.text for refusal in refusals))
+        is_errant = first.reason is Reason.ERRANT_TRANSACTIONS  # no `failover` accepts these
+        way_on = continue_without(state, view, (state.primary,)) if is_errant else ""
+        return Refusal(first.reason, "; ".join(refusal.text for refusal in refusals) + way_on)
     if all(map(cannot_apply, up)):
         names = ", ".join(r.member for r in up)
         why = f"{names} cannot apply the received transactions: repair {state.primary}, or see docs/operate/recovery.md"
