@@ -84,7 +84,9 @@ def _why_no_better(state: ClusterState, view: ClusterView, target: str, slow: Sl
     if view.series(target) > view.series(state.primary):
         return f"{target} runs a later series of MySQL, which {state.primary} may be unable to follow"
     quick = [m for m in well if m not in (target, *state.locked) and not is_too_near(state, m, target)]
-    syncs_first = state.engine.traits.counts_acks and state.settings.acknowledge_from == "disk"
-    if len(quick) < replicas_needed(state) and (syncs_first or not is_disk):
+    # Behind its flusher, a slow disk costs a commit one fsync, where the primary needs two.
+    is_direct = state.settings.acknowledge_from == "disk" and view.members[state.primary].report.flusher != ""
+    syncs_each_event = state.engine.traits.counts_acks and is_direct
+    if len(quick) < replicas_needed(state) and (syncs_each_event or not is_disk):
         return f"commits on {target} would wait for its acknowledgements"
     return ""

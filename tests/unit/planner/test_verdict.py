@@ -176,6 +176,15 @@ def test_who_is_slow_and_who_takes_over(state, gauges, slow, target):
     assert (command.target if isinstance(command, BeginSwitchover) else command) == target
 
 
+@pytest.mark.parametrize(("flusher", "hands_over"), [("", True), ("it does not run", False)])
+def test_a_pair_hands_over_if_the_slow_disk_would_then_sync_once_for_a_commit(flusher, hands_over):
+    state = replace(PAIR, settings=replace(SETTINGS, acknowledge_from="disk"))
+    view = measured(state, db1=[SLOW])
+    slow = replace(view.members["db1"], report=replace(view.members["db1"].report, flusher=flusher))
+    command = semi_sync.decide(state, replace(view, members=view.members | {"db1": slow})).command
+    assert isinstance(command, BeginSwitchover) is hands_over
+
+
 def test_no_replica_that_lags_takes_over():
     behind = a_replica(channel=a_channel(apply_lag_seconds=60))
     view = a_view(STATE, reports=[a_report(m, state=STATE, seen=behind) for m in ("db2", "db3")])
