@@ -1,6 +1,7 @@
 """No change of primary finds a long binary log to read through."""
 
 import contextlib
+import shutil
 import subprocess
 import threading
 
@@ -45,15 +46,19 @@ def test_a_long_file_is_rotated_on_every_member_without_a_further_write(stage):
     assert "accounts-repaired" not in {entry.kind for entry in stage.history()}
 
 
+@pytest.mark.skipif(not shutil.which("nft"), reason="no nftables")
 def test_a_rotation_that_waits_for_a_lost_acknowledgement_does_not_stop_writes_for_good(stage):
     old, replicas = roles(stage)
     sql(stage, old, "CREATE TABLE app.one (id INT PRIMARY KEY)")
     stage.wait_equal(old)
 
-    def lose_acknowledgements(verb):
+    # TCP's own acknowledgements are shorter, and must pass: without them, the primary would soon stop sending.
+    rule = f"tcp dport {stage.endpoint(old).port} meta length > 80 drop"
+    losing = f"table inet replies {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}"
+
+    def on_replicas(script):
         for space in map(stage.sandbox.layout.network().namespace, replicas):
-            rule = ("ipproto", "tcp", "dport", str(stage.endpoint(old).port), "blackhole")
-            subprocess.run(("ip", "-n", space, "rule", verb, *rule), check=True, timeout=10)
+            subprocess.run(("ip", "netns", "exec", space, "nft", script), check=True, timeout=10)
 
     def run(statement):
         with contextlib.suppress(pymysql.MySQLError):
@@ -62,7 +67,7 @@ def test_a_rotation_that_waits_for_a_lost_acknowledgement_does_not_stop_writes_f
     def sessions(condition):
         return sql(stage, old, f"SELECT ID FROM performance_schema.processlist WHERE {condition}")
 
-    lose_acknowledgements("add")
+    on_replicas(f"add {losing}")
     try:
         threading.Thread(target=run, args=("INSERT INTO app.one VALUES (1)",), daemon=True).start()
         wait_until(lambda: all(sql(stage, name, "TABLE app.one") for name in replicas), what="the row on the replicas")
@@ -73,7 +78,7 @@ def test_a_rotation_that_waits_for_a_lost_acknowledgement_does_not_stop_writes_f
             run(f"KILL {session}")
         wait_until(lambda: not any(sessions(f"ID = {one}") for one in readers), what="the end of the connections")
     finally:
-        lose_acknowledgements("del")
+        on_replicas("delete table inet replies")
 
     new = stage.wait_new_primary(old).primary
     assert sql(stage, new, "INSERT INTO app.one VALUES (2)", "TABLE app.one") == ((1,), (2,))

@@ -7,6 +7,8 @@ import ipaddress
 import pytest
 
 from raftctl.member_files.addresses import FILE, ProvenAddresses
+from raftctl.mysql.connection.client import connect
+from raftctl.mysql.replication.replica import flusher_in_use
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import roles, sql
 from tests.support.faults.name_service import ip, stage_with_names
@@ -14,7 +16,6 @@ from tests.support.stage import CALM
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
-SOURCE = "SELECT HOST FROM performance_schema.replication_connection_configuration WHERE CHANNEL_NAME = ''"
 
 
 def add_addresses(stage):
@@ -64,6 +65,12 @@ def test_writes_return_after_all_hosts_have_restarted_with_new_addresses(engine,
         assert done.returncode == 0, done
 
 
+def source_of(stage, name):
+    with connect(stage.own_endpoint(name), connect_timeout=10.0, timeout=20.0) as conn:
+        _, (host, _) = flusher_in_use(conn) or ("", (conn.query("SHOW REPLICA STATUS")[0]["Source_Host"], 0))
+    return host
+
+
 def test_replication_moves_only_to_where_mysqld_listens(distribution, tmp_path):
     with stage_with_names(tmp_path, settings=("failover.cooldown=1s", *CALM)) as (stage, names):
         primary, (successor, other) = roles(stage)
@@ -77,10 +84,10 @@ def test_replication_moves_only_to_where_mysqld_listens(distribution, tmp_path):
                 names.register(name, address)
             wait_until_stored(stage, second, of_mysqld={successor: first[successor]})
             for name in (successor, other):
-                wait_until(lambda name=name: sql(stage, name, SOURCE) == ((second[primary],),), what="a new source")
+                wait_until(lambda name=name: source_of(stage, name) == second[primary], what="a new source")
             assert stage.wait_healthy().epoch == epoch
 
             stage.make_primary(successor)
             assert writer.wait_for(100, 60), stage.story()
-            assert sql(stage, other, SOURCE) == ((first[successor],),)
+            assert source_of(stage, other) == first[successor]
         stage.verify(writer)
