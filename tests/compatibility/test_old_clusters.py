@@ -127,6 +127,9 @@ def test_members_settings_epoch_history_rows_and_backups_stay(tmp_path: Path, ve
         assert (stage.healthy_primary(), stage.versions()) == ("db2", dict.fromkeys(MEMBERS, __version__))
         assert history_of(stage)[: len(history)] == history
         assert {path: path.read_bytes() for path in certificates} == certificates
+        if state["settings"].get("acknowledge_from") == "memory":  # nobody has chosen that, so the upgrade moves it
+            state["settings"]["acknowledge_from"] = "disk"
+            state["settings_number"] += 1
         for name in MEMBERS:
             now = stage.state_on(name)
             assert (now["cluster_version"], now["members"].keys()) == (CLUSTER_VERSION, set(MEMBERS))

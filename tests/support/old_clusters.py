@@ -112,7 +112,7 @@ class _OnHosts(Release):
         super().__init__(version, directory)
         self.programs = directory / "programs"
         self.programs.mkdir()
-        (self.programs / "sitecustomize.py").write_text(_CHOOSE_PROGRAM)
+        (self.programs / "sitecustomize.py").write_text((self.tree / "sitecustomize.py").read_text() + _CHOOSE_PROGRAM)
 
     @property
     def environment(self) -> dict[str, str]:
