@@ -33,6 +33,12 @@ def may_belong(name: str, table: Table) -> bool:
     return re.fullmatch("/".join(parts), name[:-4]) is not None
 
 
+def lacks_file(table: Table, offered: Collection[str]) -> bool:
+    """Whether the server with the files `offered` has the table as a CLONE leaves it."""
+    suffix = _SUFFIXES.get(table.engine)
+    return suffix is not None and not any(name.endswith(suffix) and may_belong(name, table) for name in offered)
+
+
 def file_name(table: Table, offered: Collection[str]) -> str:
     """Return the name of the table's file, relative to the data directory. "" if only MySQL knows it.
 

@@ -21,7 +21,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.erasing import NOTHING, clear, erase
-from raftctl.mysql.other_engines import tables
+from raftctl.mysql.other_engines import missing_files, tables
 from raftctl.mysql.other_engines.stage import Ask, Stage
 from raftctl.mysql.replication.clone import last_clone
 from raftctl.reports.table_files import BLOCK_BYTES, Answer, ListFiles, Lock, Read, Table, Unlock
@@ -75,16 +75,18 @@ def carry(emptied: Emptied, stage: Stage, connect: Callable[[], Connection], *, 
     Raises MySQLError and OSError. The next attempt sends only what `stage` lacks."""
     with connect() as conn:
         stage.create_missing(tables.durable(conn), ask)
-        _come_close(conn, ask)
+        _come_close(conn, ask(ListFiles()))
     seconds = stage.approach(ask_slowly)
     stage.sync()
     with connect() as conn, connect() as other:
-        lag = _come_close(conn, ask)
+        lag = _come_close(conn, listed := ask(ListFiles()))
         locked = ask(Lock())
         carried = tables.with_files(locked.tables)
         try:
-            if locked.broken:
-                raise MySQLError(f"the primary cannot open {locked.broken[0]}. Run REPAIR TABLE there")
+            # A primary that an earlier release has copied may have no file of a table, and so no row to wait for.
+            offered = [file.name for file in listed.files]
+            if crashed := [table for table in locked.broken if not missing_files.lacks_file(table, offered)]:
+                raise MySQLError(f"the primary cannot open {crashed[0]}. Run REPAIR TABLE there")
             stage.update(locked, ask, seconds=seconds)
             _reach_lock(conn, locked, ask, seconds=2 * lag)
             tables.require_free(conn, carried)
@@ -113,9 +115,8 @@ def _purge_logs(conn: Connection) -> None:
         raise MySQLError("a reader still uses the binary logs from before the rows arrived")
 
 
-def _come_close(conn: Connection, ask: Ask) -> int:
-    """Wait for what the donor has executed now. Return the seconds that this took, rounded up."""
-    listed = ask(ListFiles())
+def _come_close(conn: Connection, listed: Answer) -> int:
+    """Wait for what the donor has just executed. Return the seconds that this took, rounded up."""
     for seconds in range(1, _CLOSE_SECONDS + 1):
         if _applies_within_a_second(conn, listed):
             return seconds
