@@ -54,7 +54,7 @@ def _parser() -> argparse.ArgumentParser:
         default=[],
         type=_option,
         metavar="OPTION=VALUE",
-        help="one more system: raftctl with these options of mysqld, or with acknowledge_from=disk. May be repeated",
+        help="one more system: raftctl with these options of mysqld, or with acknowledge_from=memory. May be repeated",
     )
     add = parser.add_argument_group("the part backups").add_argument
     add("--steps", **several, choices=BACKUP_STEPS, help="only `archive` has rounds")
@@ -138,7 +138,7 @@ def _machine() -> str:
 def method(part: str, choices: Choices) -> str:
     """Return the command that measures a part like this. The tables show the systems and the loads."""
     words = ["make", "bench", f"PART={part}", f"ROUNDS={choices.rounds}"]
-    lengths = ("seconds", "turns") if part == parts.THROUGHPUT else ("faults", "idle_seconds")
+    lengths = ("seconds", "turns", "workloads") if part == parts.THROUGHPUT else ("faults", "idle_seconds")
     lengths += ("dead_seconds",) if part == parts.ADDRESS else ()
     if part == parts.ZONES:
         lengths = ("faults", "seconds")
@@ -157,12 +157,15 @@ def method(part: str, choices: Choices) -> str:
     if part == parts.BACKUPS:
         lengths = ("faults", "steps", "gigabytes", "transactions", "archive_seconds")
     changed = [name for name in lengths if getattr(choices, name) != getattr(Choices(), name)]
-    more = " ".join(f"--{name.replace('_', '-')} {_words(getattr(choices, name))}" for name in changed)
+    more = " ".join(
+        f"--{name.replace('_', '-').replace('workloads', 'workload')} {_words(getattr(choices, name))}"
+        for name in changed
+    )
     return f"`{' '.join(words)}{f' ARGS={shlex.quote(more)}' if more else ''}`"
 
 
 def _docs_method(choices: Choices) -> str:
-    lengths = f"--faults {choices.faults} --turns {choices.turns} --seconds {choices.seconds}"
+    lengths = f"--faults {choices.faults}"
     return f"`make bench ROUNDS={choices.rounds} ARGS='--docs {lengths} --idle-seconds {choices.idle_seconds}'`"
 
 

@@ -25,11 +25,11 @@ from tests.bench.aged import AGES, Age, Crowd, start_aged
 from tests.bench.sandboxes import data_members, planned
 from tests.bench.unmanaged import (
     DATABASE,
+    EachEvent,
     GroupAlone,
     GroupTuned,
     Plain,
     Script,
-    ScriptFromDisk,
     Unmanaged,
     start_unmanaged,
 )
@@ -90,9 +90,17 @@ class System:
     def switch_over(self, target: str) -> None:
         if self.stage is None:
             self.running.switch_over(target)
-            return
-        done = self.stage.raftctl("switchover", "--to", target, "--yes")
-        assert done.returncode == 0, done.stderr
+        else:
+            self.run("switchover", "--to", target, "--yes")
+
+    def run(self, *arguments: str) -> None:
+        """Run a command of the cluster's own release."""
+        assert self.stage
+        if self.release:
+            self.release.run("-i", str(self.sandbox.directory / "inventory.yaml"), *arguments)
+        else:
+            done = self.stage.raftctl(*arguments)
+            assert done.returncode == 0, done.stderr
 
     @contextlib.contextmanager
     def writing(self, *, patience: float = PATIENCE_SECONDS) -> Iterator[dict[str, list[float]]]:
@@ -125,20 +133,18 @@ def _on_old_kernel() -> Iterator[System]:
 
 class _EarlierStage(Stage):
     def wait_healthy(self) -> ClusterStatus:
-        """Today's `status` always warns of these controllers."""
+        """Today's `status` may warn of these controllers."""
         return self.wait(
-            lambda now: {issue.code for issue in now.issues} == {IssueCode.CONTROLLER_TOO_OLD}, "the cluster is healthy"
+            lambda now: {issue.code for issue in now.issues} <= {IssueCode.CONTROLLER_TOO_OLD}, "the cluster is healthy"
         )
 
 
 @contextlib.contextmanager
-def _earlier(engine: str) -> Iterator[System]:
+def _earlier(version: str, *options: str) -> Iterator[System]:
     with tempfile.TemporaryDirectory(prefix="rc-") as parent:
-        release, directory = Release(names.EARLIER, Path(parent)), f"{parent}/s"
+        release, directory = Release(version, Path(parent)), f"{parent}/s"
         try:
-            release.run(
-                "sandbox", "up", directory, "--network=netns", "--vip", "--set", REPEATED, "--set", f"engine={engine}"
-            )
+            release.run("sandbox", "up", directory, "--network=netns", "--set", REPEATED, *options)
             yield System(_EarlierStage(**vars(stage_as_it_runs(open_sandbox(Path(directory))))), release=release)
         finally:
             release.attempt("sandbox", "down", directory, "--purge")
@@ -187,7 +193,7 @@ def _apart(sandbox: AnySandbox) -> contextlib.AbstractContextManager[None]:
 START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]] = {
     names.RAFTCTL: managed,
     names.OLD_KERNEL: _on_old_kernel,
-    names.FROM_DISK: partial(managed, "acknowledge_from=disk"),
+    names.FROM_MEMORY: partial(managed, "acknowledge_from=memory"),
     names.ENGINE_GROUP: partial(managed, "engine=group"),
     names.TWO: partial(managed, nodes=2, witnesses=1),
     names.FIVE: partial(managed, nodes=5),
@@ -195,15 +201,16 @@ START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]]
     names.HASTY: partial(managed, "raft.election_timeout=200ms"),
     names.WITH_VIP: partial(managed, vip=True),
     names.GROUP_WITH_VIP: partial(managed, "engine=group", vip=True),
-    names.EARLIER: partial(_earlier, "semi-sync"),
-    names.EARLIER_GROUP: partial(_earlier, "group"),
+    names.EARLIER: partial(_earlier, names.EARLIER, "--vip"),
+    names.EARLIER_GROUP: partial(_earlier, names.EARLIER, "--vip", "--set", "engine=group"),
+    names.WITHOUT_FLUSHER: partial(_earlier, names.WITHOUT_FLUSHER),
     names.MEDIUM: partial(_aged, AGES["medium"]),
     names.LARGE: partial(_aged, AGES["large"]),
     names.PLAIN: partial(_unmanaged, Plain),
     names.GROUP: partial(_unmanaged, GroupAlone),
     names.GROUP_TUNED: partial(_unmanaged, GroupTuned),
     names.SCRIPT: partial(_unmanaged, Script),
-    names.SCRIPT_FROM_DISK: partial(_unmanaged, ScriptFromDisk),
+    names.EACH_EVENT: partial(_unmanaged, EachEvent),
     names.SCRIPT_OF_NINE: partial(_unmanaged, Script, nodes=9),
     names.ZONED: _zoned,
     names.WITH_REGION: partial(_zoned, distant=2),

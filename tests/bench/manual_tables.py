@@ -7,7 +7,7 @@ import statistics
 from collections.abc import Sequence
 
 from tests.bench import names
-from tests.bench.results import Run, cells
+from tests.bench.results import Cell, Run, cells
 from tests.bench.tables import in_order, markdown, median_and_worst_ms, number, share_of_clients, sizes_of, spread
 from tests.support.drivers.programs import DRIVERS
 
@@ -149,16 +149,28 @@ def drivers(runs: Sequence[Run]) -> str:
     return markdown(["", *setups], [*errors, *rows])
 
 
+def _load(cell: Cell) -> str:
+    return f"{cell.disk} disk, {cell.clients} client{'s' * (cell.clients > 1)}"
+
+
 def throughput(runs: Sequence[Run]) -> str:
-    """Return a table for each workload and disk."""
     (run,) = runs
     systems = in_order(run.systems)
-    figures = {"tps": "transactions a second", "p99": "p99 latency (ms)", "lag": "replica's lag (ms)"}
-    found: dict[str, list[list[str]]] = {}
-    for figure, cell in itertools.product(figures, cells(run)):
-        row = [figures[figure], str(cell.clients), *(spread(run.of(cell.key(figure), system)) for system in systems)]
-        found.setdefault(f"`{cell.workload}`, {cell.disk} disk", []).append(row)
-    return "\n\n".join(markdown([load, "clients", *systems], rows) for load, rows in found.items())
+    rows = ([_load(cell), *(spread(run.of(cell.key("tps"), system)) for system in systems)] for cell in cells(run))
+    return markdown(["transactions a second", *systems], rows)
+
+
+def ratios(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    columns = {system: ("tps", system) for system in in_order(run.systems) if system != names.RAFTCTL}
+    columns[f"p99 latency: {names.PLAIN}"] = ("p99", names.PLAIN)
+
+    def ratio(cell: Cell, figure: str, system: str) -> str:
+        found = run.paired_ratio(cell.key(figure), names.RAFTCTL, system)
+        return "" if found is None else number(found)
+
+    rows = ([_load(cell), *(ratio(cell, *column) for column in columns.values())] for cell in cells(run))
+    return markdown(["raftctl, divided by", *columns], rows)
 
 
 def zones(runs: Sequence[Run]) -> str:

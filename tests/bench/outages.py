@@ -118,7 +118,8 @@ def returned(system: System, choices: Choices) -> Samples:
 
 def switchover(system: System, choices: Choices) -> Samples:
     """Without the drain: this client has no connection that could wait."""
-    assert not system.stage or system.stage.raftctl("config", "set", "switchover.grace=0s", "--yes").returncode == 0
+    if system.stage:
+        system.run("config", "set", "switchover.grace=0s", "--yes")
     gaps = []
     for _ in range(choices.faults):
         target = next(name for name in system.names if name != system.primary)

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.bench import manual_tables, names, plots, tables
-from tests.bench.choices import CASES, WAYS, Choices
-from tests.bench.results import Results, Run, load, save
+from tests.bench.choices import CASES, DISKS, WAYS, Choices
+from tests.bench.results import Cell, Results, Run, load, save
 from tests.support.drivers.programs import DRIVERS
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -25,7 +25,6 @@ PAGES: Final = (PAGE, "README.md", "README.zh-CN.md")
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 COMPARED: Final = (*_ENGINES, names.GROUP_TUNED, names.GROUP)
 PUBLISHED: Final = {
-    "throughput": (names.RAFTCTL, names.FROM_DISK, names.PLAIN),
     "idle": _ENGINES,
     "commands": _ENGINES,
     "switchover": COMPARED,
@@ -39,14 +38,15 @@ CHOICES: Final = Choices(
     faults=3,
     idle_seconds=10,
     dead_seconds=15,
-    seconds=4,
-    turns=6,
-    workloads=("oltp_write_only",),
-    disks=("local",),
     cases=tuple(case for case in CASES if case != "last-write"),
 )
 # These parts take long, so each has its own run, file and table. It needs these samples, by system.
 APART: Final = {
+    "throughput": dict.fromkeys(
+        (names.RAFTCTL, names.FROM_MEMORY, names.PLAIN, names.EACH_EVENT),
+        tuple(Cell("oltp_write_only", disk, 16).key("tps") for disk in DISKS),
+    ),
+    "flusher": {names.RAFTCTL: ("killed", "catch-up flusher"), names.WITHOUT_FLUSHER: ("killed",)},
     "drivers": dict.fromkeys(
         (names.WITH_VIP, names.GROUP_WITH_VIP), tuple(f"{driver} {way} lost" for driver in DRIVERS for way in WAYS)
     ),
@@ -89,7 +89,7 @@ def _figure(figure: str) -> Block:
 
 
 BLOCKS: Final = {
-    "against-plain": Block(("throughput",), tables.against_plain),
+    "ratios": Block(("throughput",), tables.ratios),
     "transactions-per-second": _figure("tps"),
     "p99-ms": _figure("p99"),
     "replica-lag-ms": _figure("lag"),
@@ -106,7 +106,7 @@ BLOCKS: Final = {
     "production": Block(("production",), tables.production),
     "busy": Block(("busy",), tables.busy),
     "slow-primary": Block(("slow-primary",), tables.slow_primary),
-    "modes": Block(("modes",), tables.modes),
+    "flusher": Block(("flusher",), tables.flusher),
     "aged": Block(("aged",), tables.aged),
     "recovery": _columns(
         "outage",
@@ -174,6 +174,8 @@ IN_MANUAL: Final = {
         ("replica-loss",), lambda runs: tables.without(tables.replica_loss(runs), "against", "ratio", "target")
     ),
     "throughput": Block(("throughput",), manual_tables.throughput),
+    "ratios": Block(("throughput",), manual_tables.ratios),
+    "flusher": BLOCKS["flusher"],
     "footprint": Block(("idle", "commands"), manual_tables.footprint),
     "zones": Block(("zones",), manual_tables.zones),
     "backup-times": Block(("backups",), manual_tables.backup_times),
@@ -217,10 +219,10 @@ def generated(results: Results, root: Path = ROOT) -> dict[str, str]:
         return f"<!-- {found[1]} -->\n{texts[found[1]]}\n<!-- end -->"
 
     outages = [results[part] for part in _OUTAGE_PARTS if part in results]
-    return {name: _BLOCK.sub(filled, (root / name).read_text()) for name in PAGES} | {
-        f"{_FOLDER}/performance.svg": plots.outages(outages, _OUTAGES),
-        f"{_FOLDER}/throughput.svg": plots.throughput(results["throughput"]),
-    }
+    files = {name: _BLOCK.sub(filled, (root / name).read_text()) for name in PAGES}
+    if "throughput" in every:
+        files[f"{_FOLDER}/throughput.svg"] = plots.throughput(every["throughput"])
+    return files | {f"{_FOLDER}/performance.svg": plots.outages(outages, _OUTAGES)}
 
 
 def _samples_of(part: str, root: Path) -> Path:
@@ -232,10 +234,9 @@ def publish_apart(part: str, stored: Results, root: Path = ROOT) -> None:
     run = stored.get(part)
     if run is None or not all(run.of(key, system) for system, keys in APART[part].items() for key in keys):
         raise SystemExit(f"the docs are unchanged, because the part {part} lacks samples: measure the rest with --add")
-    save(_samples_of(part, root), {part: run})
-    files = generated(load(root / SAMPLES), root)
-    for name in PAGES:
-        (root / name).write_text(files[name])
+    save(_samples_of(part, root), {part: run.without(set(run.systems) - set(APART[part]))})
+    for name, text in generated(load(root / SAMPLES), root).items():
+        (root / name).write_text(text)
 
 
 def publish(stored: Results, root: Path = ROOT) -> None:

@@ -14,6 +14,7 @@ from tests.bench import (
     address,
     busy_or_slow,
     drivers,
+    flusher,
     footprint,
     group_commits,
     names,
@@ -63,9 +64,8 @@ _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
 _SILENT: Final = (*_ENGINES, *_GROUPS, names.FIVE, names.HASTY)
-_YARDSTICKS: Final = (names.SCRIPT, names.SCRIPT_FROM_DISK)
 PARTS: Final = {
-    THROUGHPUT: Part((names.RAFTCTL, names.FROM_DISK, names.PLAIN)),
+    THROUGHPUT: Part((names.RAFTCTL, names.FROM_MEMORY, names.PLAIN, names.EACH_EVENT)),
     "idle": Part(_ENGINES, (footprint.idle,), is_harmless=True),
     "commands": Part(_ENGINES, (footprint.commands,), is_harmless=True),
     "clusters": Part((names.FIVE,), (footprint.clusters,), is_harmless=True),
@@ -74,7 +74,7 @@ PARTS: Final = {
     "killed": Part(
         (*_ENGINES, names.OLD_KERNEL, *_GROUPS, names.SCRIPT, names.SCRIPT_OF_NINE, names.NINE), (outages.killed,)
     ),
-    "modes": Part((names.RAFTCTL, names.SCRIPT, names.FROM_DISK, names.SCRIPT_FROM_DISK), (outages.killed,)),
+    "flusher": Part((names.RAFTCTL, names.WITHOUT_FLUSHER), (outages.switchover, outages.killed), once=(flusher.bulk,)),
     "aged": Part((names.RAFTCTL, names.MEDIUM, names.LARGE), (outages.killed, footprint.idle)),
     "frozen": Part(_SILENT, (outages.frozen,)),
     "host-lost": Part(_SILENT, (outages.host_lost,)),
@@ -151,7 +151,7 @@ def measure(
 
 def _on_new_clusters(name: str, parts: Sequence[str], choices: Choices, *, is_first: bool) -> Iterator[Measured]:
     # The script survives only one fault. It is the yardstick, so it needs as many samples as raftctl.
-    is_used_up = name in _YARDSTICKS and outages.killed in PARTS[parts[0]].steps
+    is_used_up = name == names.SCRIPT and outages.killed in PARTS[parts[0]].steps
     for _ in range(choices.faults if is_used_up else 1):
         with START[name]() as system:
             for part in parts:

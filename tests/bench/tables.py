@@ -78,14 +78,22 @@ def by_system(runs: Sequence[Run], *, columns: Mapping[str, str], corner: str = 
     return markdown([corner, *(columns[key] for key in keys)], rows)
 
 
-def modes(runs: Sequence[Run]) -> str:
+def flusher(runs: Sequence[Run]) -> str:
     (run,) = runs
-    pairs = {"`memory`": (names.RAFTCTL, names.SCRIPT), "`disk`": (names.FROM_DISK, names.SCRIPT_FROM_DISK)}
-    rows = (
-        [mode, *(spread(run.of("killed", name)) for name in pair), _ratio(run.ratio("killed", *pair))]
-        for mode, pair in pairs.items()
-    )
-    return markdown(["`acknowledge_from`", "raftctl (s)", "bare SQL (s)", "raftctl / bare SQL"], rows)
+
+    def row(title: str, own: Sequence[float], against: str, other: Sequence[float]) -> list[str]:
+        ratio = statistics.median(own) / statistics.median(other) if own and other else None
+        return [title, spread(own), f"{against}: {spread(other)}" if other else "", _ratio(ratio)]
+
+    earlier = names.WITHOUT_FLUSHER
+    outages = {"killed": "mysqld killed: no writes for (s)", "switchover": "switchover: no writes for (s)"}
+    bulk = {"large": "commit of 50 MB (s)", "catch-up": "a replica fetches 1 GB (s)"}
+    rows = [row(title, run.of(key, names.RAFTCTL), earlier, run.of(key, earlier)) for key, title in outages.items()]
+    for key, title in bulk.items():
+        through, direct = (run.of(f"{key} {way}", names.RAFTCTL) for way in ("flusher", "direct"))
+        rows.append(row(title, through, "directly, from memory", direct))
+    rows.append(row("the flusher's peak memory (MB)", run.of("flusher_mb", names.RAFTCTL), "", ()))
+    return markdown(["", "with the flusher", "against", "ratio"], rows)
 
 
 def aged(runs: Sequence[Run]) -> str:
@@ -205,23 +213,16 @@ def new_login(runs: Sequence[Run]) -> str:
     )
 
 
-def against_plain(runs: Sequence[Run]) -> str:
-    """Return throughput and p99 latency of each system, divided by those of plain semi-sync."""
+def ratios(runs: Sequence[Run]) -> str:
+    """Return raftctl's throughput, divided by that of each other system, and its p99 latency by plain semi-sync's."""
     (run,) = runs
-    columns = [
-        (figure, title, system)
-        for system in in_order(run.systems)
-        for figure, title in (("tps", "throughput"), ("p99", "p99"))
-        if system != names.PLAIN and any(run.paired_ratio(cell.key(figure), system, names.PLAIN) for cell in cells(run))
-    ]
+    others = [system for system in in_order(run.systems) if system != names.RAFTCTL]
+    columns = [("tps", "throughput", system) for system in others] + [("p99", "p99", names.PLAIN)]
     rows = (
-        [
-            *_load(cell),
-            *(_ratio(run.paired_ratio(cell.key(figure), system, names.PLAIN)) for figure, _, system in columns),
-        ]
+        [*_load(cell), *(_ratio(run.paired_ratio(cell.key(figure), names.RAFTCTL, one)) for figure, _, one in columns)]
         for cell in cells(run)
     )
-    return markdown([*_LOAD, *(f"{system}: {title}" for _, title, system in columns)], rows) if columns else ""
+    return markdown([*_LOAD, *(f"{title} / {system}" for _, title, system in columns)], rows) if others else ""
 
 
 def by_load(runs: Sequence[Run], *, figure: str) -> str:
@@ -330,6 +331,7 @@ def package(runs: Sequence[Run]) -> str:
 def replica_loss(runs: Sequence[Run]) -> str:
     (run,) = runs
     faults = {"killed": "mysqld killed", "frozen": "mysqld frozen", "host_frozen": "host frozen", "isolated": "cut off"}
+    faults |= {"flusher_killed": "flusher killed", "flusher_frozen": "flusher frozen"}
     against = ("primary's host frozen", run.of("host_lost", names.TWO), "≤ 1.3")
     rows = [
         _row(f"{title}: longest pause (s)", run.of(f"replica_{key}", names.TWO), *(against if key in faults else ()))

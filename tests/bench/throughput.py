@@ -16,6 +16,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Connection, connect
+from raftctl.mysql.replication.replica import flusher_in_use
 from raftctl.sandbox.base import Target
 from raftctl.sandbox.slow_disk import SlowDisk
 from tests.bench import sysbench
@@ -25,6 +26,7 @@ from tests.bench.results import Cell, Run, Samples
 from tests.bench.sandboxes import as_root, place
 from tests.bench.slow_disk import slow_disk
 from tests.bench.unmanaged import DATABASE
+from tests.support.flushers import THROUGH_FLUSHER, wait_for_way
 from tests.support.waiting import wait_until
 
 WARM_UP_TRANSACTIONS: Final = 50
@@ -55,6 +57,9 @@ class Contender:
         assert all(map(disk.controls, self._mysqlds)), "a mysqld has not loaded the library for the slow disk"
         sysbench.prepare(self._endpoint)
         self._catch_up()
+        if system.stage and system.stage.status().durability.acknowledge_from == "disk":
+            wait_for_way(system.stage, self._replicas, THROUGH_FLUSHER)
+            assert all(map(disk.controls, system.pids(Unit.FLUSHER))), "a flusher has not loaded that library"
         self.settings = self._settings()
         if system.stage:  # a primary that was frozen must not be replaced
             done = system.stage.raftctl("pause", "--reason", "benchmark", "--yes")
@@ -134,6 +139,7 @@ class Contender:
                         found.setdefault(variable, set()).add(row["Value"])
                 tls = conn.scalar("SELECT SSL_ALLOWED FROM performance_schema.replication_connection_configuration")
                 found.setdefault("SOURCE_SSL", set()).add(tls)
+                found.setdefault("flusher", set()).add("YES" if flusher_in_use(conn) else "NO")
         return {variable: " / ".join(sorted(values)) for variable, values in found.items()}
 
 

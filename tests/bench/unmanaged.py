@@ -207,12 +207,6 @@ class Script(Unmanaged):
         self._move([name for name in replicas if name != target], target)
 
 
-class ScriptFromDisk(Script):
-    """The script with replicas that sync before they acknowledge."""
-
-    sync_relay_log: ClassVar[str] = "1"
-
-
 class Plain(Script):
     """Lossless semi-sync at MySQL's defaults: also for the applier's workers and for TLS."""
 
@@ -224,6 +218,12 @@ class Plain(Script):
         "max_connections": "500",  # as in raftctl's sandbox
     }
     channel: ClassVar[str] = "SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1,"
+
+
+class EachEvent(Plain):
+    """Plain semi-sync whose replicas sync each event before they acknowledge it."""
+
+    sync_relay_log: ClassVar[str] = "1"
 
 
 @contextlib.contextmanager

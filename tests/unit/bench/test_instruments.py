@@ -66,17 +66,17 @@ def test_each_system_is_the_first_in_turn() -> None:
 
 def test_bare_sql_gets_a_cluster_for_each_fault_and_a_failure_stops_nobody_else(monkeypatch) -> None:
     def killed(system: str, choices: Choices) -> dict[str, list[float]]:
-        assert system != names.FROM_DISK
+        assert system != names.WITHOUT_FLUSHER
         return {"killed": [0.1]}
 
     monkeypatch.setattr(outages, "killed", killed)
-    monkeypatch.setitem(parts.PARTS, "modes", parts.PARTS["modes"]._replace(steps=(killed,)))
+    monkeypatch.setitem(parts.PARTS, "flusher", parts.PARTS["flusher"]._replace(steps=(killed,), once=()))
     monkeypatch.setattr(parts, "START", {name: lambda name=name: contextlib.nullcontext(name) for name in names.ALL})
     failed: set[str] = set()
-    chosen = (names.RAFTCTL, names.SCRIPT, names.FROM_DISK)
-    found = parts.measure({"modes": Run("", "")}, {"modes": chosen}, Choices(rounds=2, faults=2), failed)
+    chosen = (names.RAFTCTL, names.SCRIPT, names.WITHOUT_FLUSHER)
+    found = parts.measure({"flusher": Run("", "")}, {"flusher": chosen}, Choices(rounds=2, faults=2), failed)
     assert [system for _, system, _ in found] == [names.RAFTCTL, *[names.SCRIPT] * 4, names.RAFTCTL]
-    assert failed == {"modes"}
+    assert failed == {"flusher"}
 
 
 def test_the_processor_time_of_a_process_is_read() -> None:

@@ -45,8 +45,10 @@ def test_a_table_has_medians_and_the_range() -> None:
 
 
 def test_the_tables_have_ratios() -> None:
-    assert cells_of(tables.against_plain([throughput()]))[-2:] == ["0.95", "1.10"]
-    assert [cells_of(tables.modes([KILLED]), row)[-1] for row in (0, 1)] == ["1.20", ""]
+    assert cells_of(tables.ratios([throughput()]))[-2:] == ["0.95", "1.10"]
+    flusher = Run("", "", {"killed": {names.RAFTCTL: [0.3], names.WITHOUT_FLUSHER: [0.25]}})
+    flusher.add(names.RAFTCTL, {"catch-up flusher": [3], "catch-up direct": [2]})
+    assert [cells_of(tables.flusher([flusher]), row)[-1] for row in range(4)] == ["1.20", "", "", "1.50"]
     aged = Run("", "", {"killed": {names.RAFTCTL: [0.1], names.MEDIUM: [0.2], names.LARGE: [0.5]}})
     assert cells_of(tables.aged([aged]))[-2:] == ["2.00", "5.00"]
 
@@ -165,14 +167,16 @@ def test_zones_are_published_only_with_all_systems(project: Path, monkeypatch: p
 
 
 def test_other_parts_and_candidates_are_not_published(project: Path) -> None:
-    page.publish(one_run() | {"modes": KILLED, "throughput": throughput(names.FROM_DISK, "sync_binlog=0")}, project)
-    assert load(project / page.SAMPLES) == one_run() | {"throughput": throughput(names.FROM_DISK)}
+    more = one_run() | {"flusher": KILLED}
+    more["killed"].add("sync_binlog=0", {"killed": [0.1]})
+    page.publish(more, project)
+    assert load(project / page.SAMPLES) == one_run()
 
 
 def test_an_incomplete_or_mixed_run_is_not_published(project: Path) -> None:
     mixed = one_run()
     mixed["idle"].machine = "a laptop"
-    for results in (mixed, {}, one_run() | {"throughput": throughput()}):
+    for results in (mixed, {}, one_run() | {"killed": KILLED}):
         with pytest.raises(SystemExit):
             page.publish(results, project)
     assert not (project / page.SAMPLES).exists()
@@ -180,18 +184,18 @@ def test_an_incomplete_or_mixed_run_is_not_published(project: Path) -> None:
 
 def test_samples_of_two_machines_are_not_mixed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "bench.json"
-    save(path, {"modes": KILLED})
+    save(path, {"flusher": KILLED})
     monkeypatch.setattr("tests.bench.__main__._machine", lambda: "a server")
     monkeypatch.setattr("tests.bench.parts.START", {})  # nothing starts even if the check is missing
     with pytest.raises(SystemExit, match="another machine"):
-        main(["--json", str(path), "--part", "modes", "--add"])
-    assert load(path) == {"modes": KILLED}
+        main(["--json", str(path), "--part", "flusher", "--add"])
+    assert load(path) == {"flusher": KILLED}
 
 
 def test_stored_results_are_shown_without_a_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    save(tmp_path / "bench.json", {"modes": KILLED, "throughput": throughput()})
-    main(["--json", str(tmp_path / "bench.json"), "--rounds", "0", "--part", "modes"])
-    assert capsys.readouterr().out.strip() == page.report({"modes": KILLED}).strip() != ""
+    save(tmp_path / "bench.json", {"flusher": KILLED, "throughput": throughput()})
+    main(["--json", str(tmp_path / "bench.json"), "--rounds", "0", "--part", "flusher"])
+    assert capsys.readouterr().out.strip() == page.report({"flusher": KILLED}).strip() != ""
 
 
 @pytest.mark.parametrize(
