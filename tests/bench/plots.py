@@ -17,8 +17,8 @@ PANEL_WIDTH, PANEL_HEIGHT, BAR_HEIGHT_MAX = WIDTH // 2, 210, 140
 
 
 def _colour(system: str) -> str:
-    if system == names.RAFTCTL:
-        return "#1b7837"
+    if own := {names.RAFTCTL: "#1b7837", names.EACH_EVENT: "#cccccc"}.get(system):
+        return own
     return "#7fbf7b" if system.startswith(names.RAFTCTL) else "#762a83" if "group" in system else "#888888"
 
 
