@@ -285,10 +285,11 @@ def _change_way(state: ClusterState, me: str, seen: MySQLObservation, context: L
         return _repoint(state, me, seen, context)
     if not seen.channel.applier_running and seen.backlog:
         return None
+    note = f"connects {'through the flusher' if context.flusher else 'directly'}"
+    if not seen.channel.applier_running and seen.receiver_runs:
+        return LocalPlan((do.StopReceiver(),), note=note)  # until then, a backlog can still arrive
     change = do.PointTo(state.source_of(me), keeps_relay_log=seen.channel.applier_running)
-    return LocalPlan(
-        (change, do.StartReceiver()), note=f"connects {'through the flusher' if context.flusher else 'directly'}"
-    )
+    return LocalPlan((change, do.StartReceiver()), note=note)
 
 
 def has_lost_its_data(state: ClusterState, me: str, seen: MySQLObservation) -> bool:

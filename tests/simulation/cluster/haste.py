@@ -24,7 +24,7 @@ class Haste:
     """Records since when each replica could reach the primary's mysqld.
 
     It also records since when each has been connected. A restart of mysqld interrupts both, however short it is: a
-    failover that follows is not needless."""
+    failover that follows is not needless. So does a flusher that passes nothing, because it is part of the way."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -42,6 +42,7 @@ class Haste:
             self._primary, self._starts, self._reaches, self._receives = primary, starts, {}, {}
         for name, mysqld in world.mysqlds.items():
             reaches = source is not None and source.answers and mysqld.answers and world.reachable(name, primary)
+            reaches = reaches and (mysqld.flusher.passes or not mysqld.uses_flusher)
             receives = reaches and mysqld.dump is not None and mysqld.dump.source is source
             for since, holds in ((self._reaches, reaches), (self._receives, receives)):
                 if holds:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from raftctl.planner.evidence.reports import RECONNECT_SECONDS, ReportBook
 from raftctl.planner.local import actions as do
 from raftctl.planner.semi_sync.local import decide_local
+from raftctl.reports.observation import ReceiverState
 from tests.support.builders.planner_builders import a_channel, a_context, a_replica, a_report, a_state
 
 STEADY = a_state()
@@ -37,11 +38,17 @@ def test_a_replica_behind_a_dead_flusher_is_not_shut_out(flusher):
     assert shut_out_seconds(REFUSED, REFUSED, REFUSED, flusher=flusher) == 0
 
 
-@pytest.mark.parametrize("applies", [True, False])
-def test_a_replica_leaves_its_flusher_without_asking_the_primary(applies):
-    seen = a_replica(channel=replace(REFUSED, applier_running=applies))
+@pytest.mark.parametrize(("applies", "receiver"), [(True, ReceiverState.CONNECTING), (False, ReceiverState.OFF)])
+def test_a_replica_leaves_its_flusher_without_asking_the_primary(applies, receiver):
+    seen = a_replica(channel=replace(REFUSED, applier_running=applies, receiver=receiver))
     actions = decide_local(STEADY, "db2", seen, a_context(flusher=False)).actions
     assert actions == (do.PointTo("db1", keeps_relay_log=applies), do.StartReceiver())
+
+
+def test_without_an_applier_the_receiver_stops_before_the_change():
+    """It could receive a transaction between the look and the change, and MySQL would delete that."""
+    seen = a_replica(channel=replace(REFUSED, applier_running=False))
+    assert decide_local(STEADY, "db2", seen, a_context(flusher=False)).actions == (do.StopReceiver(),)
 
 
 def test_a_backlog_is_not_given_up_to_leave_the_flusher():
