@@ -178,6 +178,7 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         leaving="",  # membership changes from before the disaster must be requested again
         rebuilds={},
         drains={},
+        stand_in=None,  # its log may have transactions whose GTIDs are given again (rule R16)
         xcom_addresses={},  # these addresses belonged to the lost MySQL group
     )
 

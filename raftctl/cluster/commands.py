@@ -47,6 +47,7 @@ class Proof(enum.StrEnum):
     """The evidence that the next primary holds every acknowledged write (rule R3)."""
 
     REPLICAS_FENCED = "replicas-fenced"  # enough replicas of the sync set stopped receiving from the old primary
+    WITNESS_FENCED = "witness-fenced"  # the same with the witness that stood in; the target has all of its log
     PRIMARY_FENCED = "primary-fenced"  # the previous primary is read-only, runs no commit, and reported its GTIDs
     ASYNC_MAJORITY = "async-majority"  # no proof: wait until the lease ends, take the most advanced of a majority
 
@@ -142,6 +143,8 @@ class Promote(Decision, frozen=True, kw_only=True, tag="promote"):
     passive: tuple[str, ...] = ()  # none of them may be able to acknowledge to `target`
     in_one_zone: bool = False  # for the history: `durability: zone` has no other zone left
     lacks_rows: bool = False  # for the history: `target` lacks rows that the previous primary had
+    witness: str = ""  # stands in for a replica from now on (rule R26)
+    keeps_log: bool = False  # it continues its log. `certificate` must then include all that the log has
 
 
 class AbortSwitchover(Decision, frozen=True, kw_only=True, tag="abort-switchover"):
@@ -218,6 +221,27 @@ class ChangeAcks(Decision, frozen=True, kw_only=True, tag="change-acks"):
 
     required_acks: int
     source_acks: int
+    why: str = ""
+
+
+class BeginStandIn(Decision, frozen=True, kw_only=True, tag="begin-stand-in"):
+    """Let the witness `member` acknowledge in place of a replica (rule R26), or take back a StopStandIn."""
+
+    member: str
+    why: str = ""
+
+
+class StopStandIn(Decision, frozen=True, kw_only=True, tag="stop-stand-in"):
+    """Let the primary stop sending its binary log to the witness `member`. It is to a witness what Lockout is."""
+
+    member: str
+    why: str = ""
+
+
+class EndStandIn(Decision, frozen=True, kw_only=True, tag="end-stand-in"):
+    """Let the witness `member` delete its log. `required_acks` replicas must have all that it may have acknowledged."""
+
+    member: str
     why: str = ""
 
 
@@ -523,6 +547,9 @@ AnyCommand = (
     | Admit
     | GrowSyncSet
     | ChangeAcks
+    | BeginStandIn
+    | StopStandIn
+    | EndStandIn
     | ForceMembers
     | ChangeSettings
     | PreferZone

@@ -48,6 +48,9 @@ class Event(enum.StrEnum):
     ADMIT = "admit", Severity.INFO, "may replicate"
     GROW_SYNC_SET = "grow-sync-set", Severity.INFO, "may acknowledge writes"
     CHANGE_ACKS = "change-acks", Severity.INFO
+    BEGIN_STAND_IN = "begin-stand-in", Severity.WARNING
+    STOP_STAND_IN = "stop-stand-in", Severity.INFO
+    END_STAND_IN = "end-stand-in", Severity.INFO
     FORCE_MEMBERS = "force-members", Severity.CRITICAL
     CHANGE_SETTINGS = "change-settings", Severity.INFO
     CHANGE_TIMERS = "change-timers", Severity.INFO

@@ -139,7 +139,9 @@ def _detail(before: ClusterState, command: c.AnyCommand) -> dict[str, Any]:
                 "sync_set": list(command.sync_set),
                 "required_acks": command.required_acks,
                 "certificate": str(command.certificate),
-            } | ({"passive": list(command.passive)} if command.passive else {})
+                **({"passive": list(command.passive)} if command.passive else {}),
+                **({"witness": command.witness} if command.witness else {}),
+            }
         case c.AddMember():
             without_vote = {} if command.member.vote else {"vote": "false"}
             return {"role": command.member.role.value, "address": command.member.raft} | without_vote

@@ -22,7 +22,7 @@ class MemberRole(enum.StrEnum):
     """What a member does.
 
     `data` runs MySQL and may become primary. `async` runs MySQL but never acknowledges and is never promoted. `witness`
-    votes and stores the log but runs no MySQL."""
+    votes and stores the log but runs no MySQL. It can stand in for a replica that is away."""
 
     DATA = "data"
     WITNESS = "witness"
@@ -145,6 +145,7 @@ class Settings(msgspec.Struct, frozen=True):
     fast_catch_up: bool = True  # a member may apply a backlog without fsyncs (rule R21)
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
     when_slow: str = "switchover"  # switchover | warn, for a slow primary
+    witness_max_log: int = 0  # bytes that a witness keeps at most (rule R26); 0: a share of its disk
     mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.settings.variables`)
 
     @property
@@ -339,6 +340,17 @@ class PlannedStop(msgspec.Struct, frozen=True):
     is_restart: bool
 
 
+class StandIn(msgspec.Struct, frozen=True):
+    """A witness keeps the primary's binary log, and acknowledges in place of one replica (rule R26).
+
+    `log`: tells this log from the witness's earlier ones. It is the `version` of the state in which it began.
+    `is_ending`: the witness is locked out. A failover still asks it, until enough replicas have what it has."""
+
+    witness: str
+    log: int
+    is_ending: bool = False
+
+
 class ToldIssue(msgspec.Struct, frozen=True, array_like=True):
     """An issue of `status` that has been told, and has not ended. `member` is "" for the whole cluster."""
 
@@ -451,6 +463,7 @@ class ClusterState(msgspec.Struct, frozen=True):
 
     stops: dict[str, PlannedStop] = {}  # by member, until it works again (`raftctl.cluster.rules.stops`)
     notified: dict[str, Bookmark] = {}  # by receiver (`raftctl.cluster.rules.bookmarks`)
+    stand_in: StandIn | None = None  # see `raftctl.cluster.rules.stand_in`
 
     @property
     def accounts(self) -> int:
@@ -503,6 +516,11 @@ class ClusterState(msgspec.Struct, frozen=True):
         """The replicas that may acknowledge the next write."""
         return tuple(m for m in self.acknowledgers if m not in self.locked)
 
+    @property
+    def acting_witness(self) -> str:
+        """The witness that may acknowledge the next write, "" for none."""
+        return self.stand_in.witness if self.stand_in and not self.stand_in.is_ending else ""
+
     def is_to_go(self, member: str) -> bool:
         """Whether raftctl wants to remove the member, rebuild it, or give it the role `async`."""
         return member == self.leaving or member in self.rebuilds or member in self.retiring
@@ -517,7 +535,11 @@ class ClusterState(msgspec.Struct, frozen=True):
 
     def is_short_of_replicas(self) -> bool:
         """Whether too few replicas are allowed to acknowledge commits. A promotion can cause this."""
-        return len(self.sync_set) - len(self.passive) - 1 < self.required_acks
+        return len(self.acknowledgers) < self.required_acks
+
+    def is_short_of_acks(self) -> bool:
+        """Whether commits must wait: too few replicas are allowed to acknowledge them, even with the witness."""
+        return len(self.acknowledgers) + bool(self.acting_witness) < self.required_acks
 
     @property
     def is_async(self) -> bool:
@@ -554,10 +576,11 @@ class ClusterState(msgspec.Struct, frozen=True):
     def fence_quorum(self) -> int:
         """Return the number of `acknowledgers` that a failover must cut off from the old primary.
 
-        Without these replicas, the old primary cannot get enough acknowledgements (rule R3)."""
+        Without these replicas, the old primary cannot get enough acknowledgements (rule R3). A witness that stands in
+        counts as one of them."""
         if self.is_async:
             # Commits need no acknowledgement, so no number can stop the old primary: only its lease does.
             # To lose few writes, ask for a majority of the data members, or for the only replica.
             data = len(self.lasting_data_members)
             return min(data // 2 + 1, max(data - 1, 1))
-        return len(self.sync_set) - len(self.passive) - self.required_acks
+        return len(self.sync_set) - len(self.passive) + (self.stand_in is not None) - self.required_acks

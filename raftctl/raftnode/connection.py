@@ -160,7 +160,7 @@ class PeerConnection(asyncio.BufferedProtocol):
             transport.abort()
             return
         self._deadline = self._loop.call_later(HANDSHAKE_TIMEOUT, self._handshake_timed_out)
-        _set_options(transport.get_extra_info("socket"), self._dead_after)
+        set_options(transport.get_extra_info("socket"), self._dead_after)
         try:
             transport.write(self._handshake.begin(peer_subject(transport.get_extra_info("ssl_object"))))
         except Refused as refused:
@@ -237,7 +237,7 @@ def _batches(messages: list[bytes]) -> list[list[bytes]]:
     return batches
 
 
-def _set_options(sock: socket.socket, dead_after: float) -> None:
+def set_options(sock: socket.socket, dead_after: float) -> None:
     """Set TCP options, see tcp(7).
 
     asyncio sets TCP_NODELAY itself, but may miss sockets that `raftctl.listener` accepted."""

@@ -37,6 +37,7 @@ from raftctl.consensus.types import (
 from raftctl.errors import RaftctlError
 from raftctl.raftnode.addresses import AddressBook
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
+from raftctl.raftnode.side_connection import AcceptedSide
 from raftctl.raftnode.transport import RENEWED, REPLACED, Address, PeerTransport, TLSContexts
 from raftctl.raftnode.waiting import ProposalLost, Proposals, Reads
 from raftctl.raftnode.wal import Wal
@@ -106,6 +107,7 @@ class RaftNode:
     on_app_message: Callable[[str, bytes], None] = lambda _peer, _body: None
     on_role_change: Callable[[Role, int, str], None] = lambda _role, _term, _leader: None
     on_superseded: Callable[[int, str], None] = lambda _incarnation, _branch: None
+    on_side: Callable[[AcceptedSide], None] = AcceptedSide.close  # see `PeerTransport`
     clock: Callable[[], float] = time.monotonic
     rng: random.Random = dataclasses.field(default_factory=random.Random)  # for timeouts and back-off, not secrets
     uids: dataclasses.InitVar[Mapping[str, str] | None] = None
@@ -131,10 +133,12 @@ class RaftNode:
             on_messages=self._received,
             on_event=self.on_event,
             on_superseded=self._superseded,
+            on_side=self.on_side,
             settled=self._settled,
             addresses=self.addresses,
             rng=self.rng,
         )
+        self.side_route = self._transport.side_route
         self._proposals = Proposals()
         self._reads = Reads(self._transport.send)
         self._raft: Raft

@@ -30,6 +30,7 @@ from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.raftnode.connection import EOF, RESET, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.instances import Caller, Instances, Refusals, one_more
+from raftctl.raftnode.side_connection import AcceptedSide, SideRoute
 from raftctl.raftnode.wire import (
     AcceptorHandshake,
     DiallerHandshake,
@@ -107,6 +108,7 @@ class PeerTransport:
     Callbacks run on the event loop:
     - `on_connected(peer)` and `on_disconnected(peer, reason)` strictly alternate for each peer.
     - `on_messages(peer, messages)` gets incoming messages, and `on_event(event)` gets events to log.
+    - `on_side(side)` gets each side connection that a peer opens, and must close it.
     - `on_superseded` runs if a handshake shows that this node missed a `raftctl force-members`.
     - `settled(peer)` waits until a new connection to `peer` works. `set_tls` awaits it, to reconnect peers one by one.
 
@@ -127,6 +129,7 @@ class PeerTransport:
         on_messages: Callable[[str, list[PeerMessage]], None],
         on_event: Callable[[NodeEvent], None],
         on_superseded: Callable[[int, str], None] = lambda _incarnation, _branch: None,
+        on_side: Callable[[AcceptedSide], None] = AcceptedSide.close,
         rng: random.Random,
         dead_after: float = 2.0,
         uids: Mapping[str, str] | None = None,
@@ -148,6 +151,8 @@ class PeerTransport:
         self._on_messages = on_messages
         self._on_event = on_event
         self._on_superseded = on_superseded
+        self._on_side = on_side
+        self._sides: dict[PeerConnection, AcceptedSide] = {}
         self._rng = rng
         self._tls = tls
         self._dead_after = dead_after
@@ -238,6 +243,14 @@ class PeerTransport:
             if (peer := self._peers.get(name)) is not None and peer.connection is not None:
                 peer.connection.flush()
 
+    def side_route(self, peer_id: str) -> SideRoute | None:
+        """Return the way to open a side connection to this peer, None while it is not connected."""
+        peer = self._peers.get(peer_id)
+        if peer is None or peer.connection is None:
+            return None
+        host = peer.ip.current
+        return SideRoute(host, peer.address.port, self._tls.client, self._me, peer.subject)
+
     def drop(self, peer_id: str, reason: str) -> None:
         """Close the connection to a peer that violates the protocol. The nodes reconnect later."""
         peer = self._peers.get(peer_id)
@@ -278,7 +291,7 @@ class PeerTransport:
 
     async def _renew_connections(self) -> None:
         for connection in list(self._connections):
-            if connection.peer is None:
+            if connection.peer is None or connection in self._sides:
                 connection.abort(RENEWED)  # its handshake may use the old certificates
         for peer in list(self._peers.values()):
             if peer.connection is None:
@@ -419,7 +432,7 @@ class PeerTransport:
 
         def opened(connection: PeerConnection) -> None:
             if handshake.nonce is None:
-                self._opened(connection)
+                (self._side_opened if handshake.is_side else self._opened)(connection)
                 return
             if handshake.nonce:  # the caller finds this member's name at this address
                 self._own_ip.reached(connection.own_host, is_same_machine=True)
@@ -430,6 +443,15 @@ class PeerTransport:
             me=self._me, is_peer=self._is_peer, later=self._later, objection=objection, nonces=self._nonces
         )
         return self._connection(handshake, opened, closed)
+
+    def _side_opened(self, connection: PeerConnection) -> None:
+        assert connection.peer is not None
+        peer = self._peers.get(connection.peer.node_id)
+        if peer is None or not peer.is_connected_to(connection.peer.instance):
+            connection.close("not-the-peer")
+            return
+        self._sides[connection] = AcceptedSide(peer.node_id, connection)
+        self._on_side(self._sides[connection])
 
     def _objection(self, host: str, identity: Identity) -> PeerRefusal | None:
         peer, now = self._peers[identity.node_id], asyncio.get_running_loop().time()
@@ -518,11 +540,15 @@ class PeerTransport:
 
     def _received(self, connection: PeerConnection, messages: list[PeerMessage]) -> None:
         assert connection.peer is not None
-        if connection.peer.node_id in self._peers:
+        if side := self._sides.get(connection):
+            side.arrived(messages)
+        elif connection.peer.node_id in self._peers:
             self._on_messages(connection.peer.node_id, messages)
 
     def _closed(self, connection: PeerConnection, reason: str, host: str) -> None:
         self._connections.discard(connection)
+        if side := self._sides.pop(connection, None):
+            side.closed(reason)
         if connection.failure is not None:
             by_peer = isinstance(connection.failure, Refused) and connection.failure.by_peer
             kind = NodeEventKind.REFUSED_BY_PEER if by_peer else NodeEventKind.CONNECTION_REFUSED

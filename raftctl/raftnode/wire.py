@@ -13,6 +13,7 @@ refusal. The *acceptor* checks that the dialler's certificate matches the identi
 
 A dialler may send a Nonce instead of its hello. The acceptor answers with the previous nonce that it got from
 that member, and hangs up. So a dialler can tell whether two addresses lead to one process (rule R24).
+With a Side instead, it opens a further connection (`side_connection.py`).
 
 A frame is `length u32 | body`. The length is checked before memory is allocated for the body.
 """
@@ -125,6 +126,10 @@ class _Nonce(msgspec.Struct, frozen=True, array_like=True, tag="nonce"):
     nonce: bytes  # empty if the dialler only asks for the previous one, or the acceptor has none
 
 
+class _Side(msgspec.Struct, frozen=True, array_like=True, tag="side"):
+    hello: _Hello
+
+
 _encode = msgspec.msgpack.Encoder().encode
 # Errors from decoding untrusted bytes: malformed, wrong type, not UTF-8, or nested thousands of levels deep.
 _UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
@@ -192,6 +197,12 @@ class NonceHandshake(DiallerHandshake):
         return checked
 
 
+class SideHandshake(DiallerHandshake):
+    def begin(self, certified: Subject | None) -> bytes:
+        super().begin(certified)
+        return frame(_encode(_Side(_own_hello(self._me))))
+
+
 class AcceptorHandshake:
     """The handshake on the side that accepted the connection.
 
@@ -202,6 +213,7 @@ class AcceptorHandshake:
 
     dialled: Final = False
     nonce: bytes | None = None  # what the caller has sent instead of a hello. Such a connection carries no messages
+    is_side = False
 
     def __init__(
         self,
@@ -226,13 +238,14 @@ class AcceptorHandshake:
         """Check the connecting peer's hello. Return our own hello and the peer's identity.
 
         Raises Refused. The caller must then send `Refused.reply` before it closes the connection."""
-        first = _decode(body, _Hello | _Nonce)
-        hello, self.nonce = (first.hello, first.nonce) if isinstance(first, _Nonce) else (first, None)
+        first = _decode(body, _Hello | _Nonce | _Side)
+        hello = first if isinstance(first, _Hello) else first.hello
+        self.nonce, self.is_side = first.nonce if isinstance(first, _Nonce) else None, isinstance(first, _Side)
         me = self._later if self._later and hello.identity.incarnation < self._later.incarnation else self._me
         reason = _objection(me, hello, self._certified)
         if reason is None and not self._is_peer(hello.identity.subject):
             reason = PeerRefusal.UNKNOWN_PEER
-        if reason is None and self.nonce is None:  # a nonce may come from a second address, and grants nothing
+        if reason is None and first is hello:  # the others may come from a second address, and make nobody a peer
             reason = self._objection(hello.identity)
         if reason is not None:
             reply = frame(_encode(_Refused(reason, me.incarnation, me.branch, me.instance)))

@@ -17,6 +17,7 @@ from raftctl.reports.publishing import Publication
 from raftctl.reports.router_metadata import Trouble
 from raftctl.reports.variables import ClientUsage, VariablesReport
 from raftctl.reports.vitals import Gauge, Part, Pulse
+from raftctl.reports.witness_log import WitnessLog
 
 STALLED_SECONDS = 5.0
 STUCK_SECONDS = 30.0
@@ -335,6 +336,9 @@ class MemberReport(msgspec.Struct, frozen=True):
     clock: ClockStamp | None = None  # only between controllers
     stopped_epoch: int = 0  # a hint that `fenced_epoch` will follow with the next probe. It proves nothing
     flusher: str | None = None
+    witness_log: WitnessLog | None = None  # from a witness, once it is sure what it has kept (rule R26)
+    ships: bool = False  # its shipper may have acknowledged a transaction that this report lacks
+    log_key: str = ""  # names its newest key for a witness's log
 
     @property
     def frozen_seconds(self) -> float:

@@ -138,9 +138,13 @@ def _begin_removal(state: ClusterState, command: c.BeginRemoval) -> ClusterState
         return Rejection.UNKNOWN_MEMBER
     if state.leaving:
         return Rejection.NOTHING_TO_DO if state.leaving == command.member else Rejection.CHANGE_UNDER_WAY
-    if len(state.members) == 1 or (command.member,) == state.data_members:
+    if len(state.members) == 1 or (command.member,) == state.data_members or _stands_in(state, command.member):
         return Rejection.STILL_NEEDED
     return replace(state, leaving=command.member)
+
+
+def _stands_in(state: ClusterState, name: str) -> bool:
+    return state.stand_in is not None and state.stand_in.witness == name
 
 
 def _cancel_removal(state: ClusterState, command: c.CancelRemoval) -> ClusterState | Rejection:

@@ -2,7 +2,8 @@
 
 A new primary must have every acknowledged write (rule R6). Each such write is listed in `state.required_gtids`, or is
 stored on at least `required_acks` replicas. So a failover finds every write if it asks enough replicas.
-For example, if each write is on 2 of 4 replicas, the failover must ask 3 replicas."""
+For example, if each write is on 2 of 4 replicas, the failover must ask 3 replicas.
+A witness that stands in counts as one more replica (`stand_in.py`)."""
 
 from __future__ import annotations
 
@@ -10,6 +11,7 @@ import msgspec
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.rules import stand_in
 from raftctl.cluster.rules.membership import with_primary
 from raftctl.cluster.settings.durability import may_lower_acks
 from raftctl.cluster.state import ClusterState, Phase, Settings
@@ -44,12 +46,13 @@ def assert_invariants(state: ClusterState) -> None:
     assert bool(state.early) == (state.phase is Phase.PREPARING), "`early` is set only in the phase PREPARING"
     if state.settings.durability_policy == "available":
         assert state.source_acks <= len(state.acknowledgers), "enough replicas may acknowledge a write"
+    stand_in.assert_invariants(state)
 
 
 def _begin_failover(state: ClusterState, command: c.BeginFailover) -> ClusterState | Rejection:
     if state.phase is Phase.FAILOVER:
         return Rejection.WRONG_PHASE
-    if command.target and command.target not in state.sync_set:
+    if command.target and command.target not in (state.data_members if state.stand_in else state.sync_set):
         return Rejection.NOT_ELIGIBLE
     ended = _end_epoch(state, phase=Phase.FAILOVER, target=command.target)
     return replace(ended, failover_cause=command.cause.value)
@@ -88,21 +91,23 @@ def _end_epoch(state: ClusterState, *, phase: Phase, target: str) -> ClusterStat
 def _promote(state: ClusterState, command: c.Promote) -> ClusterState | Rejection:
     if state.phase not in (Phase.FAILOVER, Phase.SWITCHOVER):
         return Rejection.WRONG_PHASE
-    if command.target not in state.sync_set:
+    if command.target not in (state.data_members if command.proof is c.Proof.WITNESS_FENCED else state.sync_set):
         return Rejection.NOT_ELIGIBLE
     if not state.required_gtids <= command.certificate:
         return Rejection.LACKS_REQUIRED
     if not _proven(state, command):
         return Rejection.NO_PROOF
     sync_set, locked, passive = set(command.sync_set), set(command.locked), set(command.passive)
-    if command.target not in sync_set - locked or not sync_set <= set(state.sync_set):
+    if command.target not in sync_set - locked or not sync_set <= {*state.sync_set, command.target}:
         return Rejection.INVALID_SET
     if not locked <= set(state.data_members) or not passive <= sync_set - {command.target}:
         return Rejection.INVALID_SET
     if not _allows(state.settings, command.required_acks, len(sync_set - passive)):
         return Rejection.INVALID_ACKS
+    if isinstance(witnessed := stand_in.promoted(state, command), Rejection):
+        return witnessed
     return replace(
-        with_primary(state, command.target),
+        with_primary(witnessed, command.target),
         phase=Phase.PROMOTING,
         required_gtids=command.certificate,
         sync_set=tuple(sorted(sync_set)),
@@ -124,13 +129,15 @@ def _allows(settings: Settings, acks: int, size: int) -> bool:
 def _proven(state: ClusterState, command: c.Promote) -> bool:
     """Whether the members' reports prove that the target has every acknowledged write (rule R3)."""
     reporters = set(command.reporters) & set(state.sync_set)
-    if command.target not in reporters:
+    if command.target not in command.reporters:
         return False
     match command.proof:
-        case c.Proof.REPLICAS_FENCED:
-            replicas = reporters - {state.previous_primary}
-            enough = command.target in replicas and len(replicas - set(state.passive)) >= state.fence_quorum()
-            return state.phase is Phase.FAILOVER and state.required_acks > 0 and enough
+        case c.Proof.REPLICAS_FENCED | c.Proof.WITNESS_FENCED:
+            has_witness = state.stand_in is not None and state.stand_in.witness in command.reporters
+            enough = len(reporters & set(state.acknowledgers)) + has_witness >= state.fence_quorum()
+            is_named_well = has_witness == (command.proof is c.Proof.WITNESS_FENCED)
+            is_valid = enough and is_named_well and command.target != state.previous_primary
+            return state.phase is Phase.FAILOVER and state.required_acks > 0 and is_valid
         case c.Proof.PRIMARY_FENCED:
             return state.previous_primary in reporters and previous_primary_proves(state)
         case c.Proof.ASYNC_MAJORITY:
@@ -178,7 +185,8 @@ def _shrink(state: ClusterState, command: c.ShrinkSyncSet) -> ClusterState | Rej
     lowered = acks < state.required_acks
     if acks > state.required_acks or (lowered and not may_lower_acks(state)):
         return Rejection.INVALID_ACKS
-    if 0 <= acks < len(set(rest) - set(state.passive)):
+    replicas = len(set(rest) - set(state.passive)) - 1
+    if 0 <= acks <= replicas + bool(state.acting_witness and not command.required_gtids):
         return replace(state, sync_set=rest, required_acks=acks, source_acks=acks)
     # Fewer than `required_acks` replicas remain, so they may lack acknowledged writes. The required GTIDs must
     # therefore include every acknowledged write. Only the policy `strict` allows this.
@@ -237,4 +245,5 @@ HANDLERS: dict[type, c.Handler] = {
     c.Admit: _admit,
     c.GrowSyncSet: _grow,
     c.ChangeAcks: _change_acks,
+    **stand_in.HANDLERS,
 }

@@ -12,6 +12,7 @@ from raftctl.cluster.settings import vip
 from raftctl.cluster.settings.zones import by_zone, is_zoned, zones_of
 from raftctl.cluster.state import (
     BANDWIDTH_MAX,
+    CLUSTER_VERSION,
     DEFAULT_ENGINE,
     GRACE_SECONDS_MAX,
     ZONE_DURABILITY,
@@ -88,7 +89,7 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
         return False
     if not (0 <= settings.max_outage < math.inf and 0 <= settings.rebuild_max_bandwidth <= BANDWIDTH_MAX):
         return False
-    if not 0 < settings.heartbeat_interval < settings.election_timeout:
+    if not 0 < settings.heartbeat_interval < settings.election_timeout or not 0 <= settings.witness_max_log < 1 << 62:
         return False
     try:
         required_acks(settings, data_members)
@@ -133,11 +134,24 @@ def acknowledges_ahead(state: ClusterState, *, has_flusher: bool) -> bool:
     return settings.durability_policy == "available" and is_quick and not state.is_async
 
 
+def stand_ins(state: ClusterState) -> tuple[str, ...]:
+    """Return the witnesses that may stand in for a replica (rule R26). With `available`, commits need none."""
+    is_wanted = state.settings.durability_policy == "strict" and state.engine.traits.counts_acks
+    if not is_wanted or state.settings.durability == "async" or state.cluster_version < CLUSTER_VERSION:
+        return ()
+    witnesses = (m for m in state.voting_members if state.members[m].role is MemberRole.WITNESS)
+    return tuple(m for m in witnesses if m != state.leaving and m not in state.joining)
+
+
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:
-    """Whether `members` are enough for a primary and the replicas that must acknowledge its commits."""
+    """Whether `members` are enough for a primary and the replicas that must acknowledge its commits.
+
+    One witness among them counts as a replica, if it may stand in."""
+    data = [m for m in members if state.members[m].role is not MemberRole.WITNESS]
+    helpers = [m for m in stand_ins(state) if m in members] if data else []
     if is_zoned(state) and state.settings.durability_policy == "strict":
-        return len(zones_of(state, members)) > 1
-    return len(members) > wanted_acks(state, members)
+        return len(zones_of(state, (*data, *helpers))) > 1
+    return len(data) + bool(helpers) > wanted_acks(state, data)
 
 
 def _configured(durability: str, members: int) -> int:

@@ -59,7 +59,8 @@ def passive_under(state: ClusterState, primary: str, members: Collection[str]) -
 def commits_leave_zone(state: ClusterState) -> bool:
     """Whether the log proves that each commit waits for a replica outside the primary's zone."""
     home = state.members[state.last_primary].zone
-    return sum(state.members[m].zone == home for m in state.acknowledgers) < state.required_acks
+    witness = (state.stand_in.witness,) if state.stand_in else ()
+    return sum(state.members[m].zone == home for m in (*state.acknowledgers, *witness)) < state.required_acks
 
 
 def rank(state: ClusterState, name: str) -> tuple[bool, int, bool]:

@@ -95,6 +95,13 @@ class PointTo(Action, frozen=True):
     flusher: bool = False  # through the flusher
 
 
+class FetchLog(Action, frozen=True):
+    """Point the channel to this controller, which serves the witness's log as a source would (rule R26)."""
+
+    witness: str
+    log: int
+
+
 class DiscardRelayLog(Action, frozen=True):
     """Delete what is not applied yet. Only outside the sync set, or on a member that has forgotten (rule R13)."""
 
@@ -350,6 +357,7 @@ class EndTransactions(GroupAction, frozen=True):
 OPENING = (  # the actions that allow writes, replication or acknowledgements
     StartReceiver,
     PointTo,
+    FetchLog,
     DiscardRelayLog,
     CaughtUp,
     SkipFsyncs,
@@ -382,6 +390,7 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     ForgetSource: "remove the replication channel",
     AskPrimary: "read the primary's GTID set",
     PointTo: "connect replication to the primary",
+    FetchLog: "connect replication to the witness's log",
     DiscardRelayLog: "discard the relay log",
     SyncRelayLog: "change how the relay log is synced",
     SkipFsyncs: "apply its backlog without fsyncs",

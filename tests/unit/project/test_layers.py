@@ -71,7 +71,7 @@ DOORS = {
     "apprise": {"controller"},
     "dns": {"publish"},
     "prometheus_client": {"controller"},
-    "cryptography": {"backup", "bootstrap", "hosts"},
+    "cryptography": {"backup", "bootstrap", "controller", "hosts"},
 }
 
 # The pure packages: no I/O, clock, randomness or logging.
