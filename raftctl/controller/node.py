@@ -55,6 +55,7 @@ from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
 from raftctl.controller.watchers.sources.history import SourceHistoryWatch
 from raftctl.controller.watchers.sources.passwords import SourceWatch
+from raftctl.controller.witness_log.keeper import LogKeeper
 from raftctl.durable_file import sync_directory
 from raftctl.hosts.services import local_services
 from raftctl.member_files import incarnation, restore_mark
@@ -68,6 +69,7 @@ from raftctl.planner.primary.lease import Lease
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.raft_node import RaftNode
+from raftctl.raftnode.side_connection import AcceptedSide
 from raftctl.raftnode.transport import Address
 from raftctl.reports.clients import ClientSession
 from raftctl.reports.facts import MemberFacts, MemberReport, MySQLState, RaftFacts
@@ -82,7 +84,7 @@ LEADER_SECONDS: Final = 5.0  # an election takes a second or two
 
 
 class Node:
-    """One controller. On a host without MySQL, `reconciler` and `watchdog` are None."""
+    """One controller. On a host without MySQL, `reconciler` and `watchdog` are None, and it has a `keeper`."""
 
     def __init__(self, config: ControllerConfig, secrets: Secrets | None) -> None:
         self.config = config
@@ -106,6 +108,7 @@ class Node:
         self._names = NameWatch(self._directory, self._addresses, lambda: self.members)
         self._own_disk = OwnDiskWatch(self._directory)
         self._distant_clocks = DistantClocks(config.api.ca, self._unconnected, self.log.wall.now)
+        self.keeper = self._make_keeper() if config.mysql is None else None
         self.raft = self._make_raft()
         self.log.attach(self.raft)
         self.known.attach(self.raft)
@@ -186,6 +189,17 @@ class Node:
             on_app_message=lambda peer, body: self._dispatcher.received(peer, body),  # noqa: PLW0108 (it is made later)
             on_role_change=self._role_changed,
             on_superseded=self._superseded,
+            on_side=self.keeper.accepted if self.keeper else AcceptedSide.close,
+            clock=clock.now,
+        )
+
+    def _make_keeper(self) -> LogKeeper:
+        return LogKeeper(
+            me=self.name,
+            directory=self._directory,
+            log=self.log,
+            confirmed=lambda: self._confirmed,
+            report_now=lambda: self._reporter.report_now(),  # noqa: PLW0108 (it is made later)
             clock=clock.now,
         )
 
@@ -256,6 +270,7 @@ class Node:
             cluster_id=self.config.cluster_id,
             addresses=self._addresses,
             is_copy=lambda: self.raft.is_copy,
+            side_route=self.raft.side_route,
             publishes=bool(self._publisher.settings),
             clock=clock.now,
         )
@@ -360,6 +375,8 @@ class Node:
             tasks["watching the lease"] = self.reconciler.watch_lease
             tasks |= {watcher.what: watcher.run for watcher in self.reconciler.watchers.values()}
             tasks |= {part.what: part.run for part in (self._bandwidth, self._recovery)}
+        if self.keeper is not None:
+            tasks[self.keeper.what] = self.keeper.run
         if self.watchdog is not None:
             tasks["watching the watchdog"] = self.watchdog.run
         return tasks
@@ -386,6 +403,8 @@ class Node:
         logger.info("this controller has caught up with the leader (Raft log index %d)", index)
         self._confirmed = True
         self.known.log_confirmed()
+        if self.keeper is not None:
+            self.keeper.poke()
         if self.reconciler is not None:
             self.reconciler.step.confirmed = True
             self.reconciler.poke()
@@ -517,8 +536,16 @@ class Node:
     def report(self, seq: int = 0) -> MemberReport:
         if self.reconciler is not None:
             return msgspec.structs.replace(self.reconciler.report(seq=seq), timers=self._timers_serial)
-        state, timers = self.log.state, self._timers_serial
-        return MemberReport(member=self.name, seq=seq, version=state.version, epoch=state.epoch, timers=timers)
+        assert self.keeper is not None
+        return MemberReport(
+            member=self.name,
+            seq=seq,
+            version=self.state.version,
+            epoch=self.state.epoch,
+            fenced_epoch=self.keeper.fenced_epoch,
+            timers=self._timers_serial,
+            witness_log=self.keeper.report,
+        )
 
     def facts(self) -> MemberFacts:
         """Return what this controller knows about itself and the cluster (`GET /v1/member`)."""

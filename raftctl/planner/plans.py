@@ -128,6 +128,15 @@ class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
     has_rows_in_doubt: bool = False  # rule R25
 
 
+class LogToFetch(msgspec.Struct, frozen=True):
+    """The final log of a witness (rule R26). It is of use only to a member that has the transactions `before` it."""
+
+    witness: str
+    number: int
+    before: GTIDSet
+    logged: GTIDSet
+
+
 class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     """What the controller knows besides the cluster state and the observation."""
 
@@ -170,6 +179,7 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     # As a replica
     suitability: Suitability = Suitability.FIT
     last_writes_from: str = ""  # in a failover: the member to follow for now (`semi_sync/last_writes.py`)
+    log_to_fetch: LogToFetch | None = None  # in a failover, too (`semi_sync/recovery.py`)
     # A CLONE would bring back the rows that a filter dropped, and destroy nothing. Such an async member is still FIT.
     rebuildable: bool = False
     password_in_use: bool = True  # the channel has the current password, CA file and address
@@ -211,6 +221,9 @@ class Wait(msgspec.Struct, frozen=True, tag="wait"):
 
 
 class Compare(msgspec.Struct, frozen=True, tag="compare"):
-    """Before mysqld starts, remove from its binary log the transactions that `primary` lacks."""
+    """Before mysqld starts, remove from its binary log the transactions that `primary` lacks.
+
+    `held`: all that it can have had, if it cannot be asked."""
 
     primary: str
+    held: GTIDSet | None = None

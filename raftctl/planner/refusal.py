@@ -34,6 +34,7 @@ class Reason(enum.StrEnum):
     MISSING_TRANSACTIONS = "missing-transactions"
     WOULD_LOSE_WRITES = "would-lose-writes"
     PATH_FAILS = "path-fails"
+    FETCHING_LOG = "fetching-log"
     NOT_FENCED = "not-fenced"
     TOO_FEW_FENCED = "too-few-fenced"
     TOO_FEW_REPLICAS = "too-few-replicas"

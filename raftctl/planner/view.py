@@ -35,7 +35,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `shut_out_seconds`: how long the member has tried in vain to connect to a primary that works.
     `fenced_seconds`: how long its reports have named the same `fenced_epoch`.
     `brief_lives`: how many processes of its controller in a row have ended right after their start.
-    `first`: the first report after the last change in `report.version`, `report.locked` or `report.source_acks`.
+    `first`: the first report after the last change in its `proof`.
         It tells which transactions the member had at that moment.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet.
     `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago.
@@ -67,7 +67,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
 
 def proof(report: MemberReport) -> tuple[object, ...]:
     """Return the fields of a primary's report that say how its commits are acknowledged."""
-    return report.version, report.locked, report.source_acks
+    return report.version, report.locked, report.source_acks, report.ships
 
 
 class ClusterView(msgspec.Struct, frozen=True):

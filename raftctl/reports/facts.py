@@ -339,6 +339,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     witness_log: WitnessLog | None = None  # from a witness, once it is sure what it has kept (rule R26)
     ships: bool = False  # its shipper may have acknowledged a transaction that this report lacks
     log_key: str = ""  # names its newest key for a witness's log
+    log_trouble: str = ""  # why it cannot send its binary log to the witness, or get that log from there
 
     @property
     def frozen_seconds(self) -> float:
@@ -368,6 +369,14 @@ class MemberReport(msgspec.Struct, frozen=True):
     def kept_transactions(self) -> GTIDSet:
         """Those of `transactions` that prove a copy (rule R13)."""
         return self.observation.keeps if self.observation else GTIDSet()
+
+    @property
+    def durable(self) -> GTIDSet:
+        """What the member keeps if it loses power (rule R13). It syncs its relay log only while it acknowledges."""
+        seen = self.observation
+        if seen is None or self.relaxed or self.incomplete:
+            return GTIDSet()
+        return seen.gtid_executed if self.unsynced or not seen.semi_sync.replica_enabled else seen.keeps
 
     @property
     def errant(self) -> GTIDSet:

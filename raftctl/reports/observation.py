@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import ADMIN_USER, join_address, replication_user
+from raftctl.cluster.names import ADMIN_USER, SHIPPER_UUID, join_address, replication_user
 from raftctl.reports.applier_failure import ApplierFailure
 from raftctl.reports.group_view import GroupView
 
@@ -36,6 +36,11 @@ class Reader(msgspec.Struct, frozen=True):
     acknowledges: bool = False
     port: int = 0
 
+    @property
+    def is_shipper(self) -> bool:
+        """Whether it is the server's own controller, which acknowledges for a witness (rule R26)."""
+        return (self.user, self.server_uuid) == (ADMIN_USER, SHIPPER_UUID)
+
     def __str__(self) -> str:
         return reader_text(self.user, self.address, self.server_id)
 
@@ -55,7 +60,8 @@ def outsiders(readers: Iterable[Reader], members: Mapping[str, str | None]) -> l
     for reader in readers:
         # A controller's rehearsal (rule R17) and the archiver have accounts of raftctl, and tell no UUID.
         is_own = reader.user in (ADMIN_USER, *map(replication_user, members))
-        if reader.server_uuid in members.values() or (is_own and not (reader.server_uuid or reader.acknowledges)):
+        is_own = reader.is_shipper or (is_own and not (reader.server_uuid or reader.acknowledges))
+        if is_own or reader.server_uuid in members.values():
             continue
         if reader.user in accounts:
             accounts.remove(reader.user)
@@ -186,7 +192,7 @@ class SemiSync(msgspec.Struct, frozen=True):
     `source_*`: this server as source; `replica_*`: this server as replica.
     `source_status`: commits really wait for acknowledgements now (Rpl_semi_sync_source_status).
     `wait_sessions`: number of commits that wait for an acknowledgement.
-    `clients`: number of connected replicas that acknowledge. In a report, outsiders are not counted.
+    `clients`: number of connected replicas that acknowledge, with the shipper. In a report, outsiders are not counted.
     `waits`, `waited_microseconds`: how often and how long commits have waited for an acknowledgement, in all."""
 
     source_enabled: bool

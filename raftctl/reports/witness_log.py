@@ -14,7 +14,7 @@ class WitnessLog(msgspec.Struct, frozen=True, kw_only=True):
     `forgot`: the log was damaged or deleted, and does not have again all that the witness may have acknowledged.
     `is_receiving`: the primary's shipper is connected.
     `trouble`: why it cannot take more, "" if it can. `is_full`: that is because of its limit, or of the free space.
-    `size_bytes`: of the log. `room_bytes`: what may still be added. `bytes_per_second`: how fast it has lately grown."""
+    `size_bytes`: of the log. `room_bytes`: what may still be added. `bytes_per_second`: its recent growth."""
 
     log: int = 0
     start: GTIDSet = GTIDSet()

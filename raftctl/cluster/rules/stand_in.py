@@ -4,7 +4,7 @@ It joins and leaves as a replica of the sync set does, and a failover counts it 
 
     BeginStandIn or Promote -> StopStandIn -> (enough replicas have everything) -> EndStandIn
 
-A promotion ends its log, because the required GTIDs then include all that was acknowledged, unless it says to keep it."""
+After a promotion the required GTIDs include all that was acknowledged, so the log ends unless the entry keeps it."""
 
 from __future__ import annotations
 

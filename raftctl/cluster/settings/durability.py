@@ -143,6 +143,11 @@ def stand_ins(state: ClusterState) -> tuple[str, ...]:
     return tuple(m for m in witnesses if m != state.leaving and m not in state.joining)
 
 
+def can_do_without_a_replica(state: ClusterState) -> bool:
+    """Whether the leader can end the wait of commits for a replica that is away."""
+    return state.settings.durability_policy == "available" or bool(stand_ins(state))
+
+
 def can_commit(state: ClusterState, members: Collection[str]) -> bool:
     """Whether `members` are enough for a primary and the replicas that must acknowledge its commits.
 

@@ -16,6 +16,7 @@ from raftctl.errors import MySQLError
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql.connection.client import Endpoint
 from raftctl.raftnode.addresses import AddressBook
+from raftctl.raftnode.side_connection import SideRoute
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.scheduled_events import EventList
 from raftctl.reports.table_files import Answer, Question
@@ -56,6 +57,7 @@ class MysqldContext:
     cluster_id: str = ""  # never the same for two clusters
     addresses: AddressBook = field(default_factory=AddressBook)
     is_copy: Callable[[], bool] = lambda: False  # another machine is this member (rule R24)
+    side_route: Callable[[str], SideRoute | None] = lambda _: None  # to a member, None while it is not connected
     publishes: bool = False  # applications may come by a name that raftctl keeps on the primary
     clock: Callable[[], float] = time.monotonic
 

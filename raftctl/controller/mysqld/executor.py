@@ -17,6 +17,7 @@ from raftctl import presence
 from raftctl.client.api import split_address
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER
+from raftctl.cluster.settings.durability import can_do_without_a_replica
 from raftctl.cluster.state import ClusterState, Member, MemberRole
 from raftctl.controller import kept_files
 from raftctl.controller.flusher.link import FlusherLink
@@ -105,6 +106,7 @@ class ActionExecutor:
         source_password: Callable[[str], Secret | None] = lambda _: None,
         spare_backlog: Callable[[], GTIDSet] = GTIDSet,
         lifted_delay: Callable[[], int] = int,
+        fetch_log: Callable[[Connection, do.FetchLog, float], None] | None = None,
     ) -> None:
         self._context = context
         self._authorities = authorities
@@ -114,6 +116,7 @@ class ActionExecutor:
         self._source_password = source_password
         self._spare_backlog = spare_backlog
         self._lifted_delay = lifted_delay
+        self._fetch_log = fetch_log
         self._conn: Connection | None = None
         self._may_have_pool = False
         self._locking_epoch = 0
@@ -181,6 +184,9 @@ class ActionExecutor:
                 else:
                     self._point_to(conn, source, seconds)
                 self._login.remember(source.password.reveal(), source.authority)
+            case do.FetchLog() if self._fetch_log is not None:
+                self._login.forget()
+                self._fetch_log(conn, action, seconds)
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
                 self._unsynced.note_role(relay_log.locate(conn), acknowledges=on)
@@ -364,7 +370,7 @@ class ActionExecutor:
         return self._killed.is_known(state.branch, str(state.epoch))
 
     def _flush_pending_acks(self) -> None:
-        may_lower = self._context.log.state.settings.durability_policy == "available"
+        may_lower = can_do_without_a_replica(self._context.log.state)
         try:
             semisync.flush_pending_acks(self._open(), timeout=BRIEF_FLUSH_SECONDS if may_lower else FLUSH_SECONDS)
         except MySQLError:
@@ -392,7 +398,7 @@ class ActionExecutor:
         """Whether replicas are about to acknowledge. After a first attempt in this epoch, that is in doubt."""
         state = self._context.log.state
         is_first, self._locking_epoch = state.epoch != self._locking_epoch, state.epoch
-        return is_first and not state.is_short_of_replicas()
+        return is_first and not state.is_short_of_acks()
 
     def _keep_accounts(self, conn: Connection, action: do.KeepAccounts) -> None:
         try:
@@ -481,7 +487,8 @@ class ActionExecutor:
         alone = replica.unapplied(conn) - held
         # After `force-members`, acknowledged writes may lie behind a tear, where MySQL does not see them.
         if alone or (state.may_lack_writes and channel and channel.is_torn):
-            why = f"the relay log, with {alone.count() or 'perhaps'} transactions that {state.primary} lacks"
+            whom = f"{state.primary} lacks" if state.primary else "the witness's log replaces"
+            why = f"the relay log, with {alone.count() or 'perhaps'} transactions that {whom}"
             keeper.keep_relay_log(conn, why, is_missed=bool(alone) and state.may_lack_writes)
         self._login.forget()  # RESET REPLICA also resets the heartbeat period: a PointTo must follow
         replica.discard_relay_log(conn, held | alone, timeout=STATEMENT_SECONDS)

@@ -529,7 +529,7 @@ class Rebuilder:
         hang = report is not None and report.mysql is not None and report.mysql.commits_wait_seconds >= GONE_SECONDS
         me = state.members.get(context.me)
         could_help = me is not None and me.role is MemberRole.DATA
-        return state.is_short_of_replicas() or (hang and could_help and context.hears(state.primary))
+        return state.is_short_of_acks() or (hang and could_help and context.hears(state.primary))
 
     async def _save(self, alone: GTIDSet, donor: str, epoch: int) -> tuple[GTIDSet, str]:
         """Copy the transactions `alone` from the binary log to a file. Return those in files, and why not all are."""

@@ -60,6 +60,7 @@ from raftctl.controller.watchers.replication.flusher import FlusherWatch
 from raftctl.controller.watchers.replication.moved_names import MovedNameWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
+from raftctl.controller.watchers.replication.witness_log import WitnessLogWatch
 from raftctl.controller.watchers.sources.backlog import BacklogWatch
 from raftctl.controller.watchers.sources.findings import SourceFindingsWatch
 from raftctl.controller.watchers.sources.history import SourceHistoryWatch
@@ -103,6 +104,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     RefusedWriters,
     RelayLogWatch,
     FlusherWatch,
+    WitnessLogWatch,
     RelaxedWatch,
     DiskWatch,
     pulse.PulseWatch,
@@ -197,6 +199,7 @@ class MysqldReconciler:
             source_password=self.watcher(SourceWatch).password,
             spare_backlog=lambda: self.watcher(BacklogWatch).spare,
             lifted_delay=lambda: self.watcher(EmptiedWatch).lifted_delay,
+            fetch_log=self.watcher(WitnessLogWatch).fetch,
         )
         self._rebuilder = Rebuilder(
             errant=lambda: self.watcher(ErrantWatch).known,
@@ -250,6 +253,8 @@ class MysqldReconciler:
             backup=self.watcher(BackupWatch).report,
             drained_version=self.step.drain.drained_version(self._log.state),
             stopped_epoch=self.memory.proofs.stopped_epoch,
+            log_key=self.watcher(WitnessLogWatch).newest_key,
+            log_trouble=self.watcher(WitnessLogWatch).trouble,
         )
 
     @property
@@ -339,7 +344,8 @@ class MysqldReconciler:
             await self._give_way()
             self._wake.clear()
             state = self._log.state
-            known = Circumstances(confirmed=self.confirmed, killed=self._executor.was_killed(state))
+            ships = self.watcher(WitnessLogWatch).ships
+            known = Circumstances(confirmed=self.confirmed, ships=ships, killed=self._executor.was_killed(state))
             self.step.probes()
             probe, clone = await self._probe()
             copy = await self._rebuilder.watch(probe, clone, state, confirmed=known.confirmed)
@@ -568,7 +574,7 @@ class MysqldReconciler:
             if isinstance(action, do.AskPrimary):
                 answer: Answer = await self._context.held_by(action.primary)
             elif isinstance(action, do.DiscardRelayLog):
-                held, answer = await self._context.held_by(state.primary), None
+                held, answer = await self._context.held_by(state.primary) if state.primary else GTIDSet(), None
                 await loop.run_in_executor(self._acting, self._executor.discard_relay_log, held, self.keeper)
                 self.keeper.poke()
             else:

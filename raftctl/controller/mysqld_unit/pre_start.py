@@ -213,6 +213,9 @@ class PreStartCheck:
         if _is_damaged(self._directory, files):
             self._start("InnoDB reported damaged data, so its data will be replaced")
             return
+        if compared.only_own and not _may_have_tail(files):
+            self._start("its binary log does not end with transactions of its own")
+            return
         try:
             with unacknowledged.last_binlog(files) as binlog:
                 cut = unacknowledged.plan_cut(binlog, compared.held, compared.fetched_again)

@@ -63,12 +63,14 @@ class Compared(msgspec.Struct, frozen=True, tag="compared"):
     """Tells the pre-start check to keep only the transactions in `held`.
 
     `held` is the union of the primary's GTID set and the cluster's `required_gtids`.
-    `fetched_again`: those of them that the new primary may have got from an outside source, as this member had."""
+    `fetched_again`: those of them that the new primary may have got from an outside source, as this member had.
+    `only_own`: the primary is lost, and `held` may lack what this member has applied from it."""
 
     primary: str
     epoch: int
     held: GTIDSet
     fetched_again: GTIDSet = GTIDSet()
+    only_own: bool = False
 
 
 class Damage(msgspec.Struct, frozen=True):

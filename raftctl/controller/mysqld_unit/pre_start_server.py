@@ -132,13 +132,17 @@ class PreStartServer:
         if not isinstance(verdict, Compare):
             return verdict
         try:
-            held = await self.held_by(verdict.primary)
+            held = await self.held_by(verdict.primary) if verdict.held is None else verdict.held
         except MySQLError as error:
             return Wait(f"cannot get the primary's transactions ({error})", is_confirmed=True)
         again = held - state.required_gtids if state.sources and state.previous_primary == self.me else GTIDSet()
         # During a promotion, the primary may not have applied all its required GTIDs yet.
         return Compared(
-            primary=verdict.primary, epoch=state.epoch, held=held | state.required_gtids, fetched_again=again
+            primary=verdict.primary,
+            epoch=state.epoch,
+            held=held | state.required_gtids,
+            fetched_again=again,
+            only_own=verdict.held is not None and not state.sources,
         )
 
     async def _may_cut(self, epoch: int) -> PreStartAnswer:
@@ -146,6 +150,6 @@ class PreStartServer:
             state = await self.current(READ_SECONDS)
         except TimeoutError:
             return NO_QUORUM
-        if state.epoch != epoch or state.primary in ("", self.me) or self.me in state.sync_set:
+        if state.epoch != epoch or state.last_primary == self.me or self.me in state.sync_set:
             return Wait("the primary changed")
-        return Start(f"{state.primary} is the primary of epoch {epoch}")
+        return Start(f"no other member has been promoted in epoch {epoch}")

@@ -7,7 +7,7 @@ A primary first tries a switchover, and another one if its successor fails. If n
 Exception: with Group Replication, the primary leaves the group if possible, and the other members elect a new primary.
 
 A stop that the cluster cannot afford then waits briefly for a member that is on its way back (rule R23).
-With `durability_policy: available`, a replica also waits until commits no longer need its acknowledgement."""
+With a witness, or `durability_policy: available`, a replica also waits until commits no longer need it."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from raftctl import presence, tls
 from raftctl.client.api import ApiClient, CallError
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER
 from raftctl.cluster.rules.group import members_needed
+from raftctl.cluster.settings.durability import can_do_without_a_replica
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.fencing import Fenced, FencingEscalation, own_endpoint
 from raftctl.controller.watchdog.protocol import WatchdogFiles, note_fencing
@@ -186,8 +187,9 @@ class _PlannedStop:
                 return not (isinstance(error, RefusedError) and error.reason == Reason.CHANGE_UNDER_WAY)
             return False  # it has become the primary meanwhile, and hands over
 
-        is_strict = state.settings.durability_policy == "strict"
-        return is_strict or bool(wait_until(is_released, timeout=min(deadline.left, RELEASE_SECONDS)))
+        return not can_do_without_a_replica(state) or bool(
+            wait_until(is_released, timeout=min(deadline.left, RELEASE_SECONDS))
+        )
 
     def _facts(self) -> MemberFacts:
         try:

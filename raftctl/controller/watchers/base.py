@@ -105,14 +105,20 @@ class Session:
 
     def open(self) -> Connection:
         """Return the lasting connection. If it has ended, make another one and pass it to `on_connect`."""
-        if self._conn is None or self._conn.has_hung_up():
-            self._conn = self.another()
+        if (conn := self._conn) is None or conn.has_hung_up():
+            conn = self.another()
             try:
-                self.on_connect(self._conn)
+                self.on_connect(conn)
             except MySQLError:
-                self._conn.close()
+                conn.close()
                 raise
-        return self._conn
+            self._conn = conn
+        return conn
+
+    def take(self) -> Connection:
+        """Like `open`, but the caller keeps the connection, and closes it. Another thread may call `open` meanwhile."""
+        conn, self._conn = self._conn, None
+        return self.another() if conn is None or conn.has_hung_up() else conn
 
     def another(self) -> Connection:
         """Return a further connection, which the caller closes."""

@@ -22,7 +22,7 @@ from raftctl.mysql.replication.dump_request import binary_log
 
 HEADER: Final = struct.Struct("<IBIIIH")  # time, type, server id, size, end position, flags
 _GTIDS: Final = (EventType.GTID, EventType.GTID_TAGGED)
-_INTACT: Final = 0x2144DF1C  # the CRC-32 of any bytes that end with their own CRC-32
+INTACT: Final = 0x2144DF1C  # the CRC-32 of any bytes that end with their own CRC-32
 _CREATED: Final = slice(HEADER.size + 52, HEADER.size + 56)  # in a description: not 0 after a restart of the server
 _SERVER_ID: Final = slice(5, 9)
 _IGNORABLE: Final = 0x80
@@ -46,8 +46,9 @@ class Logged(NamedTuple):
 class GTIDCollector:
     """Builds a set from single transactions, in little memory."""
 
-    def __init__(self) -> None:
-        self._runs: dict[tuple[str, str, int], int] = {}  # the first number of each run, by its last
+    def __init__(self, first: GTIDSet = GTIDSet()) -> None:  # noqa: B008 (frozen)
+        # The first number of each run, by its last.
+        self._runs = {(run.uuid, run.tag, run.last): run.first for run in first.intervals()}
 
     def add(self, gtid: Interval) -> None:
         uuid, tag, number, _ = gtid
@@ -71,6 +72,11 @@ class Copied:
 
 def has_checksums(description: bytes) -> bool:
     return description[-5] == 1
+
+
+def rotated_to(rotation: bytes) -> bytes:
+    """Return the file that a ROTATE event names. The first one of a dump comes before any description."""
+    return rotation[HEADER.size + 8 : -4 if zlib.crc32(rotation) == INTACT else None]
 
 
 def _is_local(header: bytes, description: bytes) -> bool:
@@ -101,9 +107,7 @@ def copy_from_server(
     events = binary_log(conn, known, start)
     for event in events:
         if event[4] == EventType.ROTATE:
-            file = event[HEADER.size + 8 : -4 if zlib.crc32(event) == _INTACT else None].decode(
-                errors="surrogateescape"
-            )
+            file = rotated_to(event).decode(errors="surrogateescape")
         elif event[4] == EventType.FORMAT_DESCRIPTION:
             description, is_described = _standing_alone(event), False
         elif event[4] in _GTIDS:
@@ -134,7 +138,7 @@ def _copy_transaction(
 ) -> tuple[int, int]:
     """Return how many statements it has, and where it ends. This runs for each event of a busy server."""
     statements, query, tail, tick_at = 0, int(EventType.QUERY), -4 if checksums else None, length - _TICK_BYTES
-    while event and (not checksums or zlib.crc32(event) == _INTACT):
+    while event and (not checksums or zlib.crc32(event) == INTACT):
         out.write(event)
         if event[4] == query and not event.endswith((b"\0BEGIN", b"\0COMMIT"), 0, tail):
             statements += 1

@@ -228,6 +228,17 @@ class Connection:
             self._session._execute_command(code, payload)
             yield from self._session.packets()
 
+    def stream(self, code: int, payload: bytes) -> socket.socket:
+        """Send a command of MySQL's protocol, and leave the rest of the conversation to the caller.
+
+        Each call on the socket may take `timeout`. Afterwards only `hang_up` and `close` are of use."""
+        with self._call((), None):
+            self._session._execute_command(code, payload)
+        self._awaits_answer = True
+        raw: socket.socket = self._session._sock
+        raw.settimeout(self.timeout)
+        return raw
+
     def allow_several_statements(self) -> None:
         """Let `execute` take several, with semicolons between them. They end at the first error."""
         with self._call((), None):

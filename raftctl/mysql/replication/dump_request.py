@@ -1,7 +1,7 @@
 """Ask a server for its binary log as a replica does. A rehearsal reads no more than the first event (rule R17).
 
 By then the server has checked the account, that it still has every transaction that the replica lacks, and that it
-can open the first file to send. The request does no harm:
+can open the first file to send. That request does no harm:
 - It has no server UUID and the server id 0, so the server ends no other dump thread.
 - It does not ask for semi-sync, so it acknowledges nothing.
 - It asks for a heartbeat for each event that the server skips. So the server answers at once, and stops when it finds
@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import socket
 import struct
 import uuid
 from collections.abc import Generator
 from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.names import SHIPPER_SERVER_ID, SHIPPER_UUID
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection
 
@@ -29,6 +31,10 @@ _PACKETS: Final = 2  # the first one only names the file, before the server open
 _BEYOND_EVERY_FILE: Final = 1 << 62
 _CANNOT_SERVE: Final = 1236  # ER_SOURCE_FATAL_ERROR_READING_BINLOG, whatever the reason
 _TAGGED_FORMAT: Final = 1 << 56 | 1
+_HEARTBEAT_NANOSECONDS: Final = 100_000_000  # a dump thread notices that its reader has gone when it next sends
+_WITH_CHECKSUMS: Final = (
+    "@source_binlog_checksum = @@GLOBAL.binlog_checksum, @master_binlog_checksum = @@GLOBAL.binlog_checksum"
+)
 
 
 def ask_for_binary_log(conn: Connection, has: GTIDSet, *, offset: int = _FIRST_EVENT) -> None:
@@ -56,13 +62,26 @@ def surely_serves(conn: Connection, has: GTIDSet) -> bool:
 
 def binary_log(conn: Connection, has: GTIDSet, start: tuple[str, int] | None = None) -> Generator[bytes]:
     """Yield the events of all other transactions, up to the log's present end. `start`: a file and an offset."""
+    conn.execute(f"SET {_WITH_CHECKSUMS}")
+    return conn.command(_DUMP_GTID, _request(has, start, flags=_NON_BLOCKING, server_id=0))
+
+
+def acknowledging_dump(conn: Connection, has: GTIDSet, start: tuple[str, int] | None) -> socket.socket:
+    """Ask for all other transactions as the shipper, with semi-sync. Return the socket on which they arrive.
+
+    `has` must include all before `start`, because MySQL takes the request as an acknowledgement of that position."""
     conn.execute(
-        "SET @source_binlog_checksum = @@GLOBAL.binlog_checksum, @master_binlog_checksum = @@GLOBAL.binlog_checksum"
+        f"SET {_WITH_CHECKSUMS}, @rpl_semi_sync_replica = 1, @rpl_semi_sync_slave = 1, @replica_uuid = %s,"
+        " @slave_uuid = %s, @source_heartbeat_period = %s, @master_heartbeat_period = %s",
+        (SHIPPER_UUID, SHIPPER_UUID, _HEARTBEAT_NANOSECONDS, _HEARTBEAT_NANOSECONDS),
     )
+    return conn.stream(_DUMP_GTID, _request(has, start, flags=0, server_id=SHIPPER_SERVER_ID))
+
+
+def _request(has: GTIDSet, start: tuple[str, int] | None, *, flags: int, server_id: int) -> bytes:
     file, offset = start or ("", _FIRST_EVENT)
     name, gtids = file.encode(errors="surrogateescape"), encode(has)
-    head = struct.pack(f"<HII{len(name)}sQI", _NON_BLOCKING, 0, len(name), name, offset, len(gtids))
-    return conn.command(_DUMP_GTID, head + gtids)
+    return struct.pack(f"<HII{len(name)}sQI", flags, server_id, len(name), name, offset, len(gtids)) + gtids
 
 
 def wait_for_index(conn: Connection, file: str) -> None:

@@ -14,6 +14,7 @@ from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.rules.losses import FLAG, kept_after
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
+from raftctl.planner.local.replicated import at_promotion
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport
@@ -24,7 +25,7 @@ replace = msgspec.structs.replace
 
 FRESH_SECONDS: Final = 2.0  # a receiver that could not connect this recently has received nothing since
 _SHOWN_MAX: Final = 200  # characters of a GTID set in a message
-_CHANGE_THE_RELAY_LOG: Final = (do.PointTo, do.ForgetSource, do.ClearDelay, do.DiscardRelayLog, do.Rebuild)
+_CHANGE_THE_RELAY_LOG: Final = (do.PointTo, do.FetchLog, do.ForgetSource, do.ClearDelay, do.DiscardRelayLog, do.Rebuild)
 
 
 def _primary_epoch(state: ClusterState) -> tuple[int, int]:
@@ -40,7 +41,8 @@ class Held(msgspec.Struct, frozen=True):
 
     `received`: not executed yet, and perhaps acknowledged. `lost`, `forgot`: as in the member's report.
     `promoted`: the promotions up to this incarnation and epoch are past, also if the log is replayed.
-    `given_up`: what it had when a person let the cluster go on without that. New writes may get the same GTIDs."""
+    `given_up`: what it had when a person let the cluster go on without that. New writes may get the same GTIDs.
+    `replicated`: as the primary, what it knows another member to keep (`planner/local/replicated.py`)."""
 
     executed: GTIDSet = GTIDSet()
     received: GTIDSet = GTIDSet()
@@ -48,6 +50,7 @@ class Held(msgspec.Struct, frozen=True):
     forgot: bool = False
     promoted: tuple[int, int] = (0, 0)
     given_up: GTIDSet = GTIDSet()
+    replicated: GTIDSet | None = None
 
 
 class HighWater:
@@ -69,7 +72,8 @@ class HighWater:
         if state.phase is Phase.UNINITIALIZED:
             return ""
         if state.primary == me and state.has_promoted_since(*self.held.promoted):
-            self.held = Held()  # now the required GTIDs say what it must have
+            # Now the required GTIDs say what it must have.
+            self.held = Held(replicated=at_promotion(self.held.replicated, state))
         held, executed = self.held, seen.gtid_executed
         lost = held.executed - executed
         dropped = held.received - executed - seen.gtid_received
@@ -84,7 +88,7 @@ class HighWater:
             if state.engine.traits.needs_all_reports:  # the next attempt to bootstrap must not ask again
                 all_lost &= kept
         promoted = max(held.promoted, _primary_epoch(state))
-        self.held = Held(executed, received - executed, all_lost, forgot, promoted, given_up)
+        self.held = Held(executed, received - executed, all_lost, forgot, promoted, given_up, held.replicated)
         if seen.group is not None and seen.group.state is GroupState.ONLINE and seen.group.has_majority and forgot:
             self.caught_up()
         if lost or dropped:

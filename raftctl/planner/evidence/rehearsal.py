@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.witness import with_witnesses
 from raftctl.planner.local.actions import RepairAccounts
 from raftctl.planner.view import UP_STATES, ClusterView
 from raftctl.reports.facts import MemberReport, PathFailure
@@ -46,7 +47,7 @@ def can_serve(state: ClusterState, view: ClusterView, candidate: str, *, if_all_
     reports = {m: report for m in state.data_members if (report := view.up(state, m))}
     failed = failures(state, reports, candidate)
     able = [m for m in (state.data_members if if_all_return else reports) if m not in failed]
-    return candidate in able and can_commit(state, able)
+    return candidate in able and can_commit(state, with_witnesses(state, view, able))
 
 
 def repair(

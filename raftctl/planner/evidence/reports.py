@@ -257,13 +257,15 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
     GTID sets change all the time, so they wait for the next regular report."""
     mysql = report.mysql
     if mysql is None:
-        return (report.version, report.fenced_epoch)
+        log = report.witness_log
+        return (report.version, report.fenced_epoch, log and (log.log, log.forgot, log.is_receiving, log.trouble))
     seen = mysql.observation
     return (
         report.version,
         report.fenced_epoch,
         report.locked,
         report.source_acks,
+        report.ships,
         report.has_outside_acks,
         report.note,
         report.unfit,

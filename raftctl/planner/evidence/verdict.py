@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 import msgspec
 
 from raftctl.cluster.commands import Cause
-from raftctl.cluster.settings.durability import can_commit
+from raftctl.cluster.settings.durability import can_commit, stand_ins
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local.stalls import STALL_SECONDS, has_stalled
 from raftctl.planner.local.vitals import is_far_above
@@ -90,7 +90,7 @@ def hands_over(state: ClusterState) -> bool:
 def has_successor(state: ClusterState) -> bool:
     """Whether raftctl would replace the primary by itself, and the other members could then commit."""
     replicas = [m for m in state.sync_set if m not in (state.primary, *state.locked)]
-    return state.is_failover_automatic and can_commit(state, replicas)
+    return state.is_failover_automatic and can_commit(state, [*replicas, *stand_ins(state)])
 
 
 def is_worth_waiting(state: ClusterState, me: str, pulse: Pulse) -> bool:

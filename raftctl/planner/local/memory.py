@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.settings.durability import may_lower_acks
+from raftctl.cluster.settings.durability import can_do_without_a_replica, may_lower_acks, stand_ins
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence import rehearsal
@@ -28,6 +28,7 @@ from raftctl.planner.local.lag import WriteAges
 from raftctl.planner.local.outside_acks import OutsideAcks
 from raftctl.planner.local.pacing import RETRY_SECONDS, ActionBackoff, Pace, closes
 from raftctl.planner.local.proofs import Answer, Proofs
+from raftctl.planner.local.replicated import Replicated
 from raftctl.planner.local.sources import Following
 from raftctl.planner.local.stalls import (
     APPLIER_SECONDS,
@@ -44,6 +45,7 @@ from raftctl.planner.local.stalls import (
 )
 from raftctl.planner.local.synced import SyncedBacklog
 from raftctl.planner.local.waiting import Job, WaitMeter
+from raftctl.planner.local.witness_log import may_ship
 from raftctl.planner.plans import (
     Authority,
     CatchUp,
@@ -54,9 +56,10 @@ from raftctl.planner.plans import (
     GroupContext,
     LocalContext,
     LocalPlan,
+    LogToFetch,
     Suitability,
 )
-from raftctl.planner.semi_sync import last_writes
+from raftctl.planner.semi_sync import last_writes, recovery
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
 from raftctl.planner.view import ClusterView, receives, version_of
 from raftctl.reports.facts import (
@@ -98,6 +101,7 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     The classes LocalContext and MySQLFacts explain most fields."""
 
     confirmed: bool  # the controller has caught up with the leader. Read it before the probe, like the cluster state
+    ships: bool = False  # the shipper has not ended. Read this before the probe, too
     lease_valid: bool = False
     was_primary: bool = False  # the controller's last process ended as the primary's
     incomplete: bool = False
@@ -203,6 +207,7 @@ class Memory:
         self._commits = StalledCommits()
         self.outside_acks = OutsideAcks()
         self.synced = SyncedBacklog()
+        self._replicated = Replicated()
         self._flusher = FlusherChoice()
         self._applier = stalled_applier()
         self._reset = reset_applier()
@@ -245,6 +250,7 @@ class Memory:
         ):
             detector.note(seen, now)
         self._backoff.note(state.version, now)
+        self._note_replicated(state, probe, known)
         self._flusher.note(state, self._me, seen, known.flusher, known.heard.get(state.source_of(self._me)), now)
         if probe.state is MySQLState.DOWN or known.started_read_only:
             self._group.mysqld_starts()
@@ -272,6 +278,14 @@ class Memory:
         if not (in_memory and known.flushed):
             return probe
         return msgspec.structs.replace(probe, observation=msgspec.structs.replace(seen, in_memory=in_memory))
+
+    def _note_replicated(self, state: ClusterState, probe: ProbeResult, known: Circumstances) -> None:
+        held, seen = self.high_water.held, probe.observation
+        if seen is None or not known.confirmed or state.primary != self._me or not stand_ins(state):
+            self._replicated.stop()
+            return
+        found = self._replicated.note(held.replicated, state, probe.session, seen, known.reports)
+        self.high_water.held = msgspec.structs.replace(held, replicated=found)
 
     def _revise_proofs(self, seen: MySQLObservation | None, known: Circumstances) -> None:
         # An fsync can fail while mysqld runs.
@@ -411,6 +425,7 @@ class Memory:
             flusher=self._flusher.is_wanted,
             suitability=self._suitability(known),
             last_writes_from=self._last_writes_from(state, seen, known, now),
+            log_to_fetch=self._log_to_fetch(state, seen, known, now),
             rebuildable=known.rebuildable,
             epoch_seconds=now - self._epoch_at,
             is_draining=known.is_draining,
@@ -442,6 +457,14 @@ class Memory:
         source = last_writes.source_for(state, self.report, known.heard)
         is_needed = source is not None and not last_writes.writes(source) <= seen.holds
         return source.member if source and is_needed and last_writes.can_send(source, seen.holds) else ""
+
+    def _log_to_fetch(
+        self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
+    ) -> LogToFetch | None:
+        if seen is None or not self._fetches.may_fetch(state, now, receiver_runs=seen.receiver_runs):
+            return None
+        is_sound = not (known.incomplete or known.unverified or self.high_water.held.given_up)
+        return recovery.log_to_fetch(state, self.report, known.heard) if is_sound else None
 
     def _group_context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float
@@ -511,6 +534,7 @@ class Memory:
             failed_paths=known.failed_paths,
             relaxed=known.relaxed,
             flusher=self._flusher.report,
+            ships=known.ships or may_ship(state, self._me),
         )
 
     def _note(self, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> str:
@@ -611,7 +635,8 @@ class Memory:
         rest = self._pace.rest((state.version, mysql, self._is_starting, elects), settled=settled, now=now)
         # With a short election timeout, a frozen mysqld must be noticed sooner, too.
         # Commits that have just begun to hang may go on without a replica, and the leader needs fresh facts for that.
-        is_urgent = 0 < self._commits.seconds < state.settings.silence_deadline and may_lower_acks(state)
+        can_go_on = may_lower_acks(state) or can_do_without_a_replica(state)
+        is_urgent = 0 < self._commits.seconds < state.settings.silence_deadline and can_go_on
         longest = state.settings.election_timeout / (10 if is_urgent else 2)
         return RETRY_SECONDS if self.failure else min(rest, longest)
 
@@ -659,7 +684,7 @@ class Memory:
         self._begun_at[type(action)] = now
         if isinstance(action, do.StartApplier):
             self._applier_backoff.tried(now)
-        if isinstance(action, do.PointTo):
+        if isinstance(action, do.PointTo | do.FetchLog):
             self._fetches.begins(now)
         if isinstance(action, do.JoinGroup):
             self._join_backoff.failed(now)

@@ -15,6 +15,7 @@ import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.witness import log_in
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import MySQLObservation, Reader, outsiders
 
@@ -103,4 +104,5 @@ def _are_held(state: ClusterState, reports: Mapping[str, MemberReport], gtids: G
     names = [m for m in state.sync_set if m not in (state.primary, *state.locked, *state.passive) and m in reports]
     replicas = [reports[m].observation for m in names if not reports[m].unfit]
     holders = [seen for seen in replicas if seen and seen.semi_sync.replica_enabled and gtids <= seen.keeps]
-    return not gtids or len(holders) >= state.source_acks
+    log = log_in(state, reports.get(state.acting_witness))
+    return not gtids or len(holders) + bool(log and not log.forgot and gtids <= log.holds) >= state.source_acks

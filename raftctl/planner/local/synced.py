@@ -44,7 +44,9 @@ class SyncedBacklog:
 
     def begins(self, action: do.Action) -> None:
         match action:
-            case do.PointTo(keeps_relay_log=False) | do.DiscardRelayLog() | do.ForgetSource() | do.Rebuild():
+            case do.PointTo(keeps_relay_log=False) | do.FetchLog():
+                self._forget()
+            case do.DiscardRelayLog() | do.ForgetSource() | do.Rebuild():
                 self._forget()
             case do.StartReceiver():
                 self._is_stopped = False

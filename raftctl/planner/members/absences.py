@@ -1,7 +1,8 @@
 """The budget for planned absences (rule R23).
 
 The promise: a member is taken away beside another one only if the rest can still commit with the configured
-durability. Only such a second absence is held back: never the first, and never work on a member that is away already.
+durability, for which a witness may stand in. Only such a second absence is held back: never the first, and never
+work on a member that is away already.
 
 The state has the rebuilds, the removals and the announced stops of mysqld. The leader ends a stop when the member works
 again, whatever has become of the command."""
@@ -17,6 +18,7 @@ from raftctl.cluster.commands import AnnounceStop, EndStop
 from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.witness import with_witnesses
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
 from raftctl.reports.facts import MySQLState
@@ -78,7 +80,8 @@ def refuse_absence(
         return None
     away = {name, *(one.member for one in others)}
     left = [m for m in state.data_members if m not in away and _works(state, view, m)]
-    if _suffice(msgspec.structs.replace(state, retiring=(*state.retiring, name)) if for_good else state, left):
+    after = msgspec.structs.replace(state, retiring=(*state.retiring, name)) if for_good else state
+    if _suffice(after, left if for_good else with_witnesses(state, view, left)):
         return None
     first = awaited[0]
     text = f"{' and '.join(map(str, awaited))}, and the cluster cannot spare {name} at the same time"

@@ -11,8 +11,9 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import by_zone, is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.engines import rules_for
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.rehearsal import failures_in
-from raftctl.planner.evidence.trust import lacking_rows
+from raftctl.planner.evidence.trust import Use, distrust, lacking_rows
 from raftctl.planner.prediction.explanation import ZoneExplanation, acknowledges, is_applying, why_not_ready
 from raftctl.planner.prediction.forecast import forecast
 from raftctl.planner.view import ClusterView, Seen, receives
@@ -228,6 +229,9 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
     count while commits wait for replicas, and a member that can take over keeps up with the primary."""
     if unreplicated := view.members[state.primary].report.unreplicated:
         return unreplicated.count()
+    if (log := witness.present_log(state, view)) and not log.forgot and _commits_wait(state, primary):
+        has_copy = any(m != state.primary and not _has_lost_its_copy(state, view, m) for m in state.data_members)
+        return 0 if has_copy else (primary.gtid_executed if not log.holds else log.start).count()
     successors = rules_for(state.engine).successors(state, view)
     safe = GTIDSet()
     for name in state.data_members:
@@ -243,6 +247,15 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
         if alone or (had is not None and had.gtid_executed <= safe):
             return 0
     return (primary.gtid_executed - safe).count()
+
+
+def _has_lost_its_copy(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether this member could not take a witness's log over. One that is merely away keeps what it had."""
+    report = view.members[name].report if name in view.members else None
+    if report is None:
+        return name in state.joining
+    is_empty = name in state.joining and not state.required_gtids <= report.transactions
+    return is_empty or distrust(report, Use.FAILOVER) is not None
 
 
 def _commits_wait(state: ClusterState, primary: MySQLObservation) -> bool:

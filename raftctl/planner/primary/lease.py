@@ -113,7 +113,7 @@ def _is_stuck(state: ClusterState, view: ClusterView, verdict: Verdict) -> bool:
         refusal.reason in _DELAYS for refusal in verdict.refusals
     ):
         return False
-    return bool(verdict.refusals) or state.phase is not Phase.STEADY or state.is_short_of_replicas()
+    return bool(verdict.refusals) or state.phase is not Phase.STEADY or state.is_short_of_acks()
 
 
 def _gain(state: ClusterState, view: ClusterView, voter: str) -> int:

@@ -1,4 +1,4 @@
-"""With `durability_policy: available`: for which replicas should commits stop waiting now? (rule R6)
+"""For which replicas should commits stop waiting now? A witness stands in, or `available` lowers k (rules R6, R26).
 
 That takes two signs: the replica seems to be absent, and the primary shows that its commits get no answer. So a
 replica that is only slow or still attaching keeps its place, and a primary that fails can still be replaced.
@@ -11,6 +11,7 @@ from typing import Final
 from raftctl.cluster.names import replication_user
 from raftctl.cluster.settings.durability import acknowledges_ahead
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.verdict import Lost, Slow, channels_from_primary, fell_silent, is_slow, judge
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState
@@ -20,9 +21,14 @@ FRESH_REPORTS: Final = 1.5  # in report intervals: the primary has missed no rep
 
 
 def excused(state: ClusterState, view: ClusterView) -> list[str]:
+    """Return the replicas without which the policy `available` goes on."""
+    return missed(state, view) if state.settings.durability_policy == "available" else []
+
+
+def missed(state: ClusterState, view: ClusterView) -> list[str]:
     """Return the acknowledging replicas that are about to stop, or for which commits wait in vain."""
     report, settings = view.up(state, state.primary), state.settings
-    if settings.durability_policy != "available" or report is None or not _is_sound(state, view):
+    if report is None or not _is_sound(state, view):
         return []
     assert report.mysql is not None
     semi_sync = report.observation.semi_sync if report.observation else None
@@ -87,9 +93,10 @@ def is_connected(state: ClusterState, view: ClusterView, member: str) -> bool:
 def should_delay_stop(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether commits still need this replica, and soon will not."""
     source = view.observation(state, state.primary)
-    if state.settings.durability_policy != "available" or source is None or member not in state.unlocked_acknowledgers:
+    has_way = state.settings.durability_policy == "available" or witness.candidate(state, view, state.primary)
+    if not has_way or source is None or member not in state.unlocked_acknowledgers:
         return False
-    able = len(set(acknowledging(state, view)) - {member})
+    able = len(set(acknowledging(state, view)) - {member}) + witness.acknowledges(state, view)
     is_writing = source.writable or state.phase is Phase.PROMOTING
     # Turning semi-sync off restarts the receiver, and MySQL can hang if that happens during the shutdown.
     own = view.observation(state, member)

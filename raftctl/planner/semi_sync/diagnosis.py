@@ -10,11 +10,13 @@ from raftctl.cluster.rules.losses import FLAG
 from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.disaster.forced import continue_without
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.high_water import committed, would_lose
 from raftctl.planner.evidence.rehearsal import can_serve
 from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, channels_from_primary, judge
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.forgetting import has_forgotten
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
@@ -23,6 +25,7 @@ from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import DIVERGED
 
 SHUT_OUT_SECONDS = GRACE_SECONDS - 1  # shorter, so that these replicas are still in the sync set
+LATE_SECONDS = 2.0  # no report is so much older than another one
 RESTART_SECONDS = 30.0  # a mysqld that crashed or is restarted usually answers again within this time
 
 
@@ -39,9 +42,22 @@ def diagnose(state: ClusterState, view: ClusterView, member: str) -> Lost | None
     up = {m: answer for m in state.sync_set if (answer := view.up(state, m))}
     if report.version == state.version and member in up and (seen := report.observation):
         lost = lost_writes(state, up, member) | (committed(state, view) - seen.gtid_executed)
-        if lost:
+        if lost := lost | _lost_to_the_log(state, view, report):
             return Lost(Cause.WRITES_LOST, f"{member} has lost {lost.count()} transactions")
     return None
+
+
+def _lost_to_the_log(state: ClusterState, view: ClusterView, primary: MemberReport) -> GTIDSet:
+    """Return what the witness has, and the primary no longer. The reports differ in age, so it must be read-only."""
+    log, seen = witness.present_log(state, view), primary.observation
+    if (
+        log is None
+        or seen is None
+        or not seen.is_read_only
+        or view.members[primary.member].closed_seconds < LATE_SECONDS
+    ):
+        return GTIDSet()
+    return log.logged - holdings(seen)
 
 
 def unattached(state: ClusterState, view: ClusterView) -> str:
@@ -50,7 +66,7 @@ def unattached(state: ClusterState, view: ClusterView) -> str:
     They hear its controller, so the network works. It may be a firewall, `max_connections` or an account."""
     replicas = [m for m in state.acknowledgers if view.up(state, m)]
     shut_out = [m for m in replicas if view.members[m].shut_out_seconds >= SHUT_OUT_SECONDS]
-    if not shut_out or len(replicas) - len(shut_out) >= state.required_acks:
+    if not shut_out or len(replicas) - len(shut_out) + witness.acknowledges(state, view) >= state.required_acks:
         return ""
     if state.settings.durability_policy == "available" and any(
         receives(state, view.up(state, m)) for m in state.passive
@@ -70,7 +86,8 @@ def _shut_out(state: ClusterState, view: ClusterView, member: str) -> str:
     # A primary that gives no answer may be cut off in both directions, so do not count on its acknowledgements.
     channels = channels_from_primary(state, view).values()
     answers = any(channel.receiver_error_code and not channel.cannot_connect for channel in channels)
-    helps = any(can_serve(state, view, m) for m in replicas) and (answers or can_commit(state, replicas))
+    commits = can_commit(state, witness.with_witnesses(state, view, replicas))
+    helps = any(can_serve(state, view, m) for m in replicas) and (answers or commits)
     may_follow = state.is_failover_automatic and not infeasible(state, view)
     is_held_back = not state.is_failover_automatic and state.settings.durability_policy == "strict"
     return why if helps and (may_follow or is_held_back) else ""
@@ -84,7 +101,8 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         text = f"{state.primary} accepted writes without waiting for a replica, so the replicas may lack some writes"
         return Refusal(Reason.PRIMARY_ALONE, text)
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
-    return _too_few_to_fence(state, up) or _may_lack_writes(state, view, up) or _none_can_take_over(state, view, up)
+    refusal = _too_few_to_fence(state, up) or _may_lack_writes(state, view, up) or _none_can_take_over(state, view, up)
+    return recovery.infeasible(state, view) if refusal and state.stand_in else refusal
 
 
 def _too_few_to_fence(state: ClusterState, up: list[MemberReport]) -> Refusal | None:

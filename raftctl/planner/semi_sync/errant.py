@@ -12,6 +12,7 @@ import msgspec
 
 from raftctl.cluster.commands import BeginRebuild
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence import witness
 from raftctl.planner.members.absences import refuse_absence
 from raftctl.planner.members.membership import Membership
 from raftctl.planner.semi_sync.sync_set import able_without
@@ -55,5 +56,6 @@ def _is_left_to_a_person(state: ClusterState, name: str) -> bool:
 
 def _can_do_without(state: ClusterState, view: ClusterView, name: str) -> bool:
     """The member may still acknowledge. Even with the policy `available`, no write has fewer copies for this."""
-    others_suffice = len(able_without(state, view, name)) >= state.source_acks
+    has_witness = bool(witness.candidate(state, view, state.primary))
+    others_suffice = len(able_without(state, view, name)) + has_witness >= state.source_acks
     return others_suffice and refuse_absence(state, view, name) is None

@@ -14,6 +14,7 @@ from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned, zones_of
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.rehearsal import failures_in
 from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.prediction.estimates import about
@@ -32,6 +33,7 @@ from raftctl.planner.prediction.explanation import (
     work_seconds,
 )
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.last_writes import source_for, writes
@@ -187,11 +189,24 @@ def as_fenced(state: ClusterState, view: ClusterView) -> ClusterView:
         source = source_for(state, own, reports)
         if source and is_applying(source) and source.member not in own.failed_paths:
             view = _stopped(state, _receive(view, (name,), writes(source)))
-    return view
+    return _with_log_fetched(state, view) if state.stand_in else view
+
+
+def _with_log_fetched(state: ClusterState, view: ClusterView) -> ClusterView:
+    assert state.stand_in is not None
+    name = state.stand_in.witness
+    if (told := witness.report_of(state, view, name)) is None:
+        return view
+    fenced = replace(view.members[name], fenced_seconds=float("inf"), report=replace(told, fenced_epoch=state.epoch))
+    view = replace(view, members=view.members | {name: fenced})
+    for own in filter(None, [view.up(state, m) for m in state.data_members]):
+        if (log := recovery.log_to_fetch(state, own, {name: fenced.report})) and log.before <= own.transactions:
+            view = _receive(view, (own.member,), log.logged)
+    return _stopped(state, view)
 
 
 def _stopped(state: ClusterState, view: ClusterView) -> ClusterView:
-    fenced = {
+    fenced = {name: seen for name, seen in view.members.items() if seen.report.witness_log} | {
         name: replace(
             seen,
             fenced_seconds=float("inf"),
@@ -299,7 +314,10 @@ def _promotion(
 
 
 def _candidates(state: ClusterState, view: ClusterView) -> list[Candidate]:
-    pool = {m: seen.report for m, seen in view.members.items() if m in state.sync_set and view.up(state, m)}
+    log = witness.present_log(state, view)
+    asked = state.data_members if log else state.sync_set
+    state = replace(state, required_gtids=state.required_gtids | log.holds) if log else state
+    pool = {m: seen.report for m, seen in view.members.items() if m in asked and view.up(state, m)}
     forgotten = {refusal.member: refusal for refusal in why_forgotten(state, pool.values())}
     judged = eligibility(state, view, {m: report for m, report in pool.items() if m not in forgotten}) | forgotten
     found = []
@@ -331,6 +349,11 @@ def _first_write(
     others = [replica for replica in candidates if replica.name not in (chosen.target, *lost, *chosen.passive)]
     hindered = {replica.name: why for replica in others if (why := _cannot_follow(state, view, chosen, replica))}
     able = [replica.name for replica in others if replica.name not in hindered]
+    if len(able) < chosen.required_acks <= len(able) + 1 and (helper := _helper(state, view, chosen.target, lost)):
+        return (
+            True,
+            f"its writes are acknowledged by {', '.join([*able, helper])}, which keeps the binary log meanwhile",
+        )
     if len(able) < chosen.required_acks:
         return _too_few(state, view, chosen.required_acks, able, hindered, passive=chosen.passive)
     if chosen.required_acks < state.required_acks:
@@ -367,11 +390,20 @@ def _others_lost(state: ClusterState, view: ClusterView, lost: tuple[str, ...], 
     hindered = {m: why for m in others if (why := _cannot_acknowledge(state, view, m))}
     able = [m for m in others if m not in hindered]
     serving, line = True, f"{state.primary} stays primary: writes do not wait for {', '.join(lost)}. {votes}"
-    if len(able) < needed:
+    if len(able) < needed <= len(able) + 1 and (helper := _helper(state, view, state.primary, lost)):
+        how = "keeps" if helper == state.acting_witness else "stands in after a moment, and keeps"
+        line = f"{state.primary} stays primary: {helper} {how} the binary log until a replica has it"
+    elif len(able) < needed:
         serving, line = _too_few(state, view, needed, able, hindered, passive=set(state.passive) - set(lost))
     elif set(lost) & set(state.acknowledgers):
         line = f"{state.primary} stays primary: acknowledgements from {', '.join(able) or 'nobody'}, needed: {needed}"
     return Explanation(member, role_of(state, member), serving, outcome=(line,), cause="" if serving else line)
+
+
+def _helper(state: ClusterState, view: ClusterView, primary: str, lost: Collection[str]) -> str:
+    """Return the witness that would stand in for a replica of `primary`, "" for none."""
+    left = replace(view, members={name: seen for name, seen in view.members.items() if name not in lost})
+    return witness.candidate(state, left, primary)
 
 
 def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> str | None:

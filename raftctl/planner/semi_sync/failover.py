@@ -14,6 +14,7 @@ from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_zoned, passive_under, rank, zones_of
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.disaster.forced import choose_data
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.evidence.rehearsal import failures, failures_in
 from raftctl.planner.evidence.trust import Use, distrust, drawback, lacking_rows, refuse_promotion
@@ -22,8 +23,10 @@ from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.prediction.explanation import why_not_ready, work_seconds
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
+from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, diagnose, infeasible, is_far_behind
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
+from raftctl.planner.semi_sync.stand_in import with_witness
 from raftctl.planner.view import ANNOUNCED_SECONDS, CAUGHT_UP_SECONDS, ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
 
@@ -145,9 +148,10 @@ def _replicas_heard_seconds(state: ClusterState, view: ClusterView) -> float:
 
 
 def _could_go_on(state: ClusterState, view: ClusterView) -> list[str]:
-    """Return the replicas that work, including those that a new primary would take into the sync set."""
+    """Return the replicas that work or that a new primary would take into the sync set, and a witness to help them."""
     reports = [view.up(state, m) for m in state.data_members if m != state.primary]
-    return [r.member for r in reports if r and not r.unfit and (r.member in state.sync_set or _may_join(state, r))]
+    able = [r.member for r in reports if r and not r.unfit and (r.member in state.sync_set or _may_join(state, r))]
+    return witness.with_witnesses(state, view, able) if able else []
 
 
 def _may_join(state: ClusterState, report: MemberReport) -> bool:
@@ -202,8 +206,33 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
         target, refusals = ("", [loss]) if loss else _best(state, view, pool)
         if target:
             made = promotion(state, target=target, pool=pool, proof=proof)
-            return _wait_for_more(state, view, fenced, made) or made
-    return refusals
+            return _wait_for_more(state, view, fenced, made) or with_witness(state, view, made)
+    return _recover(state, view, fenced, refusals) if state.stand_in else refusals
+
+
+def _recover(
+    state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport], refusals: list[Refusal]
+) -> Promote | list[Refusal]:
+    """Promote a member that has all that the witness and the replicas may have acknowledged (rule R26)."""
+    assert state.stand_in is not None
+    replicas = {m: report for m, report in _testifying(state, fenced).items() if m in state.acknowledgers}
+    needed = recovery.acknowledged(state, view, replicas)
+    if needed is None or not state.required_acks or _outsiders_may_ack(state, view):
+        return [*recovery.waits(state, view), *refusals]
+    others = view.fenced(state, set(state.data_members) - {state.previous_primary, *replicas})
+    unfit = {m: recovery.strays(state, r, needed) or _ineligible(state, view, m, r, needed) for m, r in others.items()}
+    pool = replicas | {m: others[m] for m in sorted(others) if unfit[m] is None}
+    target, refused = _best(msgspec.structs.replace(state, required_gtids=needed), view, pool)
+    if not target:
+        waiting = recovery.waits(state, view)
+        told = {refusal.member for refusal in waiting}
+        rest = [one for one in (*refused, *unfit.values()) if one and one.member not in told]
+        return [*waiting, *rest] or refusals
+    if loss := would_lose(state, view, pool.values()):
+        return [loss]
+    pool = {m: report for m, report in pool.items() if m == target or m in state.sync_set}
+    made = promotion(state, target=target, pool=pool, proof=Proof.WITNESS_FENCED)
+    return with_witness(state, view, made)
 
 
 def _testifying(state: ClusterState, fenced: dict[str, MemberReport]) -> dict[str, MemberReport]:
@@ -276,7 +305,8 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     The command leaves such a candidate out of the new sync set."""
     holds = pool[target].holds
     sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= holds and not report.unfit)
-    others = ", ".join(m for m in pool if m != target)
+    reporters = (*pool, state.stand_in.witness) if state.stand_in and proof is Proof.WITNESS_FENCED else tuple(pool)
+    others = ", ".join(m for m in reporters if m != target)
     lacks = lacking_rows(state, pool[target])
     flaw = f"; {lacks}" if lacks else ""
     passive = passive_under(state, target, sync_set)
@@ -296,7 +326,7 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
         required_acks=wanted_acks(state, set(sync_set) - set(passive)),
         locked=tuple(m for m in state.data_members if m not in sync_set),
         proof=proof,
-        reporters=tuple(pool),
+        reporters=reporters,
         why=(f"has all transactions of {others}" if others else "the only candidate") + _caveat(state, proof) + flaw,
     )
 

@@ -8,6 +8,7 @@ from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import BeginFailover, Cause, Promote
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.disaster.forced import choose_data, continue_without
+from raftctl.planner.evidence import witness
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.diagnosis import infeasible, lost_writes
 from raftctl.planner.semi_sync.explain import as_fenced
@@ -49,6 +50,7 @@ def _view(state: ClusterState, reports: Mapping[str, MemberReport]) -> ClusterVi
         if (mysql := report.mysql) and (seen := mysql.observation)
         if not mysql.incomplete and not has_lost_its_data(state, name, seen)
     }
+    members |= {name: Seen(report=report, age=0.0) for name, report in reports.items() if report.witness_log}
     return ClusterView(members, listening_seconds=float("inf"), version_seconds=float("inf"))
 
 
@@ -59,7 +61,8 @@ def explain_deadlock(state: ClusterState, view: ClusterView) -> Refusal | None:
     if view.listening_seconds < state.settings.silence_deadline:
         return None
     reports = {m: report for m in state.sync_set if (report := view.up(state, m))}
-    if continues_by_itself(state, reports):
+    others = {m: report for m in state.members if (report := view.up(state, m) or witness.report_of(state, view, m))}
+    if continues_by_itself(state, others if state.stand_in else reports):
         return None
     missing = [m for m in state.sync_set if m not in reports]
     if missing:

@@ -7,9 +7,10 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.commands import BeginFailover, Cause, CompletePromotion, GrowSyncSet
-from raftctl.cluster.settings.durability import can_commit, wanted_acks
+from raftctl.cluster.settings.durability import can_commit, stand_ins, wanted_acks
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.rehearsal import can_serve
 from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.evidence.verdict import hearing
@@ -19,12 +20,13 @@ from raftctl.planner.plans import Verdict
 from raftctl.planner.prediction.explanation import work_seconds
 from raftctl.planner.primary.lease import better_leaders
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.planner.semi_sync import stand_in
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unattached
 from raftctl.planner.semi_sync.errant import rebuild_errant
 from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
-from raftctl.planner.semi_sync.sync_set import able_without, admit, joins, maintain
+from raftctl.planner.semi_sync.sync_set import able_without, acks_without, admit, joins, maintain
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
@@ -63,7 +65,7 @@ def _choose(state: ClusterState, view: ClusterView) -> Verdict:
 
 def _has_way_out(state: ClusterState, refusal: Refusal) -> bool:
     lacks_rows = refusal.reason is Reason.WOULD_LOSE_WRITES and refusal.member not in ("", state.last_primary)
-    return lacks_rows or refusal.reason is Reason.APPLIER_STOPPED
+    return lacks_rows or refusal.reason in (Reason.APPLIER_STOPPED, Reason.FETCHING_LOG)
 
 
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
@@ -82,6 +84,8 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
         return Verdict(CompletePromotion(based_on=state.version))
     if other := reconsider_target(state, view):
         return Verdict(other)
+    if step := stand_in.next_step(state, view):
+        return Verdict(step)
     kept = keep_members(state, view, membership_rules)
     if kept.command is not None:
         return kept
@@ -226,6 +230,9 @@ def _may_retire(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
     """With the policy `strict`, refuse a removal if too few replicas remain to acknowledge."""
+    if state.stand_in is not None and state.stand_in.witness == name:
+        text = f"{name} stands in for a replica, and its log has writes that only {state.last_primary} has besides"
+        return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, "bring the missing replicas back first")
     if name not in state.data_members or name in state.joining or not _is_strict(state):
         return None
     after = msgspec.structs.replace(state, leaving=name)
@@ -241,8 +248,9 @@ def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) ->
 
 
 def _needed_meanwhile(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
-    """With the policy `strict`, refuse a rebuild if too few other replicas can acknowledge."""
-    if name in state.sync_set and len(able_without(state, view, name)) < state.required_acks and _is_strict(state):
+    """With the policy `strict`, refuse a rebuild if too few other replicas can acknowledge, even with a witness."""
+    able = len(able_without(state, view, name)) + bool(witness.candidate(state, view, state.primary))
+    if name in state.sync_set and able < state.required_acks and _is_strict(state):
         return _would_lose_durability(state, name, state.required_acks)
     return None
 
@@ -255,7 +263,7 @@ def _held_in_sync_set(state: ClusterState, view: ClusterView) -> list[Refusal]:
     return [
         _would_lose_durability(state, m, state.required_acks)
         for m in going
-        if len(able_without(state, view, m)) < state.required_acks
+        if acks_without(state, view, m) < state.required_acks
     ]
 
 
@@ -274,7 +282,7 @@ def _is_strict(state: ClusterState) -> bool:
 
 def should_survive(state: ClusterState, name: str, *, voters: int) -> bool:
     """The other members must be a Raft majority, and enough to commit."""
-    rest = [m for m in state.lasting_data_members if m != name]
+    rest = [m for m in (*state.lasting_data_members, *stand_ins(state)) if m != name]
     return voters > 2 and (name not in state.data_members or can_commit(state, rest))
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.commands import BeginFailover, Promote
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence import witness
 from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait
 from raftctl.planner.semi_sync.catch_up import with_catch_up, without_own_settings
 from raftctl.planner.semi_sync.failover import choose, consider_failover
@@ -101,9 +102,23 @@ def decide_start(state: ClusterState, me: str, view: ClusterView, *, waited: flo
         return Start("raftctl may need this member's GTIDs to choose a new primary")
     if me in state.sync_set:
         return Start("has nothing that the primary lacks")
+    if start := _for_recovery(state, me, view, waited):
+        return start
     if not state.primary:
         return Wait(f"the new primary is not chosen yet (epoch {state.epoch})")
     return Compare(state.primary)
+
+
+def _for_recovery(state: ClusterState, me: str, view: ClusterView, waited: float) -> Start | Compare | None:
+    """Let this member start without a lost primary, because it may have to take the witness's log over (rule R26).
+
+    The last promotion has decided about its own transactions: those that count are in the required GTIDs."""
+    log, primary = witness.present_log(state, view), state.last_primary
+    if log is None or me not in state.data_members or view.up(state, primary) or waited < GRACE_SECONDS:
+        return None
+    if me in state.proven_replicas:
+        return Start(f"{primary} does not answer, and this member may have to take over")
+    return Compare(primary, held=state.required_gtids | log.holds)
 
 
 def _as_primary(state: ClusterState, me: str, view: ClusterView, waited: float) -> Start | Wait:

@@ -103,7 +103,8 @@ def _serve(state: ClusterState, seen: MySQLObservation, context: LocalContext) -
 def _swaps_replica_while_commits_wait(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
     """Whether an acknowledging replica is about to be locked out, and others can acknowledge the waiting commits."""
     locks_acknowledger = context.proofs.locked != state.locked and bool(set(state.locked) & set(state.acknowledgers))
-    is_swap = may_lower_acks(state) and locks_acknowledger and bool(state.unlocked_acknowledgers)
+    has_others = bool(state.acting_witness or (may_lower_acks(state) and state.unlocked_acknowledgers))
+    is_swap = locks_acknowledger and has_others
     return is_swap and seen.writable and bool(seen.semi_sync.wait_sessions)
 
 
@@ -127,9 +128,9 @@ def _too_many_locked_out(state: ClusterState) -> bool:
     """Whether too few replicas can acknowledge commits, because some accounts are locked.
 
     True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
-    able = state.unlocked_acknowledgers
+    able = len(state.unlocked_acknowledgers) + bool(state.acting_witness)
     strict = not may_lower_acks(state)
-    return strict and bool(set(state.locked) & set(state.acknowledgers)) and len(able) < state.source_acks
+    return strict and bool(set(state.locked) & set(state.acknowledgers)) and able < state.source_acks
 
 
 def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
@@ -139,7 +140,7 @@ def _may_open(state: ClusterState, seen: MySQLObservation) -> bool:
 
     Allowing writes too early can cause a deadlock. A write waits for a replica, and that replica may first need a CLONE
     from this server. But CLONE waits for the write to finish."""
-    expected = state.phase is Phase.PROMOTING and not state.is_short_of_replicas()
+    expected = state.phase is Phase.PROMOTING and not state.is_short_of_acks()
     return expected or seen.semi_sync.clients >= state.source_acks
 
 

@@ -10,6 +10,7 @@ from raftctl.cluster.settings.durability import acknowledges_ahead
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Data, LocalContext, LocalPlan, Suitability
+from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.forgetting import (
     catch_up,
     keep_syncing,
@@ -45,11 +46,15 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
     if context.last_writes_from and (fetching := _fetch_last_writes(state, seen, context)):
         return fetching
+    if fetching := recovery.plan_fetch(state, seen, context):
+        return fetching
     actions: tuple[do.Action, ...] = ()
     if seen.receiver_runs or context.proofs.stopped_epoch != state.epoch:
         actions += (do.StopReceiver(),)
     if _can_apply(seen.channel, context) and not _may_stay_behind(state, me, seen.channel):
         actions += (do.StartApplier(),)
+    if context.log_to_fetch and seen.backlog:  # it can fetch only when that is applied
+        actions += free_applier(context)
     return LocalPlan(actions + secure_for_change(state, me, seen, context), note=f"fenced for epoch {state.epoch}")
 
 
@@ -210,7 +215,7 @@ def _why_replication_cannot_repair(state: ClusterState, me: str, seen: MySQLObse
 
 def _why_writes_need_its_rebuild(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> str:
     """Return "" unless writes wait for this replica, and its own rows keep it out of the sync set."""
-    if me in state.sync_set or not state.is_short_of_replicas():
+    if me in state.sync_set or not state.is_short_of_acks():
         return ""
     if context.rebuildable and not context.errant:
         return "a filter has dropped rows, and writes wait for this replica"

@@ -13,10 +13,10 @@ from raftctl.cluster.commands import (
     Proof,
     StopWrites,
 )
-from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import can_commit, wanted_acks
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, passive_under
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.rehearsal import can_serve, failures_in
 from raftctl.planner.evidence.trust import Use, refuse_promotion, refuse_switchover
 from raftctl.planner.evidence.verdict import Lost
@@ -26,7 +26,8 @@ from raftctl.planner.refusal import OVERRULE, Reason, Refusal, not_now, unknown_
 from raftctl.planner.semi_sync.diagnosis import diagnose, infeasible
 from raftctl.planner.semi_sync.failover import await_controller
 from raftctl.planner.semi_sync.forgetting import why_forgotten
-from raftctl.planner.semi_sync.sync_set import able_without
+from raftctl.planner.semi_sync.stand_in import with_witness
+from raftctl.planner.semi_sync.sync_set import acks_without
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView, receives
 from raftctl.reports.facts import STALLED_SECONDS, MemberReport
 
@@ -74,7 +75,8 @@ def _predates_abort(state: ClusterState, view: ClusterView, member: str) -> Refu
 
 
 def _nobody_follows(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
-    if is_zoned(state) and not can_commit(state, [m for m in state.sync_set if view.up(state, m)]):
+    up = witness.with_witnesses(state, view, (m for m in state.sync_set if view.up(state, m)))
+    if is_zoned(state) and not can_commit(state, up):
         return Refusal(Reason.WOULD_LOSE_DURABILITY, f"no replica in another zone could follow {member}", member)
     failed = failures_in(state, view, member)
     if not failed or can_serve(state, view, member):
@@ -131,7 +133,7 @@ def request_failover(
     told = view.report(state, target) if target else None
     if told and (refusal := refuse_promotion(state, told, Use.FAILOVER, accepts_loss=accepts_loss)):
         return [refusal]
-    if target and target not in state.sync_set:
+    if target and target not in state.sync_set and state.stand_in is None:
         text = f"{target} is not in the sync set: commits do not wait for it, so it may lack acknowledged writes"
         return [Refusal(Reason.NOT_IN_SYNC_SET, text, target)]
     diagnosis = diagnose(state, view, state.primary)
@@ -155,7 +157,7 @@ def _serves(state: ClusterState, view: ClusterView) -> bool:
     writable = report is not None and report.observation is not None and report.observation.writable
     if report and report.mysql and (report.stall or report.mysql.commits_wait_seconds >= STALLED_SECONDS):
         return False
-    return writable and len(able_without(state, view, state.primary)) >= state.source_acks
+    return writable and acks_without(state, view, state.primary) >= state.source_acks
 
 
 def unfit(state: ClusterState, view: ClusterView, member: str) -> Refusal | None:
@@ -244,7 +246,7 @@ def advance_switchover(
     final = view.report(state, previous)
     if final is None or final.fenced_epoch != state.epoch:
         return _wait(state, view, Refusal(Reason.NOT_FENCED, f"{previous} is still finishing its writes", previous))
-    if report is None or not final.holds <= _durable(report):
+    if report is None or not final.holds <= report.durable:
         return _wait(
             state, view, Refusal(Reason.MISSING_TRANSACTIONS, f"{target} is still receiving transactions", target)
         )
@@ -279,10 +281,10 @@ def _promote_target(
     doubtful = {m for m in near if not _cannot_acknowledge_to_target(state, view, m)}
     if (late := [m for m in near if m in doubtful and view.up(state, m)]) and view.waited_seconds < PASSIVE_SECONDS:
         return [Refusal(Reason.NOT_FENCED, f"{m} may still acknowledge writes", m) for m in late]
-    return Promote(
+    promote = Promote(
         based_on=state.version,
         target=target,
-        certificate=_durable(report) - dispensable(state, (final, report)),
+        certificate=report.durable - dispensable(state, (final, report)),
         sync_set=tuple(m for m in state.sync_set if m not in doubtful),
         passive=tuple(m for m in near if m not in doubtful),
         required_acks=wanted_acks(state, set(state.sync_set) - set(near)),
@@ -291,6 +293,7 @@ def _promote_target(
         reporters=(previous, target),
         why=f"{previous} is read-only and {target} has all its transactions",
     )
+    return with_witness(state, view, promote)
 
 
 def _cannot_acknowledge_to_target(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -300,15 +303,6 @@ def _cannot_acknowledge_to_target(state: ClusterState, view: ClusterView, member
     report = view.up(state, member)
     seen = report.observation if report and report.epoch == state.epoch else None
     return seen is not None and (seen.channel is None or seen.channel.source != state.members[state.target].mysql)
-
-
-def _durable(report: MemberReport) -> GTIDSet:
-    """Return what the member keeps if it loses power (rule R13). It syncs its relay log only while it acknowledges."""
-    seen = report.observation
-    if seen is None or report.relaxed or report.incomplete:
-        return GTIDSet()
-    is_unsynced = report.unsynced or not seen.semi_sync.replica_enabled
-    return seen.gtid_executed if is_unsynced else seen.keeps
 
 
 def _wait(state: ClusterState, view: ClusterView, refusal: Refusal) -> AbortSwitchover | list[Refusal]:
@@ -330,9 +324,12 @@ def steps_of_change(state: ClusterState, change: BeginSwitchover | BeginFailover
             f"the other replicas and {state.primary} follow {change.target}",
             *(f"{m} is drained, but its applier must run for that" for m in state.drains if m != state.primary),
         )
+    helper = state.stand_in.witness if state.stand_in else ""
+    asked = f"the members in the sync set and {helper}" if helper else "the members in the sync set"
     return (
         f"epoch {state.epoch + 1} begins: {state.primary} is fenced",
-        f"at least {state.fence_quorum()} of the members in the sync set must stop receiving and report their GTIDs",
+        f"at least {state.fence_quorum()} of {asked} must stop receiving and report their GTIDs",
+        *([f"the data members get what they lack from the log on {helper}"] if helper else []),
         f"{change.target or 'the most advanced of them'} applies what it received and becomes writable",
         "the others follow it",
     )

@@ -8,6 +8,7 @@ follows when the replica has nearly caught up. Adding is always safe: it removes
 
 With `durability_policy: available`, commits wait for fewer replicas while some are missing. If commits wait for no
 replica at all, only the primary is known to have every write. No other member is then promoted.
+With `strict`, a witness may stand in for one replica, and counts here as one (`stand_in.py`).
 
 With `durability: zone`, replicas in the primary's zone join as passive ones (rule R20). To let one acknowledge is as
 safe as adding it. To make one passive, it is removed and added again."""
@@ -15,9 +16,11 @@ safe as adding it. To make one passive, it is removed and added again."""
 from __future__ import annotations
 
 from raftctl.cluster.commands import Admit, ChangeAcks, GrowSyncSet, Lockout, ShrinkSyncSet
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import acknowledges_ahead, may_lower_acks, wanted_acks
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, zones_of
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence import witness
 from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
 from raftctl.planner.view import ClusterView, receives
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -42,7 +45,7 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
         if member == state.primary:
             continue
         if member in state.locked:
-            rests = member in view.resting and len(able_without(state, view, member)) >= max(1, state.required_acks)
+            rests = member in view.resting and acks_without(state, view, member) >= max(1, state.required_acks)
             change = _shrink(state, view, member) or (None if rests else admit(state, view, member))
         elif member in state.sync_set:
             change = _leaves(state, view, member) or _deactivate(state, view, member)
@@ -71,7 +74,7 @@ def _is_due_early(state: ClusterState, change: Change) -> bool:
 
     True only if `change` adds a replica, and the new primary has too few replicas to acknowledge writes.
     Any other change would interrupt the new primary while it is becoming writable."""
-    return isinstance(change, Admit | GrowSyncSet) and state.is_short_of_replicas()
+    return isinstance(change, Admit | GrowSyncSet) and state.is_short_of_acks()
 
 
 def _observation(report: MemberReport | None) -> MySQLObservation | None:
@@ -89,6 +92,11 @@ def _last_known_data(report: MemberReport | None) -> MySQLObservation | None:
 def able_without(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas in the sync set, except `member`, that can acknowledge now."""
     return [m for m in state.unlocked_acknowledgers if m != member and _works(state, view, m)]
+
+
+def acks_without(state: ClusterState, view: ClusterView, member: str) -> int:
+    """Return how many acknowledgements a commit can get now without `member`: from replicas, and from the witness."""
+    return len(able_without(state, view, member)) + witness.acknowledges(state, view)
 
 
 def _works(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -111,8 +119,7 @@ def _shut_out(state: ClusterState, view: ClusterView, member: str) -> Lockout | 
 
 def _let_go(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
     """Lock a replica's account, unless writes need this replica's acknowledgements."""
-    able = able_without(state, view, member)
-    if len(able) < state.required_acks and not _may_lower(state, view):
+    if acks_without(state, view, member) < state.required_acks and not _may_lower(state, view):
         return None
     why = "will be rebuilt"
     if member in (state.leaving, *state.retiring):
@@ -124,6 +131,21 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     """Decide whether to lock the account of a replica that stopped receiving transactions.
 
     While this replica is allowed to acknowledge writes, a failover might have to wait for it."""
+    waited = _unreceiving_seconds(state, view, member)
+    if waited < GRACE_SECONDS and not _is_replaced(state, view, member):
+        return None
+    if waited < ATTACHED_SECONDS and _has_attached_unobserved(state, view, member):
+        return None
+    if acks_without(state, view, member) < state.required_acks and not _may_lower(state, view):
+        # Writes wait for this member already, so removing it helps only if a rebuild can then begin.
+        why = _given_up(state, view, member)
+        return Lockout(based_on=state.version, member=member, why=why) if why else None
+    if _may_acknowledge(state, view, member):
+        return None
+    return Lockout(based_on=state.version, member=member, why=f"{member} does not receive from {state.primary}")
+
+
+def _unreceiving_seconds(state: ClusterState, view: ClusterView, member: str) -> float:
     seen = view.members.get(member)
     receiving_age = seen.receiving_age if seen else float("inf")
     # Each decision restarts the grace, but the members of a lost zone do not get it one after the other.
@@ -132,17 +154,14 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
     waited = min(receiving_age, view.listening_seconds if is_next else view.waited_seconds)
     if primary := view.members.get(state.primary):  # no replica could receive while the primary's mysqld was down
         waited = min(waited, primary.running_seconds)
-    if waited < GRACE_SECONDS and not _is_replaced(state, view, member):
-        return None
-    if waited < ATTACHED_SECONDS and _has_attached_unobserved(state, view, member):
-        return None
-    if len(able_without(state, view, member)) < state.required_acks and not _may_lower(state, view):
-        # Writes wait for this member already, so removing it helps only if a rebuild can then begin.
-        why = _given_up(state, view, member)
-        return Lockout(based_on=state.version, member=member, why=why) if why else None
-    if _may_acknowledge(state, view, member):
-        return None
-    return Lockout(based_on=state.version, member=member, why=f"{member} does not receive from {state.primary}")
+    return waited
+
+
+def has_left(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the replica's grace is over, also on an idle primary, where no waiting commit shows its absence."""
+    waited = _unreceiving_seconds(state, view, member)
+    is_attaching = waited < ATTACHED_SECONDS and _has_attached_unobserved(state, view, member)
+    return waited >= GRACE_SECONDS and not is_attaching and _primary_can_go_on(state, view)
 
 
 def _has_attached_unobserved(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -175,7 +194,7 @@ def _may_acknowledge(state: ClusterState, view: ClusterView, member: str) -> boo
     primary = view.members.get(state.primary)
     source = _observation(primary.report if primary else None)
     before = _observation(primary.earlier if primary else None)
-    if source is None or view.up(state, member) or len(able_without(state, view, member)) >= state.required_acks:
+    if source is None or view.up(state, member) or acks_without(state, view, member) >= state.required_acks:
         return False
     if set(state.locked) & set(state.acknowledgers):
         return False  # a locked-out member must leave the sync set, and this member's silence would block that
@@ -219,8 +238,12 @@ def _is_gone(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 def _may_lower(state: ClusterState, view: ClusterView) -> bool:
     """Whether `required_acks` may be lowered: the policy is `available` and the primary works."""
+    return state.settings.durability_policy == "available" and _primary_can_go_on(state, view)
+
+
+def _primary_can_go_on(state: ClusterState, view: ClusterView) -> bool:
     report = view.up(state, state.primary)
-    if state.settings.durability_policy != "available" or report is None or report.mysql is None:
+    if report is None or report.mysql is None:
         return False
     return report.mysql.state is MySQLState.PRIMARY or _is_left_closed(state, view, report)
 
@@ -256,10 +279,14 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
     report = view.report(state, state.primary)
     if report is None or report.version != state.version or not set(leavers) <= set(report.locked):
         return None
-    if not lowered and acks > len(rest) and all(_given_up(state, view, m) for m in leavers):
+    has_witness = acks > len(rest) and witness.acknowledges(state, view)
+    if not (lowered or has_witness) and acks > len(rest) and all(_given_up(state, view, m) for m in leavers):
         return _leave_short(state, report, leavers, helped=members_to_rebuild(state, view))
     # Some transactions may be only on the primary and on `leavers`. `required_acks` other replicas must get them first.
-    if acks > len(rest) or len(holders := _holders(state, view, rest)) < acks:
+    holders, everything = holders_among(state, view, rest), _held_by_primary(state, view)
+    if everything is not None and witness.vouches_for(state, view, everything):
+        holders.append(state.acting_witness)
+    if len(holders) < acks:
         return None
     why = f"all transactions are also on {', '.join(holders)}" if acks else "writes no longer wait for a replica"
     return ShrinkSyncSet(based_on=state.version, members=leavers, required_acks=acks, why=why)
@@ -288,19 +315,22 @@ def _leave_short(
     )
 
 
-def _holders(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -> list[str]:
+def holders_among(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -> list[str]:
     """Return the `members` that have caught up and hold the primary's transactions as if they had acknowledged them."""
-    seen = view.members[state.primary]
-    # Only the transactions from before the primary's last account lock, or its last new `source_acks`, matter.
-    source = _observation(seen.first or seen.report)
-    if source is None:
+    if (everything := _held_by_primary(state, view)) is None:
         return []
-    everything = source.gtid_executed | source.gtid_owned
     # The GTIDs of an unfit member prove nothing about its rows. One that has forgotten discards its relay log.
     reports = [report for m in members if (report := view.report(state, m)) and not (report.unfit or report.forgot)]
     observations = {report.member: _last_known_data(report) for report in reports}
     # A member that does not acknowledge yet may not have synced its transactions to disk.
     return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.keeps]
+
+
+def _held_by_primary(state: ClusterState, view: ClusterView) -> GTIDSet | None:
+    """Only what it had at its last account lock, its last new `source_acks`, or the end of its shipping matters."""
+    seen = view.members[state.primary]
+    source = _observation(seen.first or seen.report)
+    return source.gtid_executed | source.gtid_owned if source else None
 
 
 def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
@@ -317,7 +347,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         lower = min(k, wanted)
         return ChangeAcks(based_on=state.version, required_acks=lower, source_acks=wanted, why="fewer are wanted")
     if wanted > waits:
-        ready = [m for m in replicas if _has_nearly_caught_up(state, view, m)]
+        ready = [m for m in replicas if has_nearly_caught_up(state, view, m)]
         if not waits:  # its controller must turn semi-sync on next, so it must not be in the middle of a long action
             ready = [m for m in ready if view.members[m].report.version == state.version]
         is_alone = not k and state.settings.durability_policy == "available"  # then one replica is better than none
@@ -330,7 +360,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     report = view.report(state, state.primary)
     if waits == k or report is None or report.version != state.version or report.source_acks != waits:
         return None
-    holders = _holders(state, view, replicas)
+    holders = holders_among(state, view, replicas)
     if len(holders) < waits:
         return None
     why = f"all transactions are also on {', '.join(holders)}"
@@ -348,7 +378,7 @@ def _are_connecting(state: ClusterState, view: ClusterView, wanted: int) -> bool
     )
 
 
-def _has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -> bool:
+def has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the member holds what the primary had a moment ago.
 
     Commits would not wait long for such a member. Do not compare with the primary's newest report:
@@ -409,8 +439,8 @@ def _has_locked(state: ClusterState, view: ClusterView, member: str) -> bool:
 def _is_needed_after_all(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether `member` is still needed because too few other replicas can acknowledge writes."""
     if member not in state.sync_set:
-        return state.is_short_of_replicas()
-    lost = len(able_without(state, view, member)) < state.required_acks and not _may_lower(state, view)
+        return _lacks_acks(state, view)
+    lost = acks_without(state, view, member) < state.required_acks and not _may_lower(state, view)
     return lost and view.waited_seconds >= GRACE_SECONDS
 
 
@@ -421,7 +451,12 @@ def _may_help_out(state: ClusterState, view: ClusterView, report: MemberReport) 
     source = view.observation(state, state.primary)
     if source is None or report.errant.restrict(source.server_uuid):
         return False
-    return state.is_short_of_replicas() and view.waited_seconds >= GRACE_SECONDS
+    return _lacks_acks(state, view) and view.waited_seconds >= GRACE_SECONDS
+
+
+def _lacks_acks(state: ClusterState, view: ClusterView) -> bool:
+    """Whether writes wait until the sync set grows."""
+    return len(state.acknowledgers) + witness.acknowledges(state, view) < state.required_acks
 
 
 def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | None:
@@ -435,7 +470,7 @@ def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | 
         return None
     if report.version != state.version or report.mysql.state is not MySQLState.REPLICA or report.damage:
         return None
-    if not _has_nearly_caught_up(state, view, member) or not state.required_gtids <= observation.holds:
+    if not has_nearly_caught_up(state, view, member) or not state.required_gtids <= observation.holds:
         return None
     return joins(state, member)
 
@@ -468,7 +503,7 @@ def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout 
     """Begin to make a replica passive, once commits would not wait long for the other zones."""
     if member in state.passive or not is_too_near(state, member, state.primary):
         return None
-    ready = [m for m in _far(state, view) if _has_nearly_caught_up(state, view, m)]
+    ready = [m for m in _far(state, view) if has_nearly_caught_up(state, view, m)]
     ready = [m for m in ready if (seen := view.observation(state, m)) and seen.semi_sync.replica_status]
     why = f"{member} stops acknowledging, because it is in the primary's zone"
     return Lockout(based_on=state.version, member=member, why=why, becomes_passive=True) if ready else None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from raftctl.cluster.settings.durability import stand_ins
 from raftctl.controller.watchers.base import Watcher
 from raftctl.member_files.state_file import StateFile
 from raftctl.planner.evidence.high_water import Held
@@ -27,6 +28,9 @@ class HighWaterWatch(Watcher):
             return
         # An older file is still true, so progress alone is worth no fsync. But a doubt must survive a loss of power.
         is_news = (held.forgot, held.lost, held.promoted) != (before.forgot, before.lost, before.promoted)
-        sync = bool(held.forgot or held.given_up or is_news)
+        # Nor may a power cut leave an empty file, if a witness's log is to begin by it.
+        state = self._context.log.state
+        is_needed = state.primary == self._context.me and stand_ins(state)
+        sync = bool(held.forgot or held.given_up or is_news or is_needed)
         await asyncio.to_thread(FILE.save, self._context.directory, held, sync=sync)
         self._saved = held

@@ -30,6 +30,7 @@ from raftctl.mysql.group.plugin import long_running
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.evidence.verdict import BUSY_SECONDS
+from raftctl.planner.evidence.witness import log_in
 from raftctl.planner.group.election import judge_election
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.stalls import Acks, Sessions, StallJudge, WriteTest
@@ -153,11 +154,13 @@ class ProgressWatch(Watcher):
         loop for ever on a closed TLS connection."""
         if not seen.semi_sync.wait_sessions:
             return Acks.NOT_AWAITED
-        context, reports = self._context, self._context.reports()
-        names = context.log.state.unlocked_acknowledgers
+        context, reports, state = self._context, self._context.reports(), self._context.log.state
+        names = state.unlocked_acknowledgers
         others = [reports[name].observation for name in names if name in reports and context.hears(name)]
         waiting = self._owned[0]
         holders = sum(bool(one and one.semi_sync.replica_status and waiting <= one.keeps) for one in others)
+        log = log_in(state, reports.get(state.acting_witness)) if context.hears(state.acting_witness) else None
+        holders += bool(log and log.is_receiving and waiting <= log.holds)
         are_enough = min(holders, seen.semi_sync.clients) >= seen.semi_sync.required_acks
         return Acks.IGNORED if waiting and are_enough else Acks.AWAITED
 

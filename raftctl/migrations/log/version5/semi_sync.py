@@ -125,6 +125,8 @@ def _proven(state: ClusterState, command: c.Promote) -> bool:
             return state.phase is Phase.FAILOVER and state.required_acks > 0 and enough
         case Proof.PRIMARY_FENCED:
             return state.previous_primary in reporters and previous_primary_proves(state)
+        case Proof.WITNESS_FENCED:  # no program of that time wrote it
+            return False
         case Proof.ASYNC_MAJORITY:
             return state.phase is Phase.FAILOVER and state.is_async and (len(reporters) >= state.fence_quorum())
 
