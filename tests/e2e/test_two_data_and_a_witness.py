@@ -1,4 +1,4 @@
-"""Two data hosts and a witness, for which `durability_policy: available` is the default.
+"""Two data hosts and a witness, with `durability_policy: available`. `test_witness_log.py` has the default.
 
 Any of them may be lost: writes continue, and none is lost."""
 
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 @pytest.fixture(scope="module")
 def stage(distribution: MySQLDistribution) -> Iterator[Stage]:
-    with start_stage(nodes=2, witnesses=1) as made:
+    with start_stage(nodes=2, witnesses=1, settings=("durability_policy=available",)) as made:
         yield made
 
 
@@ -278,7 +278,7 @@ def test_somebody_wrote_to_the_only_replica(stage: Stage) -> None:
 
 
 def test_the_only_replica_that_strict_has_is_rebuilt_when_its_data_are_gone(stage: Stage) -> None:
-    """Writes wait meanwhile. No acknowledged write is lost, and nobody has to act."""
+    """The witness stands in meanwhile. No acknowledged write is lost, and nobody has to act."""
     replica = stage.healthy_primary()
     primary = other(stage, replica)
     count = len(stage.history())

@@ -217,8 +217,10 @@ def _recover(
     assert state.stand_in is not None
     replicas = {m: report for m, report in _testifying(state, fenced).items() if m in state.acknowledgers}
     needed = recovery.acknowledged(state, view, replicas)
-    if needed is None or not state.required_acks or _outsiders_may_ack(state, view):
+    if needed is None or not state.required_acks:
         return [*recovery.waits(state, view), *refusals]
+    if _outsiders_may_ack(state, view):
+        return [*recovery.waits(state, view), _until_lease_ends(state)]
     others = view.fenced(state, set(state.data_members) - {state.previous_primary, *replicas})
     unfit = {m: recovery.strays(state, r, needed) or _ineligible(state, view, m, r, needed) for m, r in others.items()}
     pool = replicas | {m: others[m] for m in sorted(others) if unfit[m] is None}
@@ -476,13 +478,17 @@ def _behind(view: ClusterView, member: str) -> int:
     return seen.backlog.count()
 
 
+def _until_lease_ends(state: ClusterState) -> Refusal:
+    how = "may commit with an outsider's acknowledgement" if state.required_acks else "can commit without replicas"
+    why = f"{state.previous_primary} {how}, so failover waits until its lease ends"
+    return Refusal(Reason.LEASE_NOT_EXPIRED, why, state.previous_primary)
+
+
 def _unfenced(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport]) -> list[Refusal]:
     fenced = {m: report for m, report in fenced.items() if m not in state.passive}
     count = len(_testifying(state, fenced))
     if count >= state.fence_quorum() and (state.required_acks == 0 or _outsiders_may_ack(state, view)):
-        how = "may commit with an outsider's acknowledgement" if state.required_acks else "can commit without replicas"
-        why = f"{state.previous_primary} {how}, so failover waits until its lease ends"
-        return [Refusal(Reason.LEASE_NOT_EXPIRED, why, state.previous_primary)]
+        return [_until_lease_ends(state)]
     refusals = [Refusal(Reason.TOO_FEW_FENCED, f"too few members are fenced for a safe promotion: {count} so far")]
     if forgotten := why_forgotten(state, fenced.values()):
         accept = Refusal(Reason.WOULD_LOSE_WRITES, f"to accept that writes may be lost, run `{FLAG}`")

@@ -109,9 +109,8 @@ def waits(state: ClusterState, view: ClusterView) -> list[Refusal]:
     found = []
     for member in state.data_members:
         if member != state.previous_primary and (report := view.up(state, member)):
-            left = (log.logged - report.transactions).count()
-            text = f"{member} has yet to get {left} of {log.logged.count()} transactions from the log on {name}"
-            fetches = Refusal(Reason.FETCHING_LOG, text, member) if left else None
+            text = f"{member} must first get the log on {name}, which has {log.logged.count()} transactions"
+            fetches = None if log.logged <= report.transactions else Refusal(Reason.FETCHING_LOG, text, member)
             found.append(_cannot_use(state, view, report, log) or fetches)
     return [refusal for refusal in found if refusal]
 
