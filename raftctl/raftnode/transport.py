@@ -453,6 +453,13 @@ class PeerTransport:
         self._sides[connection] = AcceptedSide(peer.node_id, connection)
         self._on_side(self._sides[connection])
 
+    def _end_sides(self, peer: _Peer, reason: str, *, but: bytes | None = None) -> None:
+        """A side connection outlasts a reconnection, but not its process's right to speak as that peer (rule R24)."""
+        for connection, side in list(self._sides.items()):
+            if connection.peer is not None and side.peer == peer.node_id and connection.peer.instance != but:
+                side.closed(reason)
+                connection.abort(reason)
+
     def _objection(self, host: str, identity: Identity) -> PeerRefusal | None:
         peer, now = self._peers[identity.node_id], asyncio.get_running_loop().time()
         caller, is_usual = Caller(identity.instance, host), peer.ip.is_usual(host)
@@ -514,6 +521,7 @@ class PeerTransport:
         else:
             if peer.connection is not None:
                 self._lost(peer, REPLACED if peer.is_connected_to(identity.instance) else RESTARTED)
+            self._end_sides(peer, RESTARTED, but=identity.instance)
             peer.connection, peer.hung_up_at = connection, None
             peer.connected_from = "" if connection.dialled else connection.host
             peer.disconnected.clear()
@@ -572,12 +580,14 @@ class PeerTransport:
         self._later = replace(self._me, incarnation=refused.incarnation, branch=refused.branch)
         self._on_superseded(refused.incarnation, refused.branch)
         for peer in self._peers.values():
+            self._end_sides(peer, "superseded")
             if peer.connection is not None:
                 self._lost(peer, "superseded")
 
     def _forget(self, peer: _Peer) -> None:
         for task in peer.tasks:
             task.cancel()
+        self._end_sides(peer, "no-longer-a-peer")
         if peer.connection is not None:
             self._lost(peer, "no-longer-a-peer")
         del self._peers[peer.node_id]

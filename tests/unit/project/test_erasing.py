@@ -111,6 +111,11 @@ NO_DATA = {
         "untrusted_files.py: create",
         "untrusted_files.py: put",
     ),
+    "a witness's log: what it has not acknowledged, what lies behind damage, and logs that have ended (rule R26)": (
+        "controller/witness_log/store.py: _cut",
+        "controller/witness_log/store.py: _set_aside",
+        "controller/witness_log/store.py: shrink",
+    ),
     "copies of a donor's files": ("mysql/other_engines/stage.py: _fetch", "mysql/other_engines/stage.py: discard"),
     "temporary files": (
         "backup/restoring/replay.py: _new_relay_log",

@@ -18,6 +18,7 @@ from raftctl.consensus.types import Entry, EntryKind, HardState
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchdog.watchdog import Watchdog, recall
 from raftctl.controller.watchers.health.disk import write_block
+from raftctl.controller.witness_log.store import DIRECTORY, MARK, LogStore
 from raftctl.durable_file import write_durably
 from raftctl.hosts.local import LocalHost
 from raftctl.hosts.ssh import host
@@ -26,6 +27,7 @@ from raftctl.mysql.binlog import unacknowledged
 from raftctl.mysql.binlog.saved import new_copy
 from raftctl.raftnode.wal import FILE_NAME, LOCK_NAME, Wal
 from tests.support.builders import binlog_files as made
+from tests.support.builders import kept_logs
 from tests.support.syncs import recorded_syncs
 
 A = "aaaaaaaa-0000-0000-0000-000000000001"
@@ -150,3 +152,21 @@ def test_the_watchdog_syncs_the_length_of_a_lease(tmp_path_factory: pytest.TempP
         watchdog._remember(2.5)
     assert json.loads(synced[0].content) == {"ttl": 2.5}
     assert recall(files) == 2.5
+
+
+def test_a_witness_syncs_a_new_log_before_its_mark_and_each_batch_once(tmp_path: Path) -> None:
+    """A failover waits for the first three syncs, and each commit for the last."""
+    store = LogStore(tmp_path, kept_logs.WITNESS)
+    store.follow(kept_logs.NO_LOG)
+    with recorded_syncs() as synced:
+        store.follow(kept_logs.STANDING_IN)
+        store.begin(kept_logs.STANDING_IN, kept_logs.an_open())
+        store.append([kept_logs.description(), kept_logs.whole(11), kept_logs.whole(12)])
+    store.close()
+    (log,) = (tmp_path / DIRECTORY).iterdir()
+    assert synced == [
+        (log.parent, {log.name}),
+        (tmp_path / f".{MARK.name}.tmp", (tmp_path / MARK.name).read_bytes()),
+        (tmp_path, {DIRECTORY, MARK.name}),
+        (log, log.read_bytes()),
+    ]
