@@ -270,6 +270,7 @@ class Node:
             cluster_id=self.config.cluster_id,
             addresses=self._addresses,
             is_copy=lambda: self.raft.is_copy,
+            tls=lambda: self.certificates.contexts.api,
             side_route=self.raft.side_route,
             publishes=bool(self._publisher.settings),
             clock=clock.now,

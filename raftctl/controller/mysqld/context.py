@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
@@ -57,6 +58,7 @@ class MysqldContext:
     cluster_id: str = ""  # never the same for two clusters
     addresses: AddressBook = field(default_factory=AddressBook)
     is_copy: Callable[[], bool] = lambda: False  # another machine is this member (rule R24)
+    tls: Callable[[], ssl.SSLContext] = lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # with the API's certificate
     side_route: Callable[[str], SideRoute | None] = lambda _: None  # to a member, None while it is not connected
     publishes: bool = False  # applications may come by a name that raftctl keeps on the primary
     clock: Callable[[], float] = time.monotonic

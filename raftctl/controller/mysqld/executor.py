@@ -106,7 +106,7 @@ class ActionExecutor:
         source_password: Callable[[str], Secret | None] = lambda _: None,
         spare_backlog: Callable[[], GTIDSet] = GTIDSet,
         lifted_delay: Callable[[], int] = int,
-        fetch_log: Callable[[Connection, do.FetchLog, float], None] | None = None,
+        fetch_log: Callable[[Connection, do.FetchLog, AuthorityFiles, float], None] | None = None,
     ) -> None:
         self._context = context
         self._authorities = authorities
@@ -186,7 +186,7 @@ class ActionExecutor:
                 self._login.remember(source.password.reveal(), source.authority)
             case do.FetchLog() if self._fetch_log is not None:
                 self._login.forget()
-                self._fetch_log(conn, action, seconds)
+                self._fetch_log(conn, action, self._authorities, seconds)
             case do.SetAcknowledging(on):
                 semisync.become_replica(conn, acknowledging=on, timeout=seconds)
                 self._unsynced.note_role(relay_log.locate(conn), acknowledges=on)

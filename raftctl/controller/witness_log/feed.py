@@ -2,8 +2,9 @@
 
 So mysqld writes its relay log and applies it as always, and raftctl puts no readable event on a disk.
 
-One thread handles all logins without blocking, because any local user can connect. The client that proves the password
-gets two threads: one fetches records from the witness, and the other unseals and sends them."""
+Any local user can connect, and could listen here once the controller has died. So mysqld verifies the controller's
+certificate, and one thread handles all logins without blocking. The client that proves the password gets two threads:
+one fetches records from the witness, and the other unseals and sends them."""
 
 from __future__ import annotations
 
@@ -14,11 +15,12 @@ import queue
 import secrets
 import select
 import socket
+import ssl
 import threading
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -33,7 +35,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.replication import replica
 from raftctl.mysql.replication.flusher_address import PORT
-from raftctl.mysql.replication.log_source import LOGIN_BYTES_MAX, Identity, Login, Receiver
+from raftctl.mysql.replication.log_source import LOGIN_BYTES_MAX, TLS_REQUEST_BYTES, Identity, Login, Receiver
 from raftctl.raftnode.side_connection import DialledSide
 from raftctl.secret import Secret
 from raftctl.waiting import Deadline
@@ -60,6 +62,7 @@ class _Offer:
     log: int
     identity: Identity
     password: Secret
+    tls: ssl.SSLContext
     keys: Callable[[], Keys]
     dial: Callable[[str], DialledSide]
     trouble: str = ""
@@ -79,20 +82,22 @@ class Feed:
         offer = listener.offer if (listener := self._listener) else None
         return offer.trouble if offer else ""
 
-    def point_to(self, conn: Connection, witness: str, log: int, *, timeout: float) -> None:
+    def point_to(
+        self, conn: Connection, witness: str, log: int, *, tls: ssl.SSLContext, authority: str, timeout: float
+    ) -> None:
         """Listen, and point the default channel here, as `replica.point_to` does. Blocks; one call at a time.
 
-        The receiver stays stopped. Raises MySQLError and HostError."""
+        The receiver stays stopped. `authority`: mysqld's CA file for `tls`. Raises MySQLError and HostError."""
         listener = self._listener
         if listener is None or listener.is_closed:
             listener = self._listener = _Listener(self._address)
         password = Secret(secrets.token_urlsafe(24))  # replication accepts at most 32 characters
         identity = Identity(variables.read(conn, "version"), SHIPPER_SERVER_ID, SHIPPER_UUID)
-        source = replica.Source(host=self._address, port=PORT, user=FEED_USER, password=password, authority="")
-        replica.point_to_feed(conn, source, timeout=timeout)
+        source = replica.Source(host=self._address, port=PORT, user=FEED_USER, password=password, authority=authority)
+        replica.point_to(conn, source, timeout=timeout)
         # Only now, because after a refusal the channel still has the earlier password.
         listener.offer = _Offer(
-            witness=witness, log=log, identity=identity, password=password, keys=self._keys, dial=self._dial
+            witness=witness, log=log, identity=identity, password=password, tls=tls, keys=self._keys, dial=self._dial
         )
         listener.hang_up()
 
@@ -105,16 +110,37 @@ class Feed:
 def _shut_down(connection: socket.socket) -> None:
     """Wake up the thread that owns the socket, which then closes it."""
     with contextlib.suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # TLS's own method would change that thread's state
 
 
-class _Client(NamedTuple):
-    """One that has not logged in yet."""
+@dataclasses.dataclass
+class _Client:
+    """One that has not logged in yet. `before_tls`: how many plain bytes it has yet to send."""
 
     connection: socket.socket
     offer: _Offer
     login: Login
     deadline: Deadline
+    before_tls: int = TLS_REQUEST_BYTES
+
+    def hear(self) -> bool:
+        """Take what has arrived, and return whether the login goes on. Raises OSError."""
+        if self.before_tls:
+            data = self.connection.recv(self.before_tls)
+            self.before_tls -= len(data)
+            if not self.before_tls:
+                self.connection = self.offer.tls.wrap_socket(
+                    self.connection, server_side=True, do_handshake_on_connect=False
+                )
+            return bool(data)
+        try:
+            while data := self.connection.recv(LOGIN_BYTES_MAX):  # this also advances the handshake
+                if (answer := self.login.add(data)) is not None:
+                    self.connection.sendall(answer)
+                    break
+        except ssl.SSLWantReadError:
+            return True
+        return False
 
 
 class _Listener:
@@ -178,10 +204,8 @@ class _Listener:
 
     def _hear(self, descriptor: int, client: _Client) -> None:
         with contextlib.suppress(OSError):
-            if data := client.connection.recv(LOGIN_BYTES_MAX):
-                if (answer := client.login.add(data)) is None:
-                    return
-                client.connection.sendall(answer)
+            if client.hear():
+                return
         connection = self._take(descriptor)
         if not client.login.is_proven or client.offer is not self.offer:
             connection.close()

@@ -1,6 +1,6 @@
 """As much of a MySQL source as a replica's receiver needs: the login, its queries, and a stream of events.
 
-It offers neither TLS nor semi-sync, and so is only for loopback. `Login` does no I/O; `Receiver` blocks.
+It requires TLS, and offers no semi-sync. `Login` does no I/O; `Receiver` blocks.
 
 https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_replication.html"""
 
@@ -21,6 +21,7 @@ from raftctl.mysql.binlog.segments import HEADER, has_checksums
 from raftctl.secret import Secret
 from raftctl.waiting import ANSWER_SECONDS
 
+TLS_REQUEST_BYTES: Final = 36
 LOGIN_BYTES_MAX: Final = 4096
 PACKET_BYTES_MAX: Final = 0xFFFFFF  # a packet of this length is continued by the next one
 _WRITE_BYTES: Final = 256 << 10
@@ -28,8 +29,9 @@ _WRITE_SECONDS: Final = 900.0  # a receiver may sync each event, or wait for `re
 
 # A replica with `replica_compressed_protocol` refuses a source that does not offer compression.
 _COMPRESS: Final = 0x20
+_TLS: Final = 0x800
 # The others are LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION and PLUGIN_AUTH.
-_CAPABILITIES: Final = 0x1 | 0x4 | 0x200 | 0x2000 | 0x8000 | 0x80000 | _COMPRESS
+_CAPABILITIES: Final = 0x1 | 0x4 | 0x200 | 0x2000 | 0x8000 | 0x80000 | _COMPRESS | _TLS
 _UTF8MB4: Final = 255
 _OK: Final = b"\0\0\0\2\0\0\0"
 _END: Final = b"\xfe\0\0\2\0"
@@ -68,7 +70,9 @@ def _sha256(data: bytes) -> bytes:
 
 
 class Login:
-    """One client's login, by the fast path of caching_sha2_password. Send `greeting`, and `add` what arrives."""
+    """One client's login, by the fast path of caching_sha2_password.
+
+    Send `greeting`, read the client's TLS_REQUEST_BYTES, start TLS, and then `add` what arrives."""
 
     def __init__(self, identity: Identity, user: str, password: Secret) -> None:
         self._user, self._password = user, password
@@ -89,9 +93,9 @@ class Login:
         user, _, rest = self._data[36:end].partition(b"\0")
         self.is_proven = hmac.compare_digest(rest[:33], b"\x20" + self._proof()) and user == self._user.encode()
         if not self.is_proven:
-            return _packet(2, _error(_ACCESS_DENIED, "Access denied"))
+            return _packet(3, _error(_ACCESS_DENIED, "Access denied"))
         self.is_compressed = bool(self._data[4] & _COMPRESS)
-        return _packet(2, _FAST_LOGIN_DONE) + _packet(3, _OK)
+        return _packet(3, _FAST_LOGIN_DONE) + _packet(4, _OK)
 
     def _proof(self) -> bytes:
         hashed = _sha256(self._password.reveal().encode())

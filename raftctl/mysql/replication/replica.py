@@ -247,19 +247,6 @@ def point_to(conn: Connection, source: Source, *, timeout: float, first_delay: i
     _change_source(conn, clearance, source, configured, options, timeout=timeout)
 
 
-def point_to_feed(conn: Connection, source: Source, *, timeout: float) -> None:
-    """Like `point_to`, for a source on loopback that has no TLS (`log_source.py`). Both ways back restore all options.
-
-    Without TLS, mysqld believes whoever listens there. So once the feed has gone, the receiver stops after one try."""
-    point_to(conn, source, timeout=timeout)
-    erase(
-        conn,
-        _all_applied(conn),
-        "CHANGE REPLICATION SOURCE TO SOURCE_SSL = 0, SOURCE_RETRY_COUNT = 1 FOR CHANNEL ''",
-        timeout=timeout,
-    )
-
-
 def point_receiver_to(conn: Connection, source: Source, *, timeout: float) -> None:
     """Like `point_to`, but keep the relay log. `source` must have everything that is in it.
 

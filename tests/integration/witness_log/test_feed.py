@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import datetime as dt
 import itertools
 import socket
+import ssl
 import struct
 import threading
 import zlib
@@ -14,9 +16,12 @@ from pathlib import Path
 import pymysql
 import pytest
 
+from raftctl import tls
+from raftctl.bootstrap.credentials.cluster_ca import create_authority, issue_node
 from raftctl.cluster import codec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import FEED_USER, SHIPPER_UUID
+from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles
 from raftctl.controller.witness_log import feed as feed_module
 from raftctl.controller.witness_log.feed import LOGINS_MAX, Feed, address_for
 from raftctl.controller.witness_log.keys import Keys, Sealer
@@ -24,14 +29,16 @@ from raftctl.controller.witness_log.messages import RECORD_BYTES, Fetch, Kind, R
 from raftctl.errors import HostError
 from raftctl.mysql.binlog.events import EventType, parse_gtid
 from raftctl.mysql.binlog.segments import HEADER, GTIDCollector
+from raftctl.mysql.connection.client import unverified_tls
 from raftctl.mysql.connection.errors import NotApplied
 from raftctl.mysql.connection.variables import gtid_executed
 from raftctl.mysql.connection.version import ServerVersion
+from raftctl.mysql.observe.files import server_files
 from raftctl.mysql.observe.probe import observe
 from raftctl.mysql.replication import replica
 from raftctl.mysql.replication.dump_request import binary_log
 from raftctl.mysql.replication.flusher_address import PORT
-from raftctl.mysql.replication.log_source import PACKET_BYTES_MAX
+from raftctl.mysql.replication.log_source import PACKET_BYTES_MAX, TLS_REQUEST_BYTES
 from raftctl.reports.observation import Channel, ReceiverState
 from raftctl.secret import Secret
 from tests.support.mysql_members import DEADLINE_S, MySQLMember, follow, start_members
@@ -86,6 +93,16 @@ class Side:
         self.is_closed = True
 
 
+def certified(directory: Path) -> ssl.SSLContext:
+    """Return a controller's TLS context, from an authority of its own."""
+    now = dt.datetime.now(dt.UTC)
+    authority = create_authority("orders", now=now)
+    own = issue_node(authority, "db2", "127.0.0.1", now=now)
+    for name, content in ("cert", own.certificate), ("key", own.key), ("ca", authority.certificate):
+        (directory / name).write_bytes(content)
+    return tls.server_context(directory / "cert", directory / "key", directory / "ca")
+
+
 class Pair:
     """A source, and a member that has all of its transactions at first, and no longer replicates from it."""
 
@@ -94,7 +111,10 @@ class Pair:
         self.writer, self.conn = source.root(), member.admin()
         self.keys, self.witness = Keys(directory, Secret("secret")), Witness()
         self.feed = Feed(directory=directory, keys=lambda: self.keys, dial=self.witness.dial)
-        self.address = address_for(directory), PORT
+        self.address, self.tls = (address_for(directory), PORT), certified(directory)
+        self.authority = AuthorityFiles(lambda: server_files(self.conn, timeout=DEADLINE_S), dict).file_for_feed(
+            self.tls
+        )
 
     def write(self, *statements: str) -> None:
         for statement in statements:
@@ -121,7 +141,7 @@ class Pair:
         self.witness.records = records
 
     def point(self) -> None:
-        self.feed.point_to(self.conn, "w1", LOG, timeout=DEADLINE_S)
+        self.feed.point_to(self.conn, "w1", LOG, tls=self.tls, authority=self.authority, timeout=DEADLINE_S)
 
     def start(self) -> None:
         self.point()
@@ -382,12 +402,22 @@ def test_a_wrong_password_gets_nothing(pair: Pair) -> None:
     pair.point()
     for password in ("", "wrong"):
         with pytest.raises(pymysql.OperationalError) as refusal:
-            pymysql.connect(host=pair.address[0], port=PORT, user=FEED_USER, password=password, ssl_disabled=True)
+            pymysql.connect(host=pair.address[0], port=PORT, user=FEED_USER, password=password, ssl=unverified_tls())
         assert refusal.value.args[0] == 1045
     pair.conn.execute("CHANGE REPLICATION SOURCE TO SOURCE_PASSWORD = 'wrong'")
     pair.resume()
-    assert pair.wait_stopped().receiver_error_code == 1045
+    wait_until(lambda: pair.channel.receiver_error_code == 1045, what="the refusal")
     assert (pair.witness.sides, pair.feed.trouble) == ([], "")
+
+
+def test_mysqld_takes_nothing_from_a_stranger_at_the_address(pair: Pair) -> None:
+    pair.write(INSERT)
+    pair.ship()
+    pair.tls = certified(pair.directory)
+    pair.start()
+    wait_until(lambda: pair.channel.receiver_error_code == 2026, what="the certificate to be refused")
+    assert (pair.witness.sides, replica.unapplied(pair.conn)) == ([], GTIDSet())
+    assert gtid_executed(pair.conn) < gtid_executed(pair.writer)
 
 
 def read_to_end(connection: socket.socket) -> bytes:
@@ -409,9 +439,12 @@ def test_idle_clients_do_not_keep_mysqld_out(pair: Pair, monkeypatch: pytest.Mon
 
 def test_a_login_has_a_deadline_and_a_size_limit(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     pair.point()
-    with socket.create_connection(pair.address, DEADLINE_S) as long:
-        long.sendall(b"\xff\xff\xff\1")
-        assert read_to_end(long).endswith(b"Access denied")
+    with socket.create_connection(pair.address, DEADLINE_S) as plain:
+        assert plain.recv(4096).endswith(b"caching_sha2_password\0")
+        plain.sendall(bytes(TLS_REQUEST_BYTES))
+        with unverified_tls().wrap_socket(plain) as long:
+            long.sendall(b"\xff\xff\xff\2")
+            assert read_to_end(long).endswith(b"Access denied")
     monkeypatch.setattr(feed_module, "LOGIN_SECONDS", 0.1)
     with socket.create_connection(pair.address, DEADLINE_S) as idle:
         assert read_to_end(idle).endswith(b"caching_sha2_password\0")
@@ -424,12 +457,12 @@ def test_a_taken_address_leaves_the_channel_alone(pair: Pair) -> None:
     assert pair.conn.query(OPTIONS) == before
 
 
-def test_after_close_the_receiver_gives_up_and_the_feed_can_start_again(pair: Pair) -> None:
+def test_after_close_the_receiver_tells_of_it_and_the_feed_can_start_again(pair: Pair) -> None:
     pair.start()
     pair.wait_for_heartbeats()
     pair.feed.close()
     pair.feed.close()
-    assert pair.wait_stopped().receiver_error_code == 2003
+    wait_until(lambda: pair.channel.receiver_error_code == 2003, what="the failed reconnection")
     pair.write(INSERT)
     pair.ship()
     pair.point()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -78,6 +79,13 @@ class AuthorityFiles:
         """Like `file_for`. No member's file begins like this one."""
         pem = authorities_file(source.login)
         return self._provide(f"raftctl_source_{source.name}.pem", pem.encode()) if pem else ""
+
+    def file_for_feed(self, tls: ssl.SSLContext) -> str:
+        """Like `file_for`, for this controller as the source of a witness's log. No member's file begins like this."""
+        issuers = tls.get_ca_certs(binary_form=True)
+        return self._provide(
+            "raftctl_feed.pem", b"".join(authority_file(ServerCertificate(b"", one)) for one in issuers)
+        )
 
     def _provide(self, name: str, data: bytes) -> str:
         if (files := self._own()) is None:

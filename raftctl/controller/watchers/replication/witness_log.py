@@ -20,6 +20,7 @@ from raftctl.cluster.settings.durability import stand_ins
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.controller.process.tasks import in_own_thread, start_task
 from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.controller.watchers.replication.server_certificates import AuthorityFiles
 from raftctl.errors import HostError, MySQLError, RaftctlError
 from raftctl.mysql.binlog.events import MalformedEvent
 from raftctl.mysql.binlog.search import Position, end_of_log
@@ -198,11 +199,14 @@ class WitnessLogWatch(Watcher):
 
     # --- the feed --------------------------------------------------------------------------------------
 
-    def fetch(self, conn: Connection, action: do.FetchLog, timeout: float) -> None:
+    def fetch(self, conn: Connection, action: do.FetchLog, authorities: AuthorityFiles, timeout: float) -> None:
         """Carry the action out, in the executor's thread. Raises MySQLError, HostError and OSError."""
         from raftctl.controller.witness_log.feed import Feed
 
         if (keys := self._keys) is None:
             raise HostError(f"the keys of the witness's log in {self._context.directory} are not read yet")
         feed = self._feed = self._feed or Feed(directory=self._context.directory, keys=lambda: keys, dial=self._dial)
-        feed.point_to(conn, action.witness, action.log, timeout=timeout)
+        tls = self._context.tls()
+        feed.point_to(
+            conn, action.witness, action.log, tls=tls, authority=authorities.file_for_feed(tls), timeout=timeout
+        )
