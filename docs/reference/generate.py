@@ -29,7 +29,7 @@ from raftctl.reports.vitals import Gauge, Part
 from raftctl.status.build import build_status
 from raftctl.status.catalogue import IssueCode
 from raftctl.status.history import Failover
-from raftctl.status.model import BackupRow, SourceRow, SourceState
+from raftctl.status.model import BackupRow, SourceRow, SourceState, WitnessLogRow
 
 HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parent.parent
@@ -251,6 +251,7 @@ def metrics_page() -> str:
         status=msgspec.structs.replace(
             status,
             members=(msgspec.structs.replace(status.members[0], verdict="well"),),
+            witness_log=WitnessLogRow("w1"),
             sources=(SourceRow("old", "old:3306", "db1", SourceState.FOLLOWING),),
             backup=BackupRow(
                 last_backup="2030-01-02T00:00:00Z",
@@ -293,7 +294,7 @@ the cluster's health. In JSON they are in `notices`.
     for title, critical in (("Writes do not work, or are not safe", True), ("Something needs attention", False)):
         text += f"\n## {title}\n\n| code | meaning | what to do |\n|---|---|---|\n"
         for entry in (code.entry for code in IssueCode if code.critical is critical):
-            cases = [f"If {form.when}: {form.advice}" for form in entry.cases.values()]
+            cases = [f"If {form.when}: {form.advice}" for form in entry.cases.values() if form.advice != entry.advice]
             advice = ". ".join(filter(None, [entry.advice, entry.manual, *cases]))
             advice = advice.replace(": {detail}", " with the SQL that `status` prints")
             advice = advice.replace("set {detail}", "set mysqld.NAME=VALUE")

@@ -104,6 +104,7 @@ def zones_text(status: ClusterStatus) -> str:
 def acknowledgers_text(status: ClusterStatus) -> str:
     """Say for which replicas commits wait, and where those are."""
     rows = [row for row in status.members if row.in_sync_set and not row.passive and row.name != status.primary]
+    rows += [row for row in status.members if row.name == status.acknowledging_witness]
     names = ", ".join(f"{row.name} ({row.zone})" if row.zone else row.name for row in rows)
     if not (acks := status.durability.required_acks):
         return "commits wait for no replica"

@@ -50,6 +50,7 @@ _ROUTINE: Final = frozenset(
 _AS_ISSUES: Final = frozenset(
     {
         *(Event.LOCKOUT, Event.SHRINK_SYNC_SET, Event.ADMIT, Event.GROW_SYNC_SET, Event.CHANGE_ACKS),
+        *(Event.BEGIN_STAND_IN, Event.STOP_STAND_IN, Event.END_STAND_IN),
         *(Event.PAUSE, Event.RESUME, Event.HELD_BACK, Event.UNFIT, Event.FIT_AGAIN, Event.OUTSIDER_COUNTED),
         *(Event.ERRANT_TRANSACTIONS, Event.ERRANT_TRANSACTIONS_GONE, Event.LEARN_FINDINGS, Event.PIN_SOURCE),
     }

@@ -176,6 +176,8 @@ def _is_symptom(issue: Issue, *, of: Depth) -> bool:
 
 def _losses_by(cause: Issue, status: ClusterStatus) -> set[Loss]:
     """Return what the cluster lacks while the members with this kind of issue are out of service."""
+    if cause.depth is Depth.READINESS:
+        return {Loss.REDUNDANCY}
     names = {issue.member for issue in status.issues if (issue.code, issue.depth) == (cause.code, cause.depth)}
     rows = {row.name: _without_mysqld(row) for row in status.members if row.name in names}
     if cause.depth in (Depth.CLOCK, Depth.NETWORK):
@@ -235,6 +237,8 @@ def _lost_members(issues: list[Issue], status: ClusterStatus) -> Problem | None:
 
 
 def _fails_over_unaided(losses: set[Loss], status: ClusterStatus) -> bool:
+    if status.is_recovering:
+        return status.quorum.ok
     needs_help = losses & {Loss.QUORUM, Loss.SPARE_REPLICAS} or any(
         issue.code in (IssueCode.HELD_BACK, IssueCode.DURABILITY_LOWERED) for issue in status.issues
     )
@@ -286,10 +290,11 @@ def _spare_replicas(living: set[str], status: ClusterStatus) -> int:
 
 def _are_others_well(lost: dict[str, MemberRow], status: ClusterStatus) -> bool:
     """Whether replication has no problem that the lost members do not explain."""
+    witnesses = {row.name for row in status.members if row.role == MemberRole.WITNESS}
     return not any(
         Topic.REPLICATION in issue.code.entry.topics and Loss.REDUNDANCY not in issue.code.entry.follows
         for issue in status.issues
-        if issue.member not in lost
+        if issue.member not in lost and issue.member not in witnesses
     )
 
 

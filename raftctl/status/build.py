@@ -43,6 +43,7 @@ from raftctl.status.model import (
 from raftctl.status.sources import judge_sources
 from raftctl.status.variables import pending_variables, variable_issues
 from raftctl.status.verdicts import Verdicts, judge_members
+from raftctl.status.witness_log import witness_log_row
 
 Foresee = Callable[[ClusterState, Mapping[str, MemberFacts], tuple[str, ...]], FaultTolerance]
 
@@ -74,7 +75,8 @@ def build_status(
     verdicts = judge_members(evidence)
     rows = tuple(_member_row(evidence, name, now_via or {}, verdicts) for name in sorted(evidence.members))
     readers = _outsiders({row.name: evidence.observation(row.name) for row in rows if row.mysql is not None})
-    issues = find_issues(evidence, rows, readers, verdicts)
+    witness_log = witness_log_row(evidence, rows)
+    issues = find_issues(evidence, rows, readers, verdicts, witness_log)
     tolerance = _tolerance(evidence, foresee, is_calm=not issues)
     sources, of_sources = judge_sources(evidence)
     backup, of_backups = judge_backups(evidence)
@@ -112,6 +114,7 @@ def build_status(
         zones=tolerance.zones or _unjudged_zones(evidence),
         failover_forecast_seconds=tolerance.forecast.seconds if tolerance.forecast else None,
         recent_failover=evidence.newest.recent_failover if evidence.newest else None,
+        witness_log=witness_log,
     )
     leader = evidence.facts.get(evidence.leader or "")
     return with_next_steps(status, leader.refused if leader else {})
@@ -253,7 +256,7 @@ def _primary_row(row: MySQLRow, seen: MySQLObservation) -> MySQLRow:
         row,
         writable=seen.writable,
         semi_sync=seen.semi_sync.source_enabled and seen.semi_sync.source_status,
-        acknowledging_replicas=seen.semi_sync.clients,
+        acknowledging_replicas=max(0, seen.semi_sync.clients - sum(reader.is_shipper for reader in seen.readers)),
         waiting_commits=seen.semi_sync.wait_sessions,
         applier_running=seen.channel.applier_running if seen.channel and row.backlog else row.applier_running,
     )

@@ -15,6 +15,13 @@ from raftctl.reports.clocks import CLOCK_FIX, CLOCKS_APART_SECONDS
 from raftctl.reports.facts import STUCK_SECONDS
 from raftctl.status.entry import Attention, Case, Depth, Entry, Form, Loss, Topic, Urgency, WaitsFor
 
+LOG_HOURS_MIN: Final = 12  # a witness's log should outlast a night
+LOG_SHARE_MAX: Final = 0.75
+_MAKE_ROOM: Final = (
+    "bring a replica back, free some space on {member}, or raise witness.max_log. To go on with fewer copies, and "
+    "lose the new writes if the primary's disk is lost, run `raftctl config set durability_policy=available`"
+)
+
 
 class IssueCode(enum.StrEnum):
     entry: Entry
@@ -87,8 +94,8 @@ class IssueCode(enum.StrEnum):
     )
     ACKS_SHORT = Entry(
         "acks-short",
-        meaning="too few replicas can acknowledge, so writes wait. Also if they are connected, but commits have "
-        "waited for 5 s",
+        meaning="too few replicas can acknowledge, even with a witness that stands in, so writes wait. Also if they "
+        "are connected, but commits have waited for 5 s",
         severity=Severity.CRITICAL,
         topics=(Topic.REPLICATION,),
         stops_writes=True,
@@ -96,7 +103,7 @@ class IssueCode(enum.StrEnum):
         "{member}, run `raftctl failover`. To write without them, at the risk of losing those writes, run "
         "`raftctl config set durability_policy=available`",
         manual="A firewall may block the primary's MySQL port",
-        follows=(Loss.REQUIRED_REPLICAS,),
+        follows=(Loss.REQUIRED_REPLICAS, Loss.STAND_IN),
         begun="writes wait for replicas",
         ended="writes no longer wait for replicas",
     )
@@ -420,7 +427,7 @@ class IssueCode(enum.StrEnum):
     )
     NOT_IN_SYNC_SET = Entry(
         "not-in-sync-set",
-        meaning="the replica cannot acknowledge writes or become the primary",
+        meaning="the replica cannot acknowledge writes, and becomes the primary only with a witness's log",
         topics=(Topic.REPLICATION,),
         advice="wait: it returns when it has caught up",
         waits_for=WaitsFor.MYSQLD,
@@ -644,6 +651,46 @@ class IssueCode(enum.StrEnum):
         advice="start the missing replicas: raftctl then restores the configured durability",
         follows=(Loss.SPARE_REPLICAS,),
         urgency=Urgency.URGENT,
+    )
+    WITNESS_LOG = Entry(
+        "witness-log",
+        meaning="the witness keeps the binary log, and acknowledges in place of a replica",
+        advice="start the missing replicas, or let them catch up: the witness then deletes its log",
+        follows=(Loss.REQUIRED_REPLICAS,),
+        urgency=Urgency.URGENT,
+        begun="{member} stands in for a replica",
+        ended="{member} no longer stands in for a replica",
+    )
+    WITNESS_LOG_FILLING = Entry(
+        "witness-log-filling",
+        meaning=f"the witness's log has less than {LOG_HOURS_MIN} hours left, or has used {LOG_SHARE_MAX:.0%} of its "
+        "space. When it is full, writes wait, and the critical `acks-short` follows",
+        topics=(Topic.REPLICATION,),
+        advice=_MAKE_ROOM,
+        cases={Case.FULL: Form("it is full", _MAKE_ROOM, depth=Depth.DISK, costs=(Loss.STAND_IN,))},
+        begun="the log on {member} is filling up",
+        ended="the log on {member} is no longer filling up",
+    )
+    WITNESS_LOG_FAILING = Entry(
+        "witness-log-failing",
+        meaning="the witness's log is damaged, or cannot be written, sent or fetched",
+        topics=(Topic.REPLICATION,),
+        advice="remove the cause: raftctl keeps trying. See `raftctl logs {member}`",
+        cases={Case.REFILLS: Form("the primary fills a damaged log again", "check the disk of {member}")},
+        urgency=Urgency.URGENT,
+        begun="the witness's log fails on {member}",
+        ended="the witness's log no longer fails on {member}",
+    )
+    WITNESS_NOT_READY = Entry(
+        "witness-not-ready",
+        meaning="the witness's disk fails or is nearly full, so it could not stand in for a replica",
+        topics=(Topic.REPLICATION,),
+        is_advisory=True,
+        advice="repair the disk of {member}, or free some space there",
+        begun="{member} could not stand in for a replica",
+        ended="{member} can stand in for a replica again",
+        depth=Depth.READINESS,
+        attention=Attention.NEXT_FAULT,
     )
     WRITES_IN_ONE_ZONE = Entry(
         "writes-in-one-zone",

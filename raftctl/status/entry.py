@@ -53,6 +53,7 @@ class Loss(enum.Enum):
     VOTER = "a member that votes"
     OTHER_ZONES = "all data members outside the primary's zone"
     GROUP_COMMITS = "a group's commits"
+    STAND_IN = "the witness that stands in"
 
 
 class Depth(enum.IntEnum):
@@ -72,6 +73,7 @@ class Depth(enum.IntEnum):
     JOINING = enum.auto()
     SPEED = enum.auto()
     LAG = enum.auto()
+    READINESS = enum.auto()  # of a witness that is not needed now
 
 
 class Attention(enum.IntEnum):
@@ -105,6 +107,8 @@ class Case(enum.StrEnum):
     SETTING_KNOWN = "setting-known"
     NAME_TAKEN = "name-taken"
     NOT_SET_UP = "not-set-up"
+    FULL = "full"
+    REFILLS = "refills"
 
 
 @dataclasses.dataclass(frozen=True)

@@ -96,6 +96,10 @@ def cluster_activity(status: ClusterStatus) -> str:
     if not quorum.ok:
         elects = quorum.reachable >= quorum.required
         return "The controllers elect a leader." if elects else "Waiting for a quorum. It decides nothing without one."
+    if (log := status.witness_log) and log.recovering:
+        return (
+            f"Failover: {log.recovering} gets the log from {log.witness}. Transactions left: {log.transactions_left:,}."
+        )
     if any(issue.code is IssueCode.HELD_BACK for issue in status.issues):
         return "Waiting: a failover or another change is held back."
     if status.phase in _PHASES:

@@ -227,6 +227,8 @@ def entry_member(entry: HistoryEntry) -> str:
 
 def entry_why(entry: HistoryEntry) -> str:
     details = [f"{name}: {value}" for name, value in entry.detail.items()] if entry.kind in _TOLD_WITH_DETAIL else []
+    if entry.kind == Event.PROMOTE and "witness" in entry.detail:
+        details.append(f"{entry.detail['witness']} stands in for a replica")
     return " ".join("; ".join(filter(None, [entry.why, *details])).split()) or Event(entry.kind).meaning
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.maintenance import utc
-from raftctl.cluster.settings.durability import can_commit, wanted_acks
+from raftctl.cluster.settings.durability import can_commit, stand_ins, wanted_acks
 from raftctl.cluster.settings.zones import commits_leave_zone, is_zoned
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
 from raftctl.planner.evidence.rehearsal import describe_path
@@ -27,12 +27,13 @@ from raftctl.status.dependencies import dependency_issues
 from raftctl.status.entry import Case
 from raftctl.status.evidence import DirectAnswer, Evidence
 from raftctl.status.hooks import hook_issues
-from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider
+from raftctl.status.model import Issue, IssueCode, MemberRow, MySQLRow, Outsider, WitnessLogRow
 from raftctl.status.publishing import publish_issues
 from raftctl.status.releases import release_issues
 from raftctl.status.replication import awaited_members, has_stopped, lag_issues, not_replicating, tries_copy_in_vain
 from raftctl.status.router import router_issues
 from raftctl.status.verdicts import Verdicts, verdict_issues
+from raftctl.status.witness_log import witness_issues
 
 CERTIFICATE_WARNING_DAYS = 90.0
 FULL_DISK_WAIT_SECONDS = 1.0  # commits that wait so long while a replica's disk is full will not end by themselves
@@ -48,7 +49,11 @@ _BY_STATE: dict[str | None, tuple[IssueCode, str]] = {
 
 
 def find_issues(
-    evidence: Evidence, rows: tuple[MemberRow, ...], outsiders: tuple[Outsider, ...], verdicts: Verdicts
+    evidence: Evidence,
+    rows: tuple[MemberRow, ...],
+    outsiders: tuple[Outsider, ...],
+    verdicts: Verdicts,
+    witness: WitnessLogRow | None,
 ) -> tuple[Issue, ...]:
     """Return all issues but those about the next faults and about backups, with the critical issues first."""
     state, facts = evidence.state, evidence.facts
@@ -61,9 +66,10 @@ def find_issues(
         *_writable_issues(rows),
         *_health_check_issues(rows),
         *_authority_issue(rows),
-        *(_cluster_issues(state, rows, evidence.heard) if state and is_known else ()),
+        *(_cluster_issues(state, rows, evidence.heard, witness) if state and is_known else ()),
         *verdict_issues(evidence, verdicts),
         *(issue for row in rows for issue in _member_issues(evidence, row)),
+        *witness_issues(evidence, witness),
         *dependency_issues(facts),
         *hook_issues(facts),
         *_vip_issues(state, facts),
@@ -143,7 +149,9 @@ def _authority_issue(rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
         yield Issue(IssueCode.CERTIFICATE_EXPIRES, None, text)
 
 
-def _cluster_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str]) -> Iterator[Issue]:
+def _cluster_issues(
+    state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str], witness: WitnessLogRow | None
+) -> Iterator[Issue]:
     if state.phase is Phase.UNINITIALIZED:
         yield Issue(IssueCode.NOT_INITIALIZED, None, "the cluster is not initialised: run `raftctl bootstrap`")
     elif not state.primary:
@@ -154,7 +162,7 @@ def _cluster_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
             if state.phase is Phase.PREPARING:
                 text = f"a switchover to {state.target} is being prepared"
             yield Issue(IssueCode.CHANGE_UNDER_WAY, state.primary, text)
-        yield from _primary_issues(state, rows, heard)
+        yield from _primary_issues(state, rows, heard, witness)
     yield from _durability_issue(state)
     if is_zoned(state) and not commits_leave_zone(state):
         text = f"acknowledged writes may be only in zone {state.members[state.last_primary].zone}"
@@ -176,7 +184,9 @@ def _durability_issue(state: ClusterState) -> Iterator[Issue]:
     yield Issue(IssueCode.DURABILITY_LOWERED, None, text)
 
 
-def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str]) -> Iterator[Issue]:
+def _primary_issues(
+    state: ClusterState, rows: tuple[MemberRow, ...], heard: frozenset[str], witness: WitnessLogRow | None
+) -> Iterator[Issue]:
     mysql = next((row.mysql for row in rows if row.name == state.primary), None)
     if mysql is None or mysql.state is None:
         if state.primary not in heard:
@@ -193,25 +203,39 @@ def _primary_issues(state: ClusterState, rows: tuple[MemberRow, ...], heard: fro
     if not mysql.semi_sync:
         text = "semi-sync is off: MySQL confirms writes before a replica has them"
         yield Issue(IssueCode.SEMI_SYNC_OFF, state.primary, text)
-    elif (mysql.acknowledging_replicas or 0) < state.source_acks:
+        return
+    helper = witness.witness if witness and witness.acknowledges else ""
+    if (mysql.acknowledging_replicas or 0) + bool(helper) < state.source_acks:
         text = (
             f"writes wait: too few replicas can acknowledge them ({mysql.acknowledging_replicas} can, "
-            f"{state.source_acks} must). Waiting commits: {mysql.waiting_commits}"
+            f"{state.source_acks} must){_witness_remark(witness)}. Waiting commits: {mysql.waiting_commits}"
         )
         yield Issue(IssueCode.ACKS_SHORT, state.primary, text)
     else:
-        yield from _stuck_commits(state.primary, mysql, rows)
+        yield from _stuck_commits(state.primary, mysql, rows, helper)
 
 
-def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...]) -> Iterator[Issue]:
+def _witness_remark(row: WitnessLogRow | None) -> str:
+    """Say why the witness does not end the wait."""
+    if row is None:
+        return ""
+    if row.acknowledges:
+        return f", and {row.witness} stands in for only one"
+    if row.is_full:
+        return f", and the log on {row.witness} is full"
+    return f", and {row.witness} does not acknowledge in their place"
+
+
+def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...], witness: str) -> Iterator[Issue]:
     """MySQL counts a replica that hangs, or waits for disk space, as connected. Only the commits show the truth."""
     replicas = [row for row in rows if row.name != primary and row.in_sync_set and not row.passive]
     full = [row.name for row in replicas if row.mysql and row.mysql.disk_full]
     waits = mysql.commits_wait_seconds or 0.0
     if waits >= (FULL_DISK_WAIT_SECONDS if full else STALLED_SECONDS):
         why = f" (no space left on {', '.join(full)})" if full else ""
+        who = f"the witness {witness} and the connected replicas" if witness else "the connected replicas"
         text = (
-            f"writes wait: the connected replicas have not acknowledged them for {waits:.0f} s{why}. "
+            f"writes wait: {who} have not acknowledged them for {waits:.0f} s{why}. "
             f"Waiting commits: {mysql.waiting_commits}"
         )
         yield Issue(IssueCode.ACKS_SHORT, primary, text)
@@ -246,7 +270,9 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
         if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
             yield from _replica_issues(evidence, state, row, mysql)
     if state and state.phase is not Phase.UNINITIALIZED and row.role == MemberRole.DATA and not row.in_sync_set:
-        text = "not in the sync set: it cannot acknowledge writes or become the primary"
+        text = "not in the sync set: it cannot acknowledge writes" + (
+            "" if state.stand_in else " or become the primary"
+        )
         yield Issue(IssueCode.NOT_IN_SYNC_SET, row.name, text)
 
 
@@ -507,5 +533,5 @@ def zone_text(zone: ZoneTolerance) -> str:
 
 def _is_promised(state: ClusterState, zone: ZoneTolerance) -> bool:
     """The administrator may have chosen that writes wait: for a second zone, or for `raftctl failover`."""
-    rest = set(state.lasting_data_members) - set(zone.members)
+    rest = {*state.lasting_data_members, *stand_ins(state)} - set(zone.members)
     return can_commit(state, rest) and (state.is_failover_automatic or state.primary not in zone.members)

@@ -96,7 +96,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     With Group Replication, `semi_sync` is None and `group` is set.
     `gtid_gap`: how many of the primary's transactions are not executed here yet.
     `receive_gap`: how many of the primary's transactions are not received here yet.
-    `acknowledging_replicas`, `waiting_commits`: only on the primary.
+    `acknowledging_replicas`, `waiting_commits`: only on the primary. A witness that stands in is no replica.
     `lag_seconds`: only on a replica; the age of the oldest acknowledged write that it has not applied.
     `wait`: how its way back to its role goes. None while it fills that role.
     `commits_wait_seconds`: how long the same commits have been waiting on the primary for an acknowledgement.
@@ -225,6 +225,29 @@ class Durability(msgspec.Struct, frozen=True):
     acknowledge_from: str | None = None  # None with the engine `group`, which has no such setting
 
 
+class WitnessLogRow(msgspec.Struct, frozen=True):
+    """The witness that stands in for a replica, or that would. Its figures are None if it does not report them.
+
+    `stands_in`: it keeps a log. `acknowledges`: the primary's commits can count on it now.
+    `absent`: the replicas that should acknowledge meanwhile, and do not.
+    `room_bytes`: what the log may still take. `seconds_left`: until it is full, None while it does not grow.
+    `is_damaged`: the log lacks writes that the witness has acknowledged. `error`: why it cannot take more.
+    `recovering`: the member that gets the log in a failover, with its `transactions_left`."""
+
+    witness: str
+    stands_in: bool = False
+    acknowledges: bool = False
+    absent: tuple[str, ...] = ()
+    size_bytes: int | None = None
+    room_bytes: int | None = None
+    seconds_left: float | None = None
+    is_full: bool = False
+    is_damaged: bool = False
+    error: str | None = None
+    recovering: str | None = None
+    transactions_left: int | None = None
+
+
 class PauseInfo(msgspec.Struct, frozen=True):
     reason: str
     by: str
@@ -348,6 +371,17 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     sources: tuple[SourceRow, ...] = ()
     recent_failover: RecentFailover | None = None
     refused: dict[str, str] = {}
+    witness_log: WitnessLogRow | None = None  # None if no witness may stand in
+
+    @property
+    def acknowledging_witness(self) -> str:
+        """The witness that acknowledges in place of a replica now, "" for none."""
+        return self.witness_log.witness if self.witness_log and self.witness_log.acknowledges else ""
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether a failover advances, because a member gets the witness's log."""
+        return self.witness_log is not None and self.witness_log.recovering is not None
 
     @property
     def availability_issues(self) -> tuple[Issue, ...]:

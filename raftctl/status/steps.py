@@ -120,7 +120,8 @@ def _other_cause(issue: Issue, status: ClusterStatus) -> str | None:
     if status.quorum.reachable < status.quorum.required and not status.unasked:
         return WITHOUT_QUORUM
     if _waits_for_leader(issue, status):
-        return HELD if any(other.code is IssueCode.HELD_BACK for other in status.issues) else None
+        is_held = any(other.code is IssueCode.HELD_BACK for other in status.issues)
+        return HELD if is_held and not status.is_recovering else None
     if row is None or row.mysql is None or waits_for is WaitsFor.RAFT_LOG:
         return None
     held = (commands_in(one.text) for one in status.issues if one.code is IssueCode.HELD_BACK)

@@ -19,7 +19,7 @@ from raftctl.client.wording import (
     quorum_text,
 )
 from raftctl.cluster.state import MemberRole
-from raftctl.planner.prediction.estimates import about
+from raftctl.planner.prediction.estimates import about, hours_text, size_text
 from raftctl.reports.facts import MySQLState
 from raftctl.status.headline import cluster_activity
 from raftctl.status.model import ClusterStatus, IssueCode, MemberRow, Outsider
@@ -61,6 +61,7 @@ def figures(status: ClusterStatus) -> list[Figure]:
         _at_risk(status),
         _failover(status),
         _forecast(status),
+        *_witness_log(status),
     ]
     if vip := status.vip:
         holder = f"on {vip.holder or 'no known host'}"
@@ -77,6 +78,14 @@ def _zones(status: ClusterStatus) -> Figure:
     warns = any(issue.code is IssueCode.ZONE_CANNOT_BE_LOST for issue in status.issues)
     note = f"not {', '.join(needed)}" if needed else ""
     return Figure("Zones it can lose", value, note, Tone.WARNING if warns else Tone.PLAIN)
+
+
+def _witness_log(status: ClusterStatus) -> list[Figure]:
+    if (log := status.witness_log) is None or not log.stands_in:
+        return []
+    value = "unknown" if log.size_bytes is None else size_text(log.size_bytes)
+    note = "full" if log.is_full else f"space for {hours_text(log.seconds_left)}" if log.seconds_left else ""
+    return [Figure(f"Log on {log.witness}", value, note, Tone.BAD if log.error or log.is_damaged else Tone.WARNING)]
 
 
 _UNVERIFIED = (IssueCode.VERIFICATION_FAILED, IssueCode.VERIFICATION_SKIPPED, IssueCode.REPOSITORY_DAMAGED)

@@ -7,46 +7,26 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from raftctl.bootstrap.checks.finding import Finding, passed, warning
-from raftctl.bootstrap.checks.host_facts import HostFacts
-from raftctl.bootstrap.checks.reachability import RoundTrips, measure_round_trips
-from raftctl.client.dial import api_of
-from raftctl.client.mysql_login import CALL_SECONDS
+from raftctl.bootstrap.checks.layout_survey import LayoutSurvey
+from raftctl.bootstrap.checks.reachability import RoundTrips
 from raftctl.cluster.settings.zones import LAYOUTS, by_zone
 from raftctl.cluster.state import ClusterState
-from raftctl.errors import RaftctlError
 from raftctl.inventory.load import SETTINGS
-from raftctl.inventory.model import ClusterInventory
 from raftctl.planner.prediction.zone_layout import helpful_settings, judge_layout, settled
-from raftctl.reports.facts import MemberFacts
 from raftctl.status.issues import zone_text
 
 TRIPS_PER_TIMEOUT: Final = 10  # an election takes several round trips, and a busy link is slower than an idle one
 _GROUP_LAYOUTS: Final = "use three zones, each with less than half of the data members (1+1+1, 2+2+1), or 1+1+witness"
 
 
-def check_zones(cluster: ClusterInventory, facts: Mapping[str, HostFacts], *, has_cluster: bool) -> list[Finding]:
-    """Judge the members and settings of the running cluster, or else those of the inventory."""
-    layout = _running_state(cluster, facts) if has_cluster else None
-    if layout is None or not layout.members:
-        layout = ClusterState(cluster.name, cluster.engine, members=cluster.members(), settings=cluster.settings)
+def check_zones(survey: LayoutSurvey) -> list[Finding]:
+    layout, has_cluster = survey.layout, survey.has_cluster
     if all(member.vote and not member.zone for member in layout.members.values()):
         return []
-    hosts = [host for host in cluster.hosts if host.name in layout.members and not facts[host.name].error]
     return [
         *judge_zones(layout, has_cluster=has_cluster),
-        *judge_round_trips(layout, measure_round_trips(hosts), has_cluster=has_cluster),
+        *judge_round_trips(layout, survey.round_trips, has_cluster=has_cluster),
     ]
-
-
-def _running_state(cluster: ClusterInventory, facts: Mapping[str, HostFacts]) -> ClusterState | None:
-    """Return the cluster's own members and settings, which the inventory need not show. None if nobody answers."""
-    running = {name: member for name, member in cluster.members().items() if facts[name].controller_active}
-    try:
-        answers = api_of(cluster).fetch_all(running, "/v1/member", CALL_SECONDS, MemberFacts)
-    except RaftctlError:
-        return None
-    states = [answer.state for answer in answers.values() if not isinstance(answer, str)]
-    return max(states, key=lambda state: (state.incarnation, state.version), default=None)
 
 
 def judge_zones(layout: ClusterState, *, has_cluster: bool) -> Iterator[Finding]:
@@ -88,7 +68,7 @@ def judge_round_trips(layout: ClusterState, trips: RoundTrips, *, has_cluster: b
     for place, members in places.items():
         longest = {other: _longest(trips, set(members) & set(voters), there) for other, there in places.items()}
         found = [
-            f"{_ms(seconds)} {'within it' if other == place else f'to {other}'}"
+            f"{milliseconds(seconds)} {'within it' if other == place else f'to {other}'}"
             for other, seconds in longest.items()
             if seconds is not None
         ]
@@ -101,7 +81,7 @@ def judge_round_trips(layout: ClusterState, trips: RoundTrips, *, has_cluster: b
     waits = {primary: commit_seconds(layout, primary, trips) for primary in layout.data_members}
     for primary, seconds in waits.items():
         if seconds:
-            what = f"as the primary, each commit waits at least {_ms(seconds)} for the network"
+            what = f"as the primary, each commit waits at least {milliseconds(seconds)} for the network"
             limit = f", so one session commits at most {1 / seconds:.0f} times a second" if seconds >= 0.001 else ""
             yield passed(primary, "round-trip", what + limit)
     if (slowest := _longest(trips, voters, voters)) is not None:
@@ -117,7 +97,7 @@ def commit_seconds(layout: ClusterState, primary: str, trips: RoundTrips) -> flo
 
 def _election(layout: ClusterState, slowest: float, *, has_cluster: bool) -> Finding:
     timeout, needed = layout.settings.election_timeout, TRIPS_PER_TIMEOUT * slowest
-    what = f"voters are up to {_ms(slowest)} apart, and raft.election_timeout ({timeout:g} s)"
+    what = f"voters are up to {milliseconds(slowest)} apart, and raft.election_timeout ({timeout:g} s)"
     if timeout >= needed:
         return passed(layout.cluster, "election", f"{what} is at least {TRIPS_PER_TIMEOUT} times that")
     fix = _to_set({"election_timeout": f"{math.ceil(needed)}s"}, has_cluster=has_cluster)
@@ -129,5 +109,5 @@ def _longest(trips: RoundTrips, sources: Collection[str], targets: Collection[st
     return max((trips[one, other] for one in sources for other in targets if (one, other) in trips), default=None)
 
 
-def _ms(seconds: float) -> str:
+def milliseconds(seconds: float) -> str:
     return f"{1000 * seconds:.{2 if seconds < 0.001 else 1}f} ms"

@@ -30,6 +30,7 @@ lazy from raftctl.client.mysql_login import log_in_to_copy
 lazy from raftctl.mysql.binlog.statement_effects import parse_table
 lazy from raftctl.mysql.table_definitions import TableName
 lazy from raftctl.operations.backup_places import name_of
+lazy from raftctl.planner.prediction.estimates import size_text
 lazy from raftctl.reports.backups import Outcome
 
 app = App(help="Make, list, search, test and expire backups.\n\nExample: raftctl backup list")
@@ -117,7 +118,7 @@ def create(
         warn(text)
     is_verified = base.is_read_back and not base.emptied
     state = "verified and stored" if is_verified else "stored"
-    text = f"the base backup {views.id_of(base)} of {base.member} is {state} ({views.size_text(base.bytes)})"
+    text = f"the base backup {views.id_of(base)} of {base.member} is {state} ({size_text(base.bytes)})"
     if (trial := made.verification) and trial.why:
         if verifies:
             what = f"{text}, but the trial restore has not passed"

@@ -23,6 +23,7 @@ from raftctl.mysql.binlog.statement_effects import format_table
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.transaction_effects import HEAD_BYTES
 from raftctl.operations.backup_places import Place, Places
+from raftctl.planner.prediction.estimates import size_text
 lazy from raftctl.hosts.ssh.route import ssh_command
 
 _BASES: Final = (
@@ -43,11 +44,6 @@ def note(text: str) -> None:
 def say_where(places: Places, place: Place) -> None:
     if place and (why := places.why_not_here()):
         note(f"this runs on {place.name}. On this machine: {why}")
-
-
-def size_text(size: int) -> str:
-    power = min(max(size.bit_length() - 1, 0) // 10, 4)
-    return f"{size / 1024**power:.1f} {' KMGT'[power]}iB" if power else f"{size} B"
 
 
 def _table(columns: Sequence[Column], rows: Sequence[Sequence[str]], options: Options) -> None:

@@ -80,7 +80,7 @@ def _named(issues: Iterable[Issue]) -> str:
 def _activity(problem: Problem, status: ClusterStatus) -> str:
     """The leader's reason for waiting says more than anything else."""
     held = [issue.text for issue in status.issues if issue.code is IssueCode.HELD_BACK and issue not in problem.causes]
-    if held:
+    if held and not status.is_recovering:
         return "; ".join([held[0], *(text.partition(": ")[2] for text in held[1:])])
     return " ".join([cluster_activity(status), *wording.catch_ups(status)])
 

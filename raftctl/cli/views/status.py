@@ -281,7 +281,8 @@ def _semi_sync(mysql: MySQLRow, status: ClusterStatus, *, is_passive: bool) -> C
     if mysql.acknowledging_replicas is None:
         return Cell("acks")
     required = status.durability.required_acks  # unknown if no controller answered
-    return Cell(f"{mysql.acknowledging_replicas}{'' if required is None else f' (needs {required})'}")
+    witness = f" + {status.acknowledging_witness}" if status.acknowledging_witness else ""
+    return Cell(f"{mysql.acknowledging_replicas}{witness}{'' if required is None else f' (needs {required})'}")
 
 
 def _number(value: int | None) -> Cell:

@@ -193,6 +193,7 @@ class _Families(Collector):
     def collect(self) -> Iterator[Metric]:
         for part in (_of_status, _of_tolerance, _of_failovers, _of_backups, _of_controller, _of_mysqld, _of_group):
             yield from part(self._sample)
+        yield from _of_witness_log(self._sample)
         yield from _of_sources(self._sample)
         yield from _of_gauges(self._sample.gauges)
 
@@ -298,6 +299,17 @@ def _of_backups(sample: Sample) -> Iterator[Metric]:
         yield _gauge(
             "raftctl_verify_seconds", "How long the last trial restore that worked took", backup.verify_seconds
         )
+
+
+def _of_witness_log(sample: Sample) -> Iterator[Metric]:
+    if sample.status is None or (log := sample.status.witness_log) is None:
+        return
+    for name, text, value in (
+        ("stands_in", "1 while the witness keeps a log in place of a replica; only if a witness may", log.stands_in),
+        ("log_bytes", "Size of the witness's log, NaN if unknown", log.size_bytes),
+        ("log_room_bytes", "What the witness's log may still take, NaN if unknown", log.room_bytes),
+    ):
+        yield _gauge(f"raftctl_witness_{name}", text, math.nan if value is None else value, member=log.witness)
 
 
 def _of_sources(sample: Sample) -> Iterator[Metric]:

@@ -1,4 +1,4 @@
-"""The words for estimated times, which `status` and `explain` share."""
+"""The words for estimated times and for sizes, which `status`, `explain` and `doctor` share."""
 
 from __future__ import annotations
 
@@ -9,6 +9,17 @@ def about(seconds: float | None) -> str:
     if seconds < 120:
         return f"about {round(seconds, 1 if seconds < 10 else 0):g} s"
     return f"about {seconds / 60:.0f} min" if seconds < 7200 else f"about {seconds / 3600:.1f} h"
+
+
+def hours_text(seconds: float) -> str:
+    if seconds < 3600:
+        return f"less than an hour ({about(seconds)})"
+    return f"about {seconds / 3600:,.{1 if seconds < 36_000 else 0}f} hours"
+
+
+def size_text(size: int) -> str:
+    power = min(max(size.bit_length() - 1, 0) // 10, 4)
+    return f"{size / 1024**power:.1f} {' KMGT'[power]}iB" if power else f"{size} B"
 
 
 def backlog_text(transactions: int, seconds: float | None) -> str:

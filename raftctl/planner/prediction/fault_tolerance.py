@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
+from raftctl.cluster.settings.durability import stand_ins
 from raftctl.cluster.settings.zones import by_zone, is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.engines import rules_for
@@ -19,6 +20,7 @@ from raftctl.planner.prediction.forecast import forecast
 from raftctl.planner.view import ClusterView, Seen, receives
 from raftctl.reports.facts import STALLED_SECONDS, FaultTolerance, MemberFacts, MemberReport, MySQLState, ZoneTolerance
 from raftctl.reports.observation import MySQLObservation
+from raftctl.reports.witness_log import WitnessLog
 
 replace = msgspec.structs.replace
 
@@ -140,7 +142,7 @@ def _kinds(state: ClusterState, view: ClusterView) -> list[list[str]]:
     for m in well:
         alike.setdefault((m in state.passive, state.members[m].zone if is_zoned(state) else ""), []).append(m)
     others = [m for m in _essential(state, view) if m not in (state.primary, *well)]
-    votes = [m for m in others if m not in state.data_members and view.report(state, m)]
+    votes = [m for m in others if m not in (*state.data_members, *stand_ins(state)) and view.report(state, m)]
     return [[state.primary], *alike.values(), votes, *([m] for m in others if m not in votes)]
 
 
@@ -230,8 +232,9 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
     if unreplicated := view.members[state.primary].report.unreplicated:
         return unreplicated.count()
     if (log := witness.present_log(state, view)) and not log.forgot and _commits_wait(state, primary):
-        has_copy = any(m != state.primary and not _has_lost_its_copy(state, view, m) for m in state.data_members)
-        return 0 if has_copy else (primary.gtid_executed if not log.holds else log.start).count()
+        others = [m for m in state.data_members if m != state.primary and not _has_lost_its_copy(state, view, m)]
+        # A log is no copy. It helps only a member that has everything from before it.
+        return min((_lacks_before(state, view, m, log) for m in others), default=primary.gtid_executed.count())
     successors = rules_for(state.engine).successors(state, view)
     safe = GTIDSet()
     for name in state.data_members:
@@ -242,8 +245,8 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
         earlier = view.members[state.primary].earlier
         had = earlier.observation if earlier else None
         # If no other replica can acknowledge, each commit has waited for one of these members.
-        others = len(primary.group.members) - 1 if primary.group else primary.semi_sync.clients
-        alone = others <= len(following) and set(following) == set(state.acknowledgers)
+        readers = len(primary.group.members) - 1 if primary.group else primary.semi_sync.clients
+        alone = readers <= len(following) and set(following) == set(state.acknowledgers)
         if alone or (had is not None and had.gtid_executed <= safe):
             return 0
     return (primary.gtid_executed - safe).count()
@@ -252,10 +255,16 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
 def _has_lost_its_copy(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether this member could not take a witness's log over. One that is merely away keeps what it had."""
     report = view.members[name].report if name in view.members else None
-    if report is None:
-        return name in state.joining
+    if report is None or report.mysql is None:
+        return name in state.joining or name in state.rebuilds
     is_empty = name in state.joining and not state.required_gtids <= report.transactions
-    return is_empty or distrust(report, Use.FAILOVER) is not None
+    return is_empty or report.mysql.state is MySQLState.REBUILDING or distrust(report, Use.FAILOVER) is not None
+
+
+def _lacks_before(state: ClusterState, view: ClusterView, name: str, log: WitnessLog) -> int:
+    """Count what this member lacks, and the log cannot give it. The log begins where an absent member has stopped."""
+    report = view.up(state, name)
+    return ((state.required_gtids | log.start) - log.logged - report.transactions).count() if report else 0
 
 
 def _commits_wait(state: ClusterState, primary: MySQLObservation) -> bool:

@@ -14,13 +14,15 @@ from msgspec.structs import replace
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.settings.zones import passive_under, why_unsuitable
-from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Phase
+from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
 from raftctl.planner.prediction.fault_tolerance import predict_zones
 from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState, ZoneTolerance
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.reports.observation import Channel, MySQLObservation, ReceiverState, SemiSync
+from raftctl.reports.witness_log import WitnessLog
 
+_AMPLE_ROOM: Final = WitnessLog(room_bytes=1 << 40)
 _REMEDIES: Final[tuple[tuple[str, str | bool], ...]] = (
     ("failover_automatic", True),
     ("durability", ZONE_DURABILITY),
@@ -61,6 +63,7 @@ def settled(layout: ClusterState, primary: str) -> ClusterState:
         engine=layout.engine,
         members=layout.members,
         settings=layout.settings,
+        cluster_version=layout.cluster_version,
         xcom_addresses=layout.xcom_addresses,
         phase=Phase.STEADY,
         epoch=1,
@@ -77,11 +80,18 @@ def healthy_view(state: ClusterState) -> ClusterView:
     """Return what the leader would see if every member did what `state` says."""
     members = {
         name: Seen(
-            report=MemberReport(name, 1, state.version, state.epoch, mysql=_mysqld(state, name)),
+            report=MemberReport(
+                name,
+                1,
+                state.version,
+                state.epoch,
+                mysql=_mysqld(state, name),
+                witness_log=_AMPLE_ROOM if member.role is MemberRole.WITNESS else None,
+            ),
             age=0.0,
             receiving_age=0.0,
         )
-        for name in state.members
+        for name, member in state.members.items()
     }
     return ClusterView(members, listening_seconds=float("inf"), version_seconds=float("inf"))
 

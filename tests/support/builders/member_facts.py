@@ -17,6 +17,7 @@ from raftctl.planner.prediction.fault_tolerance import tolerance_of_answers
 from raftctl.reports.facts import MemberFacts, MemberReport, MySQLFacts, MySQLState, RaftFacts
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
 from raftctl.reports.observation import ReceiverState, SemiSync
+from raftctl.reports.witness_log import WitnessLog
 from raftctl.status.build import build_status
 from tests.support.builders.planner_builders import a_channel, a_replica, a_semi_sync, a_source
 from tests.support.builders.settings import some_settings
@@ -166,6 +167,7 @@ def facts(
     *, name: str, state: ClusterState, leader: str, term: int = 5, mysql: MySQLFacts | None = None
 ) -> MemberFacts:
     leads = name == leader
+    is_witness = name in state.members and state.members[name].role is MemberRole.WITNESS
     return MemberFacts(
         node=name,
         version=__version__,
@@ -184,6 +186,7 @@ def facts(
             epoch=state.epoch,
             lease_seconds=3.8 if name == state.primary else None,
             mysql=mysql,
+            witness_log=WitnessLog(room_bytes=100 << 30) if is_witness else None,
         ),
         state=state,
         connected=tuple(sorted(set(state.members) - {name})) if leads else (leader,),

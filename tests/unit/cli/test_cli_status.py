@@ -72,8 +72,9 @@ def test_mixed_versions_are_shown_and_are_no_problem(orders, raftctl):
 def test_narrow_table_drops_columns(orders, raftctl):
     orders.serve(healthy(state=cluster_state(data=("db1", "db2"), witnesses=("w1",))))
     assert stripped(raftctl("status", columns=50).stdout) == dedent("""
-        orders: ok; quorum 3/3, primary db1, can take 0
-        failures, 0 transactions at risk
+        orders: ok; quorum 3/3, primary db1, can take 1
+        failure, 0 transactions at risk
+        a failover would take about 1.2 s
 
         MEMBER  STATE     LAG  GTID GAP  SEMI-SYNC
         db1     primary     -         -  1 (needs 1)

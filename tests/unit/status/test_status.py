@@ -137,7 +137,7 @@ def test_a_secondary_of_a_mysql_group_that_somebody_opened():
 
 def test_two_data_members_and_a_witness():
     found = status(healthy(state=cluster_state(data=("db1", "db2"), witnesses=("w1",))))
-    assert (found.health, found.failures_tolerated) == (Health.OK, 0)
+    assert (found.health, found.failures_tolerated) == (Health.OK, 1)
     assert row(found, "w1").mysql is None
     assert row(found, "w1").role == "witness"
 

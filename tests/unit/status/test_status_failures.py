@@ -25,7 +25,8 @@ def writes_go_on(state: ClusterState, working: frozenset[str], lost: frozenset[s
         replicas = set(sorted(replicas)[1:])
     if state.settings.durability_policy == "available":
         return True
-    return len(replicas) >= state.required_acks
+    has_witness = bool(alive - set(state.data_members))  # one of them stands in for one replica (rule R26)
+    return len(replicas) + has_witness >= state.required_acks
 
 
 def brute_force(state: ClusterState, working: frozenset[str]) -> int:
