@@ -338,6 +338,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     flusher: str | None = None
     witness_log: WitnessLog | None = None  # from a witness, once it is sure what it has kept (rule R26)
     ships: bool = False  # its shipper may have acknowledged a transaction that this report lacks
+    has_given_up: bool = False  # outside the sync set, it has writes whose loss a person has accepted (rule R16)
     log_key: str = ""  # names its newest key for a witness's log
     log_trouble: str = ""  # why it cannot send its binary log to the witness, or get that log from there
 

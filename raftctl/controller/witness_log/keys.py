@@ -112,8 +112,13 @@ class Sealer:
         salt = os.urandom(_SALT_BYTES)
         self._key, self._head, self._cipher = key, _name(key) + salt, _cipher(key, salt)
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the next description changes the key."""
+        return self._keys.in_use != self._key
+
     def seal(self, kind: Kind, logged: str, events: bytes) -> Record:
-        if self._keys.in_use != self._key:
+        if kind is Kind.DESCRIPTION and self.is_outdated:  # a reader of the new key alone needs a description too
             self._use(self._keys.in_use)
         self._count += 1
         nonce = self._count.to_bytes(_NONCE_BYTES)

@@ -52,6 +52,7 @@ class Shipper:
         self.is_stopped = False
         self._ends: list[Connection | DialledSide] = []
         self._logged = GTIDCollector()
+        self._description: Description | None = None
         self._unsynced: deque[tuple[int, bytes]] = deque()  # each record's size, and the reply that it earns
         self._unsynced_bytes = self._synced = 0
 
@@ -100,6 +101,7 @@ class Shipper:
 
     def _ship(self, part: Description | Events, source: socket.socket, witness: DialledSide) -> None:
         if isinstance(part, Description):
+            self._description = part
             record, reply = self._sealer.seal(Kind.DESCRIPTION, "", part.event), b""
         elif not part.gtids:
             record, reply = self._sealer.seal(Kind.PIECE, "", part.data), b""
@@ -112,6 +114,8 @@ class Shipper:
         witness.send(body := pack(record))
         self._unsynced.append((len(body), reply))
         self._unsynced_bytes += len(body)
+        if record.kind is Kind.WHOLE and self._sealer.is_outdated and self._description is not None:
+            self._ship(self._description, source, witness)
 
     def _reply(self, source: socket.socket, witness: DialledSide) -> None:
         """Read from the witness once, and acknowledge what it has synced."""

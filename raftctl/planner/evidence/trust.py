@@ -55,6 +55,8 @@ def _doubts(report: MemberReport) -> list[Distrust]:
         (report.unfit, "unfit", no_primary, no_target, "is unfit: {}"),
         (report.incomplete, "incomplete", _ALL, no_target, "must be rebuilt"),
         (report.errant, "errant", no_primary, Reason.ERRANT_TRANSACTIONS, "has errant transactions {}"),
+        # Later writes may have got the same GTIDs, so its own prove nothing.
+        (report.has_given_up, "given-up", no_primary, no_target, "has writes that the cluster has given up"),
         # To promote damaged data is better than to lose a write that no other member has.
         (report.damage, "damaged", _CHOICES | Use.FOUNDING, Reason.DAMAGED_DATA, "has damaged data, says InnoDB: {}"),
         (not is_filtered and lacks, "rows-missing", _ALL, no_target, "{}"),

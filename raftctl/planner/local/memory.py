@@ -434,10 +434,13 @@ class Memory:
             flushed=known.flushed,
             torn=known.torn and not known.forgot,
             lost=self.high_water.held.lost,
-            has_given_up=bool(self.high_water.held.given_up - known.findings.harmless),
+            has_given_up=self._has_given_up(known),
             catch_up=self._catch_up(state, seen, known, now),
             group=self._group_context(state, seen, known, now),
         )
+
+    def _has_given_up(self, known: Circumstances) -> bool:
+        return bool(self.high_water.held.given_up - known.findings.harmless)
 
     def _state_of_commits(self, now: float) -> Commits:
         if self._commits.is_due(now):
@@ -463,7 +466,7 @@ class Memory:
     ) -> LogToFetch | None:
         if seen is None or not self._fetches.may_fetch(state, now, receiver_runs=seen.receiver_runs):
             return None
-        is_sound = not (known.incomplete or known.unverified or self.high_water.held.given_up)
+        is_sound = not (known.incomplete or known.unverified or self._has_given_up(known))
         return recovery.log_to_fetch(state, self.report, known.heard) if is_sound else None
 
     def _group_context(
@@ -534,7 +537,9 @@ class Memory:
             failed_paths=known.failed_paths,
             relaxed=known.relaxed,
             flusher=self._flusher.report,
-            ships=known.ships or may_ship(state, self._me),
+            # After a failed probe, the report has an observation from which the shipper may have gone on.
+            ships=known.ships or may_ship(state, self._me) or (seen is None and state.stand_in is not None),
+            has_given_up=context.has_given_up and state.engine.traits.counts_acks and self._me not in state.sync_set,
         )
 
     def _note(self, probe: ProbeResult, plan: LocalPlan, known: Circumstances) -> str:

@@ -71,7 +71,7 @@ def opened(mark: Mark, logged: GTIDSet, *, start: GTIDSet, purged: GTIDSet, has:
     Return None if the log has transactions that the primary has lost: it may be their only copy (rule R16)."""
     if not logged <= has:
         return None
-    begins = mark.start | (purged - logged) | (GTIDSet() if logged else start)
+    begins = mark.start | (purged - logged) | (GTIDSet() if logged or mark.start else start)
     return synced(replace(mark, start=begins, awaited=has if mark.forgot else None), logged)
 
 

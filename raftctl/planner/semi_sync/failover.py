@@ -204,10 +204,19 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
     for proof, pool in _proofs(state, view, fenced):
         loss = would_lose(state, view, pool.values())
         target, refusals = ("", [loss]) if loss else _best(state, view, pool)
-        if target:
+        if target and not (proof is Proof.REPLICAS_FENCED and _awaits_log(state, view, pool[target])):
             made = promotion(state, target=target, pool=pool, proof=proof)
             return _wait_for_more(state, view, fenced, made) or with_witness(state, view, made)
     return _recover(state, view, fenced, refusals) if state.stand_in else refusals
+
+
+def _awaits_log(state: ClusterState, view: ClusterView, target: MemberReport) -> bool:
+    """The replicas fetch the witness's log. Without it, `target` would be behind them, and cost each a copy."""
+    log = witness.present_log(state, view)
+    if log is None or log.forgot or view.waited_seconds > SUCCESSOR_SECONDS:
+        return False
+    assert state.stand_in is not None
+    return not (witness.final_log(state, view.report(state, state.stand_in.witness)) and log.logged <= target.holds)
 
 
 def _recover(

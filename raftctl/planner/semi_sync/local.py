@@ -13,6 +13,7 @@ import math
 from msgspec.structs import replace
 
 from raftctl.cluster.commands import BeginFailover, Promote
+from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence import witness
 from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start, Wait
@@ -112,17 +113,19 @@ def decide_start(state: ClusterState, me: str, view: ClusterView, *, waited: flo
 def _for_recovery(state: ClusterState, me: str, view: ClusterView, waited: float) -> Start | Compare | None:
     """Let this member start without a lost primary, because it may have to take the witness's log over (rule R26).
 
-    The last promotion has decided about its own transactions: those that count are in the required GTIDs."""
+    The last promotion has decided about its own transactions: those that count are in the required GTIDs.
+    Only a primary in its zone may have more of them, which must not be cut either (rule R20)."""
     log, primary = witness.present_log(state, view), state.last_primary
     if log is None or me not in state.data_members or view.up(state, primary) or waited < GRACE_SECONDS:
         return None
     if me in state.proven_replicas:
         return Start(f"{primary} does not answer, and this member may have to take over")
-    return Compare(primary, held=state.required_gtids | log.holds)
+    return None if is_too_near(state, me, primary) else Compare(primary, held=state.required_gtids | log.holds)
 
 
 def _as_primary(state: ClusterState, me: str, view: ClusterView, waited: float) -> Start | Wait:
-    replaceable = state.is_failover_automatic and any(member != me for member in state.sync_set)
+    successors = state.data_members if state.stand_in else state.sync_set
+    replaceable = state.is_failover_automatic and any(member != me for member in successors)
     is_due = replaceable and isinstance(consider_failover(state, view), BeginFailover)
     if replaceable and waited < (CHANGE_SECONDS if is_due else GRACE_SECONDS):
         return Wait("this member was the primary, and a failover may still replace it")

@@ -131,12 +131,13 @@ def log_to_fetch(state: ClusterState, own: MemberReport, reports: Mapping[str, M
     return LogToFetch(name, log.log, before=_before(state, log), logged=log.logged)
 
 
-def plan_fetch(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
+def plan_fetch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan | None:
     """Plan to get the witness's log. Return None to be fenced for now, and to apply the relay log."""
     log, channel = context.log_to_fetch, seen.channel
     if log is None or not context.authority.is_confirmed or context.proofs.stopped_epoch != state.epoch:
         return None
-    if _is_stuck_at_a_tear(seen) and seen.backlog <= log.logged and log.before <= seen.gtid_executed:
+    is_spare = seen.backlog <= log.logged or me not in state.sync_set
+    if _is_stuck_at_a_tear(seen) and is_spare and log.before <= seen.gtid_executed:
         actions = (do.StopReceiver(),) if seen.receiver_runs else (do.DiscardRelayLog(),)
         return LocalPlan(actions, note=f"replaces its torn relay log by the log on {log.witness}")
     if not log.before <= seen.holds or not (left := (log.logged - seen.holds).count()):

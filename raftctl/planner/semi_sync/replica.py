@@ -46,7 +46,7 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
     if context.last_writes_from and (fetching := _fetch_last_writes(state, seen, context)):
         return fetching
-    if fetching := recovery.plan_fetch(state, seen, context):
+    if fetching := recovery.plan_fetch(state, me, seen, context):
         return fetching
     actions: tuple[do.Action, ...] = ()
     if seen.receiver_runs or context.proofs.stopped_epoch != state.epoch:
@@ -214,13 +214,15 @@ def _why_replication_cannot_repair(state: ClusterState, me: str, seen: MySQLObse
 
 
 def _why_writes_need_its_rebuild(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> str:
-    """Return "" unless writes wait for this replica, and its own rows keep it out of the sync set."""
-    if me in state.sync_set or not state.is_short_of_acks():
+    """Return "" unless writes need this replica, and its own rows keep it out of the sync set.
+
+    A witness stands in for it only until its log is full."""
+    if me in state.sync_set or not state.is_short_of_replicas():
         return ""
     if context.rebuildable and not context.errant:
-        return "a filter has dropped rows, and writes wait for this replica"
+        return "a filter has dropped rows, and writes need this replica"
     if _is_blocked_by_errant(seen, context):
-        return "its errant transactions stop replication, and writes wait for it"
+        return "its errant transactions stop replication, and writes need it"
     return ""
 
 

@@ -279,7 +279,7 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
     report = view.report(state, state.primary)
     if report is None or report.version != state.version or not set(leavers) <= set(report.locked):
         return None
-    has_witness = acks > len(rest) and witness.acknowledges(state, view)
+    has_witness = acks == len(rest) + 1 and witness.acknowledges(state, view)
     if not (lowered or has_witness) and acks > len(rest) and all(_given_up(state, view, m) for m in leavers):
         return _leave_short(state, report, leavers, helped=members_to_rebuild(state, view))
     # Some transactions may be only on the primary and on `leavers`. `required_acks` other replicas must get them first.

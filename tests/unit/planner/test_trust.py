@@ -50,6 +50,7 @@ WRONG = {
     "unfit": replace(WELL, fitness=Fitness(unfit="a filter")),
     "incomplete": with_facts(incomplete=True),
     "errant": with_facts(errant=gtids("B:1")),
+    "given-up": replace(WELL, has_given_up=True),
     "damaged": with_facts(damage="a page"),
     "rows-missing": replace(WELL, fitness=EMPTIED),
     "rows-filtered": replace(WELL, fitness=FILTERED),

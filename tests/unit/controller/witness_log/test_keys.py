@@ -59,7 +59,9 @@ def test_a_log_with_both_keys_is_read_after_a_restart(host, tmp_path):
     sealer = Sealer(primary)
     before = sealer.seal(Kind.WHOLE, "", ROWS)
     primary.update(NEW, others=[host("db2", NEW).newest])
-    after = sealer.seal(Kind.WHOLE, "", ROWS)
+    assert sealer.is_outdated
+    description, after = sealer.seal(Kind.DESCRIPTION, "", ROWS), sealer.seal(Kind.WHOLE, "", ROWS)
+    assert not sealer.is_outdated
     assert [Unsealer(host("db2", NEW)).events(record) for record in (before, after)] == [ROWS, ROWS]
-    assert Unsealer(host("added", NEW)).events(after) == ROWS
+    assert [Unsealer(host("added", NEW)).events(record) for record in (description, after)] == [ROWS, ROWS]
     assert (tmp_path / "db2" / FILE.name).stat().st_mode & 0o777 == 0o600
