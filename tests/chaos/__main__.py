@@ -87,7 +87,9 @@ def main() -> int:
         production=options.shape == "production",
     )
     if plan.only and not plan.destroys:
-        parser.error("--only needs --power-cuts, and three or more data members with the default engine and durability")
+        parser.error("--only needs --power-cuts, the default engine and durability, and a witness or a spare replica")
+    if unfit := [kind for kind in plan.only if kind not in plan.moments]:
+        parser.error(f"this layout cannot have {', '.join(unfit)}; choose from {', '.join(plan.moments)}")
     directory = options.directory or Path(tempfile.mkdtemp(prefix="rc-chaos-"))
     directory.mkdir(parents=True, exist_ok=True)
     if any(directory.glob("*.jsonl")):

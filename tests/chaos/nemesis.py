@@ -20,6 +20,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.mysql.connection.client import connect
 from raftctl.operations.newcomer import retire
+from raftctl.planner.refusal import Reason
 from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
@@ -77,6 +78,7 @@ class Nemesis:
         self.backlogs = Backlogs(stage)
         self.backups = backups.Faults(stage, journal.directory)
         self._bad_disks: set[str] = set()
+        self._owes_strict = False
         self._disk_faults = contextlib.ExitStack()
         self.zones = by_zone(stage.cluster.inventory.members().values())
 
@@ -91,6 +93,7 @@ class Nemesis:
     def cause(self, fault: Fault, status: ClusterStatus, *, unsettles: float = DETECTED_SECONDS) -> Happened | None:
         """Returns the journal's entry, or None if the fault could not be caused."""
         victim = self.zone_for(fault, status) if fault.kind in ZONE_LOSSES else self._victim(fault, status)
+        victim = "" if fault.kind in _OF_SEVERAL else victim
         name = f"{fault.kind} {fault.target}" if fault.kind in _WITH_TARGET else fault.kind.value
         deed = self._journal.note(name, victim, f"status before: {describe(status)}", unsettles=unsettles)
         try:
@@ -106,6 +109,10 @@ class Nemesis:
 
     def _victim(self, fault: Fault, status: ClusterStatus) -> str:
         names = self._data if fault.target in _ONLY_WITH_DATA else self._names
+        if fault.whom is Whom.WITNESS:
+            names = [name for name in self._names if name not in self._data]
+        if fault.whom is Whom.ABSENT:
+            names = self.destruction.absence.members or [name for name in self._data if name != status.primary]
         special = {Whom.PRIMARY: status.primary, Whom.LEADER: status.leader}
         wanted = special.get(fault.whom)
         if wanted in names:
@@ -345,6 +352,10 @@ class Nemesis:
             try:
                 self._post("/v1/members/remove", {"by": BY, "name": destroyed})
             except RaftctlError as error:
+                is_needed = isinstance(error, RefusedError) and error.reason == Reason.WOULD_LOSE_DURABILITY
+                if is_needed and len(self._data) == 2 and destroyed in self._data:  # as the refusal advises
+                    self._owes_strict = True
+                    self._set_policy(state, "available")
                 return f"{destroyed} has lost its disk, and cannot be removed: {error}"
             return f"{destroyed} is being removed"
         if destroyed:
@@ -354,7 +365,22 @@ class Nemesis:
         for name in missing:
             self._journal.note("add", name)
             self._journal.note("added" if (text := self._add(name)) == "" else "not added", name, text)
-        return f"{', '.join(missing)} had to be added" if missing else ""
+        if missing:
+            return f"{', '.join(missing)} had to be added"
+        if self._owes_strict and state.settings.durability_policy != "strict":
+            return self._set_policy(state, "strict") or "the policy had to be set back"
+        self._owes_strict = False
+        return ""
+
+    def _set_policy(self, state: ClusterState, policy: str) -> str:
+        """Returns why that failed, or ""."""
+        wanted = replace(state.settings, durability_policy=policy)
+        try:
+            self._post("/v1/settings", SettingsRequest(by=BY, replaces=state.settings_number, settings=wanted))
+        except RaftctlError as error:
+            return f"the policy cannot be set to {policy}: {error}"
+        self._journal.note("policy", "", policy)
+        return ""
 
     def _add(self, name: str) -> str:
         """Add a member. Returns why that failed, or ""."""
@@ -400,6 +426,7 @@ class Nemesis:
         self.backups.mend()
         self._mend_disks()
         self._sandbox.heal()
+        self.destruction.absence.members.clear()
         _at_once([partial(self._restart_controller, name) for name in self._others(self.destruction.member)])
         self._journal.note(HEALED, unsettles=NOTICED_SECONDS)
 
@@ -425,7 +452,8 @@ class Nemesis:
                 self._post("/v1/resume", {"by": BY})
 
 
-_WITH_TARGET: Final = (Kind.KILL, Kind.FREEZE, Kind.STOP, Kind.KILL_ALL)
+_WITH_TARGET: Final = (Kind.KILL, Kind.FREEZE, Kind.STOP, Kind.KILL_ALL, Kind.REPLICAS_AWAY, Kind.PRIMARY_AWAY)
+_OF_SEVERAL: Final = (Kind.REPLICAS_AWAY, Kind.REPLICAS_CUT_OFF, Kind.ZONE_AWAY)  # their end names them
 DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.KILL: Nemesis._kill,
     Kind.FREEZE: Nemesis._freeze,
@@ -459,6 +487,10 @@ DEEDS: Final[dict[Kind, Callable[[Nemesis, Fault, str], str | None]]] = {
     Kind.ALL_BEHIND: Nemesis._fall_behind,
     Kind.CUT_IN_CATCH_UP: Nemesis._cut_catch_up,
     Kind.CUT_AFTER_CATCH_UP: Nemesis._cut_catch_up,
+    Kind.REPLICAS_AWAY: lambda nemesis, fault, _: nemesis.destruction.absence.of_replicas(fault),
+    Kind.REPLICAS_CUT_OFF: lambda nemesis, fault, _: nemesis.destruction.absence.of_replicas(fault),
+    Kind.PRIMARY_AWAY: lambda nemesis, fault, _: nemesis.destruction.absence.of_primary(fault),
+    Kind.ZONE_AWAY: lambda nemesis, fault, _: nemesis.destruction.absence.of_zone(fault),
     **dict.fromkeys(DESTRUCTIONS, Nemesis._destroy),
     **dict.fromkeys(ZONE_LOSSES, Nemesis._lose_zone),
 }

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.commands import Proof
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import HistoryEntry
 from raftctl.errors import MySQLError, RaftctlError
@@ -23,6 +24,8 @@ from tests.support.stage import Stage
 
 EQUAL_SECONDS: Final = 120.0
 CATCH_UP_SECONDS: Final = 10.0
+STAND_INS: Final = "stand-ins of a witness"
+RECOVERIES: Final = "recoveries with its log"
 _POLL_SECONDS: Final = 0.2
 _EXIT: Final = re.compile(r"^(\S+) (controller|mysqld|watchdog|flusher): ended with (-?\d+)$")
 # a traceback, or the last words of a controller
@@ -206,6 +209,16 @@ def copies(history: Sequence[HistoryEntry], *, wall_ahead: float) -> list[str]:
         for entry in history
         if entry.kind == Event.REBUILD_STARTED
     ]
+
+
+def witness_work(history: Sequence[HistoryEntry]) -> dict[str, int]:
+    """Count how often a witness began to stand in, and the promotions that had its log as their proof."""
+    promotions = [entry.detail for entry in history if entry.kind == Event.PROMOTE]
+    begun = sum(entry.kind == Event.BEGIN_STAND_IN for entry in history)
+    return {
+        STAND_INS: begun + sum("witness" in detail for detail in promotions),
+        RECOVERIES: sum(detail.get("proof") == Proof.WITNESS_FENCED for detail in promotions),
+    }
 
 
 def crashes(directory: Path, names: Sequence[str], *, has_jobs: bool = False) -> list[str]:

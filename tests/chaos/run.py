@@ -24,12 +24,26 @@ from tests.bench.aged import PRODUCTION, Crowd, furnish
 from tests.bench.production import load
 from tests.bench.slow_disk import slow_disk
 from tests.chaos import address, backups, checker, claims, event, habits, outcome, production, timeline
+from tests.chaos.absence import Stalled
 from tests.chaos.clients import BALANCE, TABLES, Appender, Auditor, Changer, Client, Marker, RootJob, Teller
 from tests.chaos.dba import Dba
 from tests.chaos.journal import Journal, Operation, Work, read_deeds, read_operations
 from tests.chaos.nemesis import Nemesis, sleep
 from tests.chaos.power import HOSTS, LOST
-from tests.chaos.schedule import ALL_THE_TIME, NOT_IN_A_GROUP, OUTSIDERS, Act, Habit, Kind, Round, directed, schedule
+from tests.chaos.schedule import (
+    ALL_THE_TIME,
+    DESTRUCTIONS,
+    NEED_THE_LOG,
+    NOT_IN_A_GROUP,
+    OUTSIDERS,
+    WITH_WITNESS,
+    Act,
+    Habit,
+    Kind,
+    Round,
+    directed,
+    schedule,
+)
 from tests.chaos.summary import Result
 from tests.chaos.trials import Trials
 from tests.support import vip
@@ -82,8 +96,28 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def destroys(self) -> bool:
         """Whether the run holds raftctl to its promise: all hosts may lose power, and any one disk may be destroyed."""
-        is_promised = self.has_default_safety and not self.is_group and self.nodes >= 3
+        is_promised = self.has_stand_in or (self.has_default_safety and not self.is_group and self.nodes >= 3)
         return self.power_cuts and is_promised and not self.keep_disks
+
+    @property
+    def has_stand_in(self) -> bool:
+        """Whether a witness acknowledges when replicas are away, and no setting weakens that."""
+        chosen = {setting for setting in self.settings if setting.startswith(("durability", "failover"))}
+        is_safe = chosen <= {"durability=zone", "durability_policy=strict"}
+        return is_safe and not self.is_group and self.nodes >= 2 and self.witnesses > 0
+
+    @property
+    def moments(self) -> list[Kind]:
+        """The destructions that this layout can have."""
+        lacks = [] if self.has_stand_in else [*WITH_WITNESS]
+        lacks += [] if self.zones else [Kind.DESTROY_WITHOUT_ZONE]
+        lacks += [] if self.nodes >= 3 else [Kind.DESTROY_IN_SHRINK]
+        return [kind for kind in DESTRUCTIONS if kind not in lacks]
+
+    @property
+    def needs_the_log(self) -> bool:
+        """Whether the run, however short, proves nothing without a recovery from a witness's log."""
+        return self.destroys and self.has_stand_in and bool(set(self.only or self.moments) & set(NEED_THE_LOG))
 
     @property
     def possible_habits(self) -> list[Habit]:
@@ -214,6 +248,7 @@ class _Course:
             habits=self._plan.possible_habits,
             power_cuts=self._plan.power_cuts,
             destroys=self._plan.destroys,
+            moments=self._plan.moments,
             flushers=not self._plan.is_group,
             vip=self._plan.vip,
             backups=self._plan.backups,
@@ -288,7 +323,12 @@ class _Course:
         sleep(plan.hold, until)
 
     def _destroy(self, plan: Round) -> None:
-        if (disk := self._trials.destroy(plan.faults)) is None:
+        try:
+            disk = self._trials.destroy(plan.faults)
+        except Stalled as error:
+            outcome.snapshot(self._made, self._directory / "stalled.json")
+            raise Stuck(f"{error}: {outcome.describe(self._made.status())}") from None
+        if disk is None:
             return
         if disk.sighting is None:
             raise Stuck(f"no writes without the disk of {disk.victim}: {outcome.describe(self._made.status())}")
@@ -394,6 +434,7 @@ class _Course:
             violations += checker.check_primary_periods(operations, periods)
         violations += _judge(operations, contents, counts)
         effects = self._effects()
+        witness = outcome.witness_work(history) if self._plan.witnesses else {}
         if not violations:
             proved = effects | {"claims": judged.tolerated} | self._power_effects() | self._backup_effects()
             proved |= {"destroyed disks": judged.destroyed} if self._plan.destroys else {}
@@ -402,6 +443,7 @@ class _Course:
                 proved[production.BACKLOGS] = self._nemesis.backlogs.done[production.BACKLOGS]
             required = proved if self._plan.is_thorough else ()
             violations += checker.check_effort(self._dba.tried, proved, required=required)
+            violations += checker.check_effort({}, witness, required=witness if self._plan.needs_the_log else ())
         excerpt = timeline.write(
             directory / "timeline.txt",
             began=self._began,
@@ -430,6 +472,7 @@ class _Course:
             power=dict(sorted(self._nemesis.power.done.items())),
             vip=self._vip_counts(),
             backups=dict(self._restores.done) if self._restores else {},
+            witness=witness,
             behind=dict(self._nemesis.backlogs.done),
             copies=[timeline.since(self._began, text) for text in outcome.copies(history, wall_ahead=self._wall_ahead)],
         )

@@ -45,6 +45,17 @@ class Kind(enum.StrEnum):
     DESTROY_IN_SWITCHOVER = "destroy-in-switchover"
     DESTROY_IN_FAILOVER = "destroy-in-failover"
     DESTROY_IN_SHRINK = "destroy-in-shrink"  # one replica cannot sync, and the other one has failed
+    DESTROY_IN_ABSENCE = "destroy-in-absence"  # a witness has stood in for a while
+    DESTROY_AFTER_FAILOVER = "destroy-after-failover"  # it stands in for the former primary
+    DESTROY_IN_WITNESS_SYNC = "destroy-in-witness-sync"  # it stands in, and none of its syncs ends
+    DESTROY_AS_WITNESS_BEGINS = "destroy-as-witness-begins"
+    DESTROY_AS_WITNESS_ENDS = "destroy-as-witness-ends"
+    DESTROY_IN_RETURN = "destroy-in-return"  # the absent member has a part of what it missed
+    DESTROY_WITHOUT_ZONE = "destroy-without-zone"
+    REPLICAS_AWAY = "replicas-away"  # so many that a witness must stand in
+    REPLICAS_CUT_OFF = "replicas-cut-off"
+    PRIMARY_AWAY = "primary-away"  # until another one takes writes
+    ZONE_AWAY = "zone-away"  # until the others take writes
     KILL_JOB = "kill-job"  # the archiver, a base backup, or a program of theirs
     REPOSITORY_AWAY = "repository-away"
     REPOSITORY_HANGS = "repository-hangs"
@@ -88,6 +99,8 @@ class Whom(enum.StrEnum):
     LEADER = "leader"
     OTHER = "other"  # neither; of zones, one with data and without the primary
     ANYBODY = "anybody"
+    ABSENT = "absent"  # a member that is away, or else a replica
+    WITNESS = "witness"
 
 
 class Fault(msgspec.Struct, frozen=True):
@@ -181,6 +194,16 @@ ZONE_LOSSES: Final = {
     Kind.ZONE_ONE_WAY: 2,
     Kind.ZONE_DEAF: 2,
 }
+WITH_WITNESS: Final = (
+    Kind.DESTROY_IN_ABSENCE,
+    Kind.DESTROY_AFTER_FAILOVER,
+    Kind.DESTROY_IN_WITNESS_SYNC,
+    Kind.DESTROY_AS_WITNESS_BEGINS,
+    Kind.DESTROY_AS_WITNESS_ENDS,
+    Kind.DESTROY_IN_RETURN,
+    Kind.DESTROY_WITHOUT_ZONE,
+)
+NEED_THE_LOG: Final = WITH_WITNESS[:3]  # if the primary's disk is destroyed
 DESTRUCTIONS: Final = (
     Kind.DESTROY,
     Kind.DESTROY_IN_SYNC,
@@ -188,6 +211,13 @@ DESTRUCTIONS: Final = (
     Kind.DESTROY_IN_SWITCHOVER,
     Kind.DESTROY_IN_FAILOVER,
     Kind.DESTROY_IN_SHRINK,
+    *WITH_WITNESS,
+)
+_WHOSE_DISK_WITH_WITNESS: Final = {Whom.PRIMARY: 4, Whom.ABSENT: 1, Whom.WITNESS: 2}
+_ABSENCES: Final = (
+    (Kind.REPLICAS_AWAY, Target.HOST),
+    (Kind.REPLICAS_AWAY, Target.MYSQLD),
+    (Kind.REPLICAS_CUT_OFF, Target.HOST),
 )
 _WHOSE_DISK: Final = {Whom.PRIMARY: 4, Whom.OTHER: 1, Whom.ANYBODY: 1}
 _OF_FLUSHERS: Final = {Kind.KILL: 2, Kind.FREEZE: 2, Kind.STOP: 1, Kind.KILL_ALL: 2}
@@ -202,6 +232,7 @@ POWER_SHARE: Final = 0.4
 DESTROY_SHARE: Final = 0.7
 FLUSHER_SHARE: Final = 0.25
 FLUSHER_SECONDS: Final = 6.0  # a replica has left its flusher by then, and may be returning
+ABSENCE_SECONDS: Final = 12.0  # the absent members have left the sync set long before
 BEHIND_SHARE: Final = 0.7
 DEATH_SHARE: Final = 0.3
 BACKUP_SHARE: Final = 0.5
@@ -217,6 +248,7 @@ def schedule(
     habits: Collection[Habit] = (),
     power_cuts: bool = False,
     destroys: bool = False,
+    moments: Sequence[Kind] = DESTRUCTIONS,
     flushers: bool = False,
     vip: bool = False,
     backups: bool = False,
@@ -227,7 +259,7 @@ def schedule(
     """Yield rounds without end. The first one is a trial. Other habits leave the faults outside trials as they are.
 
     `targets`: more targets than mysqld, controller and host, for example a watchdog.
-    `power_cuts`, `destroys`, `flushers` and `vip` add rounds.
+    `power_cuts`, `destroys`, `flushers` and `vip` add rounds. `moments`: the DESTRUCTIONS that suit the layout.
     With `vip`, one without controllers comes before the first trial.
     `backups` puts a fault of the backups at the start of some rounds.
     `zones` adds rounds in which zones are lost. With `zone_durability`, these also turn that setting off and on.
@@ -238,7 +270,7 @@ def schedule(
     of_zones = _zone_rounds(seed, targets, toggles=zone_durability)
     behind, lags = _behind_rounds(seed, power_cuts=power_cuts), random.Random(f"{seed} lags")
     sick, ails = _sick_rounds(seed), random.Random(f"{seed} ails")
-    destructions, burns = _destroying_rounds(seed), random.Random(f"{seed} burns")
+    destructions, burns = _destroying_rounds(seed, moments), random.Random(f"{seed} burns")
     of_flushers = random.Random(f"{seed} flushers")
     for number, plan in enumerate(_rounds(seed, targets)):
         if production and (lags.random() < BEHIND_SHARE or not number):
@@ -266,7 +298,8 @@ def directed(seed: int, kinds: Sequence[Kind]) -> Iterator[Round]:
     """Yield only these DESTRUCTIONS, in turns and without end. Each takes the primary's disk, and all unsynced data."""
     choose = random.Random(f"{seed} directed")
     for kind in itertools.cycle(kinds):
-        yield _destroying_round(Fault(kind, Whom.PRIMARY, Target.HOST, 0.0, choose.random(), tears=False))
+        cut = Fault(kind, Whom.PRIMARY, Target.HOST, 0.0, choose.random(), tears=False)
+        yield _destroying_round(*_absences(cut, choose), cut)
 
 
 def _with_backlog(plan: Round, choose: random.Random) -> Round:
@@ -314,14 +347,43 @@ def _destroying_round(*faults: Fault) -> Round:
     return Round(faults, hold=0.0, until_healthy=True, calm=0.0, from_health=True)
 
 
-def _destroying_rounds(seed: int) -> Iterator[Round]:
-    """Each moment gets its turn. Some find a replica on its way from its flusher to a direct connection, or back."""
+def _destroying_rounds(seed: int, moments: Sequence[Kind]) -> Iterator[Round]:
+    """Each moment gets its turn. Some find a replica on its way from its flusher to a direct connection, or back.
+
+    With a witness, the first round needs its log, so that a short run has such a recovery too."""
     choose = random.Random(f"{seed} destructions")
-    while True:
-        for kind in choose.sample(DESTRUCTIONS, len(DESTRUCTIONS)):
+    for number in itertools.count():
+        first = None if number else Kind.DESTROY_IN_ABSENCE
+        for kind in sorted(choose.sample(moments, len(moments)), key=lambda kind: kind is not first):
+            if kind in WITH_WITNESS:
+                whom = Whom.PRIMARY if kind is first else _pick(choose, _WHOSE_DISK_WITH_WITNESS)
+                after = choose.uniform(0, ABSENCE_SECONDS)
+                cut = Fault(kind, whom, Target.HOST, after, choose.random(), tears=choose.random() < 0.7)
+                yield _destroying_round(*_absences(cut, choose), cut)
+                continue
             whom, after = _pick(choose, _WHOSE_DISK), choose.uniform(0, FLUSHER_SECONDS)
             cut = Fault(kind, whom, Target.HOST, after, choose.random(), tears=choose.random() < 0.7)
             yield _destroying_round(*([_flusher_fault(choose)] if choose.random() < 0.35 else []), cut)
+
+
+def _absences(cut: Fault, choose: random.Random) -> list[Fault]:
+    """Return the faults that must come before this destruction."""
+
+    def fault(kind: Kind, target: Target, whom: Whom = Whom.ABSENT) -> Fault:
+        return Fault(kind, whom, target, 0.0, choose.random(), restarts=False, tears=cut.tears)
+
+    match cut.kind:
+        case Kind.DESTROY_IN_ABSENCE | Kind.DESTROY_IN_WITNESS_SYNC:
+            return [fault(*choose.choice(_ABSENCES))]
+        case Kind.DESTROY_AS_WITNESS_ENDS | Kind.DESTROY_IN_RETURN:  # a cut takes only hosts that were on before it
+            return [fault(*choose.choice(_ABSENCES[1:]))]
+        case Kind.DESTROY_AFTER_FAILOVER:  # a larger cluster still has enough replicas after the first fault
+            target = choose.choice((Target.HOST, Target.MYSQLD))
+            return [fault(Kind.PRIMARY_AWAY, target, Whom.PRIMARY), fault(Kind.REPLICAS_AWAY, target)]
+        case Kind.DESTROY_WITHOUT_ZONE:
+            return [fault(Kind.ZONE_AWAY, Target.HOST)]
+        case _:
+            return []
 
 
 def _flusher_fault(choose: random.Random) -> Fault:

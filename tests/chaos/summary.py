@@ -19,6 +19,7 @@ class Result(msgspec.Struct):
     `vip`: what was acknowledged at the VIP, and how often its checks were made.
     `backups`: what the repository has, and what the restores have compared.
     `behind`: the backlogs, and the power cuts in their catch-ups. `copies`: each CLONE, with its reason.
+    `witness`: how often one stood in, and how many recoveries used its log.
     `excerpt`: the story around the first violation."""
 
     command: str
@@ -40,6 +41,7 @@ class Result(msgspec.Struct):
     backups: dict[str, int] = {}
     behind: dict[str, int] = {}
     copies: list[str] = []
+    witness: dict[str, int] = {}
 
 
 def summary(result: Result, directory: Path) -> str:
@@ -75,6 +77,7 @@ def summary(result: Result, directory: Path) -> str:
             f"disks destroyed in a blackout {judged.destroyed}: acknowledged writes were lost {judged.lost_writes},"
             f" writes did not resume {judged.stayed_closed}"
         ),
+        ", ".join(f"{what} {n}" for what, n in result.witness.items()) or "no witness",
         "decisions: " + ", ".join(f"{kind} {n}" for kind, n in result.decisions.items()),
         f"full copies (CLONE) begun: {len(result.copies)}",
         *(f"  {copy}" for copy in result.copies),

@@ -1,6 +1,6 @@
 """All hosts may lose power, and any one disk may be destroyed: the promise holds, and its check can fail.
 
-The hosts of each broken cluster run a copy of raftctl with one replacement. The power cuts are real."""
+The hosts of each broken cluster run a copy of raftctl with one or two replacements. The power cuts are real."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 import raftctl
+from raftctl.status.model import IssueCode
+from tests.chaos.outcome import RECOVERIES
 from tests.chaos.power import LOST
 from tests.chaos.run import Plan, Run, tell
 from tests.chaos.schedule import Kind
@@ -66,6 +68,33 @@ BROKEN = {
     ),
 }
 
+PAIR = {"nodes": 2, "witnesses": 1}
+KEEPER_WITHOUT_SYNC = Mutant(
+    "the witness does not sync its log",
+    "controller/witness_log/store.py",
+    "            _write(descriptor, data)\n            os.fdatasync(descriptor)\n",
+    "            _write(descriptor, data)\n",
+)
+BROKEN_PAIRS = {
+    "no-sync": (
+        KEEPER_WITHOUT_SYNC,
+        Mutant(
+            "the witness takes a shorter log for the whole one",
+            "controller/witness_log/store.py",
+            "is_intact = is_readable and found.end >= known.extent.end and known.extent.logged <= found.logged",
+            "is_intact = is_readable",
+        ),
+    ),
+    "early-reply": (
+        Mutant(
+            "the shipper acknowledges before the witness's answer",
+            "controller/witness_log/shipper.py",
+            "        self._unsynced.append((len(body), reply))\n",
+            "        source.sendall(reply)\n        self._unsynced.append((len(body), b''))\n",
+        ),
+    ),
+}
+
 Runner = Callable[..., tuple[Result, str]]
 
 
@@ -74,13 +103,24 @@ def run(distribution, tmp_path: Path) -> Runner:
     if unavailable() or not can_be_had():
         pytest.skip(unavailable() or "no file system on a loop device can be mounted here")
 
-    def run(kind: Kind, minutes: float, *settings: str) -> tuple[Result, str]:
+    def run(kind: Kind, minutes: float, *settings: str, **layout: int) -> tuple[Result, str]:
         (directory := tmp_path / "run").mkdir()
-        plan = Plan(seed=1, minutes=minutes, settings=settings, power_cuts=True, only=(kind,), habits=())
+        plan = Plan(seed=1, minutes=minutes, settings=settings, power_cuts=True, only=(kind,), habits=(), **layout)
         result = Run(plan, directory, tell).run()
         return result, summary(result, directory)
 
     return run
+
+
+@pytest.fixture
+def break_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    def break_copy(*mutants: Mutant) -> None:
+        copy = shutil.copytree(Path(raftctl.__file__).parent, tmp_path / "copy" / "raftctl")
+        for mutant in mutants:
+            (copy / mutant.module).write_text(mutant.applied_to((copy / mutant.module).read_text()))
+        monkeypatch.setenv("PYTHONPATH", str(copy.parent))
+
+    return break_copy
 
 
 @pytest.mark.parametrize("kind", sorted({kind for kind, _ in BROKEN.values()}))
@@ -98,13 +138,33 @@ def test_replicas_that_acknowledge_from_memory_need_a_person(run: Runner) -> Non
 
 
 @pytest.mark.parametrize(("kind", "mutant"), BROKEN.values(), ids=BROKEN)
-def test_a_broken_copy_loses_acknowledged_writes(
-    run: Runner, kind: Kind, mutant: Mutant, tmp_path, monkeypatch
-) -> None:
-    copy = shutil.copytree(Path(raftctl.__file__).parent, tmp_path / "copy" / "raftctl")
-    (copy / mutant.module).write_text(mutant.applied_to((copy / mutant.module).read_text()))
-    monkeypatch.setenv("PYTHONPATH", str(copy.parent))
+def test_a_broken_copy_loses_acknowledged_writes(run: Runner, break_copy, kind: Kind, mutant: Mutant) -> None:
+    break_copy(mutant)
     result, told = run(kind, UNTIL_LOST_MINUTES)
     print(told)
     assert result.claims.lost_writes == 1, told
     assert result.violations
+
+
+def test_a_pair_keeps_the_promise_while_its_witness_stands_in(run: Runner) -> None:
+    result, told = run(Kind.DESTROY_IN_WITNESS_SYNC, ONE_ROUND_MINUTES, **PAIR)
+    assert not result.violations, told
+    assert result.claims.destroyed > 0, told
+    assert result.witness[RECOVERIES] > 0, told
+
+
+@pytest.mark.parametrize("mutants", BROKEN_PAIRS.values(), ids=BROKEN_PAIRS)
+def test_a_broken_pair_loses_acknowledged_writes(run: Runner, break_copy, mutants: tuple[Mutant, ...]) -> None:
+    break_copy(*mutants)
+    result, told = run(Kind.DESTROY_IN_WITNESS_SYNC, UNTIL_LOST_MINUTES, **PAIR)
+    print(told)
+    assert result.claims.lost_writes == 1, told
+    assert result.violations
+
+
+def test_a_witness_notices_that_its_log_was_not_synced(run: Runner, break_copy) -> None:
+    """Its checkpoint shows the loss, so no member takes over without those writes."""
+    break_copy(KEEPER_WITHOUT_SYNC)
+    result, told = run(Kind.DESTROY_IN_WITNESS_SYNC, ONE_ROUND_MINUTES, **PAIR)
+    assert (result.claims.destroyed, result.claims.stayed_closed) == (1, 1), told
+    assert IssueCode.WITNESS_LOG_FAILING in result.last_status, told

@@ -72,7 +72,9 @@ class Trials:
             is_redundant=self._default_safety and status.quorum.voters >= 3 and with_data >= 2,
         )
         is_blackout = fault.kind is Kind.BLACKOUT
-        if is_blackout and (status.engine == "group" or with_data < 3):  # these may wait for the missing host
+        has_stand_in = status.witness_log is not None and not self.from_memory
+        may_need_all = status.engine == "group" or (with_data < 3 and not has_stand_in)
+        if is_blackout and may_need_all:
             claim = msgspec.structs.replace(claim, failures_tolerated=0, is_redundant=False)
         patience = BOOT_SECONDS if is_blackout else UNPROMISED_SECONDS
         struck = self._nemesis.cause(fault, status)
@@ -113,7 +115,9 @@ class Trials:
             for op in (client.latest for client in self._clients):
                 if op and op.work is not Work.TOTAL and op.began > since:
                     return op.member
-            asks_since = min(asks_since, now) if _waits_for_its_primary(self._stage.status()) else math.inf
+            status = self._stage.status()
+            asks = _waits_for_its_primary(status) or (not status.primary and _has_damaged_log(status))
+            asks_since = min(asks_since, now) if asks else math.inf
             time.sleep(0.5)
         return ""
 
@@ -225,6 +229,10 @@ class Trials:
         """Return the member that acknowledges writes now, or ""."""
         latest = (client.latest for client in self._clients)
         return next((op.member for op in latest if op and shows_survival(op, trial)), "")
+
+
+def _has_damaged_log(status: ClusterStatus) -> bool:
+    return status.witness_log is not None and status.witness_log.is_damaged
 
 
 def _waits_for_its_primary(status: ClusterStatus) -> bool:
