@@ -74,6 +74,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--log-megabytes", type=_count, help=f"of binary log before the faults; default: {default.log_megabytes}")
     add("--behind-seconds", type=_positive, help=f"in `one-behind`; default: {default.behind_seconds}")
     add("--backlog", type=_positive, help=f"transactions in `all-behind`; default: {default.backlog}")
+    add = parser.add_argument_group("the part witness; it also has --clients, --disk, --seconds, --turns").add_argument
+    add("--witness-megabytes", type=_positive, help=f"of log in a recovery; default: {default.witness_megabytes}")
     add = parser.add_argument_group("the part busy").add_argument
     add("--minutes", type=_size, help=f"for each engine; it has no rounds. Default: {default.minutes:g}")
     add("--work", **several, type=_work, metavar="KIND[+KIND]", help=f"only these, in turn: {', '.join(KINDS)}")
@@ -146,6 +148,8 @@ def method(part: str, choices: Choices) -> str:
         lengths = ("switchovers", "think_ms")
     if part == parts.PRODUCTION:
         lengths = ("cases", "shapes", "rate", "log_megabytes", "log_files", "behind_seconds", "backlog")
+    if part == parts.WITNESS:
+        lengths = ("seconds", "turns", "idle_seconds", "witness_megabytes")
     if part == parts.BUSY:
         lengths = ("minutes", "work")
     if part in (parts.PACKAGE, parts.SLOW_PRIMARY):
@@ -191,7 +195,8 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
     loaded = [
         part
         for part in chosen
-        if part in (parts.THROUGHPUT, parts.BACKUPS, parts.VERIFICATION, parts.PRODUCTION, parts.SLOW_PRIMARY)
+        if part
+        in (parts.THROUGHPUT, parts.BACKUPS, parts.VERIFICATION, parts.PRODUCTION, parts.SLOW_PRIMARY, parts.WITNESS)
     ]
     if loaded and (missing := [tool for tool in ("sysbench", "cc") if not shutil.which(tool)]):
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")

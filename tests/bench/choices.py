@@ -47,11 +47,12 @@ class Choices:
     log_files: int = 1
     behind_seconds: int = 120
     backlog: int = 6000
+    witness_megabytes: int = 1000
     minutes: float = 30.0
     work: Sequence[str] = ()
 
 
-def in_turn(names: Sequence[str], number: int) -> list[str]:
+def in_turn[T](names: Sequence[T], number: int) -> list[T]:
     """Return the order for turn `number`: each name is the first equally often."""
     first = number % len(names) if names else 0
     return [*names[first:], *names[:first]]

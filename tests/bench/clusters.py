@@ -196,6 +196,8 @@ START: Final[dict[str, Callable[[], contextlib.AbstractContextManager[System]]]]
     names.FROM_MEMORY: partial(managed, "acknowledge_from=memory"),
     names.ENGINE_GROUP: partial(managed, "engine=group"),
     names.TWO: partial(managed, nodes=2, witnesses=1),
+    names.TWO_AVAILABLE: partial(managed, "durability_policy=available", nodes=2, witnesses=1),
+    names.TWO_EARLIER: partial(_earlier, "1.5.0", "--nodes", "2", "--witnesses", "1"),
     names.FIVE: partial(managed, nodes=5),
     names.NINE: partial(managed, nodes=9),
     names.HASTY: partial(managed, "raft.election_timeout=200ms"),

@@ -6,6 +6,8 @@ RAFTCTL: Final = "raftctl"
 OLD_KERNEL: Final = "raftctl, Linux before 6.9"
 FROM_MEMORY: Final = "raftctl, memory"
 TWO: Final = "raftctl, 2 members and a witness"
+TWO_AVAILABLE: Final = f"{TWO}, available"
+TWO_EARLIER: Final = "1.5.0, 2 members and a witness"  # the last release whose witness keeps no log
 FIVE: Final = "raftctl, 5 members"
 NINE: Final = "raftctl, 9 members"
 HASTY: Final = "raftctl, 200 ms"
@@ -32,6 +34,7 @@ ALL: Final = (
     *(GROUP, GROUP_TUNED, PLAIN, EACH_EVENT, SCRIPT, SCRIPT_OF_NINE),
     *(ZONED, WITH_REGION, PLAIN_ZONED),
     *(GROUP_WITH_VIP, EARLIER, EARLIER_GROUP, WITHOUT_FLUSHER),
+    *(TWO_AVAILABLE, TWO_EARLIER),
 )
 WITH_DRIVERS: Final = (WITH_VIP, EARLIER, GROUP_WITH_VIP, EARLIER_GROUP)
 

@@ -53,7 +53,12 @@ APART: Final = {
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off")},
     "verification": {names.RAFTCTL: ("tps base", "tps verification")},
     "source": {names.RAFTCTL: ("killed with", "killed without", "seconds copy", "seconds pipe")},
-    "replica-loss": {names.TWO: ("host_lost",)},
+    "replica-loss": dict.fromkeys((names.TWO, names.TWO_AVAILABLE), ("killed", "host_lost", "replica_killed")),
+    "witness": {
+        names.TWO: ("recovery", "catch-up"),
+        names.TWO_AVAILABLE: ("needless stand-ins",),
+        names.TWO_EARLIER: ("witness_mb",),
+    },
     "slow-primary": dict.fromkeys(_ENGINES, ("ratio",)),
     "zones": {
         names.PLAIN_ZONED: ("commit",),
@@ -136,6 +141,8 @@ BLOCKS: Final = {
     ),
     "package": Block(("package",), tables.package),
     "replica-loss": Block(("replica-loss",), tables.replica_loss),
+    "policies": Block(("replica-loss",), tables.policies),
+    "witness": Block(("witness",), tables.witness),
     "purge": Block(("purge",), tables.purge),
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
@@ -170,9 +177,8 @@ IN_MANUAL: Final = {
     "backlog": Block(("production",), manual_tables.backlog),
     "drivers": Block(("drivers",), manual_tables.drivers),
     "slow-primary": BLOCKS["slow-primary"],
-    "replica-loss": Block(
-        ("replica-loss",), lambda runs: tables.without(tables.replica_loss(runs), "against", "ratio", "target")
-    ),
+    "replica-loss": Block(("replica-loss",), lambda runs: tables.without(tables.policies(runs), "target")),
+    "witness": Block(("witness",), lambda runs: tables.without(tables.witness(runs), "target")),
     "throughput": Block(("throughput",), manual_tables.throughput),
     "ratios": Block(("throughput",), manual_tables.ratios),
     "flusher": BLOCKS["flusher"],

@@ -24,6 +24,7 @@ from tests.bench import (
     replica_loss,
     source,
     throughput,
+    witness_log,
     zones,
 )
 from tests.bench.backups import on_clusters, on_one_server, verification
@@ -57,6 +58,7 @@ BACKUPS: Final = "backups"  # each of its steps starts what it needs
 PRODUCTION: Final = "production"  # its clusters serve all rounds
 VERIFICATION: Final = "verification"
 SOURCE: Final = "source"
+WITNESS: Final = "witness"
 BUSY: Final = "busy"
 SLOW_PRIMARY: Final = "slow-primary"
 _WITH_DEFAULTS: Final = {BUSY: busy_or_slow.busy, SLOW_PRIMARY: busy_or_slow.slow_primary}  # on their own clusters
@@ -87,7 +89,8 @@ PARTS: Final = {
     NEW_LOGIN: Part((names.WITH_VIP,), (address.killed_while_searching,)),
     DRIVERS: Part(names.WITH_DRIVERS, drivers.STEPS),
     "bare-switchover": Part((names.RAFTCTL, names.SCRIPT), (outages.switchover,)),
-    "replica-loss": Part((names.TWO,), (replica_loss.pauses,)),
+    "replica-loss": Part((names.TWO, names.TWO_AVAILABLE), (outages.killed, replica_loss.pauses)),
+    WITNESS: Part((names.TWO, names.TWO_AVAILABLE, names.TWO_EARLIER)),
     "purge": Part((names.RAFTCTL, names.PLAIN), (purge.pause,)),
     "returned": Part((names.RAFTCTL,), (outages.returned,)),
     "outage": Part(_ENGINES, (outages.outage,)),
@@ -137,6 +140,8 @@ def measure(
         yield from guarded(
             [PRODUCTION], ((PRODUCTION, *found) for found in course.measure(systems[PRODUCTION], choices))
         )
+    if WITNESS in results:
+        yield from guarded([WITNESS], ((WITNESS, *found) for found in witness_log.measure(systems[WITNESS], choices)))
     for part, name in itertools.product(_WITH_DEFAULTS, _ENGINES):
         if part in results and name in systems[part]:
             yield from guarded([part], ((part, name, samples) for samples in _WITH_DEFAULTS[part](name, choices)))

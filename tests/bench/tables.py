@@ -22,6 +22,14 @@ _CHANGES: Final = {
     "host_lost_impatient": "host frozen, timeout 0.25 s",
     "isolated": "host cut off",
 }
+_REPLICA_FAULTS: Final = {
+    "killed": "mysqld killed",
+    "frozen": "mysqld frozen",
+    "host_frozen": "host frozen",
+    "isolated": "cut off",
+    "flusher_killed": "flusher killed",
+    "flusher_frozen": "flusher frozen",
+}
 _AT_EACH_SIZE: Final = (
     ("base backup, copying and storing (s)", "base", "by hand", "base_by_hand", "≤ 1.2"),
     ("base backup with its check (s)", "base_total", "by hand, unchecked", "base_by_hand", ""),
@@ -330,14 +338,65 @@ def package(runs: Sequence[Run]) -> str:
 
 def replica_loss(runs: Sequence[Run]) -> str:
     (run,) = runs
-    faults = {"killed": "mysqld killed", "frozen": "mysqld frozen", "host_frozen": "host frozen", "isolated": "cut off"}
-    faults |= {"flusher_killed": "flusher killed", "flusher_frozen": "flusher frozen"}
+    faults = _REPLICA_FAULTS
     against = ("primary's host frozen", run.of("host_lost", names.TWO), "≤ 1.3")
     rows = [
         _row(f"{title}: longest pause (s)", run.of(f"replica_{key}", names.TWO), *(against if key in faults else ()))
         for key, title in (faults | {"stopped": "planned stop", "back": "return"}).items()
     ]
     return _with_targets(rows)
+
+
+def policies(runs: Sequence[Run]) -> str:
+    """Return the pauses of a pair under the default policy and under `available`, and the difference of the medians."""
+    (run,) = runs
+
+    def row(title: str, key: str, target: str) -> list[str]:
+        mine, its = run.of(key, names.TWO), run.of(key, names.TWO_AVAILABLE)
+        more = f"{statistics.median(mine) - statistics.median(its):+.2f}" if mine and its else ""
+        return [title, spread(mine), spread(its), more, target]
+
+    losses = _REPLICA_FAULTS | {"stopped": "planned stop"}
+    rows = [row(f"replica: {title}", f"replica_{key}", "≤ 0.3") for key, title in losses.items()]
+    rows.append(row("replica: return", "replica_back", ""))
+    rows += (row(f"primary: {_CHANGES[key]}", key, "≤ 0.1") for key in ("killed", "host_lost"))
+    head = ["longest pause (s)", "`strict`", "`available`", "difference", "target"]
+    return markdown(head, (cells for cells in rows if any(cells[1:3])))
+
+
+def witness(runs: Sequence[Run]) -> str:
+    """Return a table of throughputs, and one of the rest. Throughputs are compared within a round."""
+    (run,) = runs
+    two = names.TWO
+
+    def paired(mine: Sequence[float], its: Sequence[float]) -> float | None:
+        found = [one / other for one, other in zip(mine, its, strict=False)]
+        return statistics.median(found) if found else None
+
+    loads = [Cell(*key.split()[1:3], int(key.split()[3])) for key in run.samples if key.startswith("whole ")]
+    rates = []
+    for disk, of_disk in itertools.groupby(loads, key=lambda cell: cell.disk):
+        columns = []
+        for cell in of_disk:
+            whole, standing_in = run.of(cell.key("whole"), two), run.of(cell.key("witness"), two)
+            pair = paired(standing_in, whole), paired(whole, run.of(cell.key("whole"), names.TWO_AVAILABLE))
+            columns.append(pair)
+            rates.append([f"{disk} disk, {cell.clients}", spread(whole), *map(_ratio, pair), ""])
+        means = (None if None in column else statistics.mean(column) for column in zip(*columns, strict=True))
+        rates.append([f"{disk} disk, mean", "", *map(_ratio, means), "≥ 0.9 and 1"])
+    head = ["clients", "whole pair (transactions/s)", "witness stands in / whole", "whole / `available`", "target"]
+    earlier = run.of("witness_mb", names.TWO_EARLIER)
+    needless = [_total(run, "needless stand-ins", two)] if run.of("needless stand-ins", two) else [""]
+    rest = (
+        _row(
+            "recovery from the log (s)", run.of("recovery", two), "from the primary", run.of("catch-up", two), "≤ 1.5"
+        ),
+        _row("steps of its progress that `status` showed", run.of("progress", two)),
+        _row("an idle witness (MB)", run.of("witness_mb", two), "1.5.0", earlier, "≤ 5 MB more"),
+        _row("the same after all this (MB)", run.of("witness_mb afterwards", two), "1.5.0", earlier),
+        ["stand-ins while both data hosts worked", *needless, "", "", "0"],
+    )
+    return f"{markdown(head, rates)}\n\n{_with_targets(rest)}"
 
 
 def zones(runs: Sequence[Run]) -> str:
