@@ -48,16 +48,13 @@ def diagnose(state: ClusterState, view: ClusterView, member: str) -> Lost | None
 
 
 def _lost_to_the_log(state: ClusterState, view: ClusterView, primary: MemberReport) -> GTIDSet:
-    """Return what the witness has, and the primary no longer. The reports differ in age, so it must be read-only."""
+    """Return what the witness has, and the primary no longer. The reports differ in age, so it must be read-only.
+
+    It may have opened a moment ago. But the witness takes no stream from a primary that lacks some of its log."""
     log, seen = witness.present_log(state, view), primary.observation
-    if (
-        log is None
-        or seen is None
-        or not seen.is_read_only
-        or view.members[primary.member].closed_seconds < LATE_SECONDS
-    ):
+    if log is None or log.is_receiving or seen is None or not seen.is_read_only:
         return GTIDSet()
-    return log.logged - holdings(seen)
+    return log.logged - holdings(seen) if view.members[primary.member].closed_seconds >= LATE_SECONDS else GTIDSet()
 
 
 def unattached(state: ClusterState, view: ClusterView) -> str:

@@ -13,7 +13,7 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.replicated import Replicated, at_promotion
 from raftctl.planner.local.witness_log import Mark, damaged, opened
 from raftctl.planner.plans import Compare, LogToFetch, Wait
-from raftctl.planner.semi_sync import failover, leader, local, recovery
+from raftctl.planner.semi_sync import diagnosis, failover, leader, local, recovery
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import Reader
 from raftctl.reports.witness_log import WitnessLog
@@ -158,3 +158,12 @@ def test_only_a_member_outside_the_sync_set_discards_a_torn_relay_log_that_is_ah
     log = LogToFetch("w", LOG.log, before=gtids("A:1-80"), logged=gtids("A:81-100"))
     plan = recovery.plan_fetch(state, "db2", seen, a_context(log_to_fetch=log, stopped_epoch=state.epoch))
     assert (plan is not None and plan.actions == (do.DiscardRelayLog(),)) is discards
+
+
+@pytest.mark.parametrize("is_receiving", [True, False])
+def test_the_first_writes_of_a_new_primary_do_not_count_as_lost(is_receiving):
+    state = a_state(**layout("abc"), sync_set=("db1",), stand_in=LOG)
+    closed = a_report("db1", state=state, seen=a_source(read_only=True, super_read_only=True))
+    view = a_view(state, reports=[closed, witness(state, "A:1-100", "A:101-102", is_receiving=is_receiving)])
+    view.members["db1"] = replace(view.members["db1"], closed_seconds=diagnosis.LATE_SECONDS)
+    assert (diagnosis.diagnose(state, view, "db1") is None) is is_receiving
