@@ -206,7 +206,8 @@ def choose(state: ClusterState, view: ClusterView) -> Promote | list[Refusal]:
         target, refusals = ("", [loss]) if loss else _best(state, view, pool)
         if target and not (proof is Proof.REPLICAS_FENCED and _awaits_log(state, view, pool[target])):
             made = promotion(state, target=target, pool=pool, proof=proof)
-            return _wait_for_more(state, view, fenced, made) or with_witness(state, view, made)
+            waiting = _wait_for_more(state, view, fenced, made)
+            return waiting or _without_tail(state, view, fenced, with_witness(state, view, made))
     return _recover(state, view, fenced, refusals) if state.stand_in else refusals
 
 
@@ -219,12 +220,27 @@ def _awaits_log(state: ClusterState, view: ClusterView, target: MemberReport) ->
     return not (witness.final_log(state, view.report(state, state.stand_in.witness)) and log.logged <= target.holds)
 
 
+def _without_tail(state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport], made: Promote) -> Promote:
+    """Require of a primary that is promoted again only what may have been acknowledged, if the witness proves that.
+
+    Crash recovery has committed more. If this host now fails for good, nobody could get those transactions."""
+    if not made.keeps_log or made.target != state.previous_primary:
+        return made
+    if (needed := recovery.acknowledged(state, view, _acknowledging(state, fenced))) is None:
+        return made
+    return msgspec.structs.replace(made, certificate=made.certificate & (needed | committed(state, view)))
+
+
+def _acknowledging(state: ClusterState, fenced: dict[str, MemberReport]) -> dict[str, MemberReport]:
+    return {m: report for m, report in _testifying(state, fenced).items() if m in state.acknowledgers}
+
+
 def _recover(
     state: ClusterState, view: ClusterView, fenced: dict[str, MemberReport], refusals: list[Refusal]
 ) -> Promote | list[Refusal]:
     """Promote a member that has all that the witness and the replicas may have acknowledged (rule R26)."""
     assert state.stand_in is not None
-    replicas = {m: report for m, report in _testifying(state, fenced).items() if m in state.acknowledgers}
+    replicas = _acknowledging(state, fenced)
     needed = recovery.acknowledged(state, view, replicas)
     if needed is None or not state.required_acks:
         return [*recovery.waits(state, view), *refusals]
