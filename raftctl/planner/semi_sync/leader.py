@@ -71,6 +71,8 @@ def _has_way_out(state: ClusterState, refusal: Refusal) -> bool:
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     failover = consider_failover(state, view)
     if isinstance(failover, Refusal):
+        if begin := stand_in.for_recovery(state, view, failover):
+            return Verdict(begin)
         # Another leader could renew the primary's lease. That is useless if the failover is only delayed and too few
         # replicas hear the primary: writes would still wait, and the new leader would see no reason for a failover.
         waits = failover.reason in (Reason.STILL_HEARD, Reason.COOLDOWN)

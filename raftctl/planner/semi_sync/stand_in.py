@@ -12,6 +12,7 @@ from raftctl.cluster.rules.stand_in import may_stand_in
 from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence import witness
+from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync import sync_set
 from raftctl.planner.semi_sync.absence import acknowledging, missed
 from raftctl.planner.view import ClusterView
@@ -32,6 +33,20 @@ def _begin(state: ClusterState, view: ClusterView) -> BeginStandIn | None:
         return None
     why = ", ".join(f"{m} {why}" for m, why in away.items()) or "too few replicas may acknowledge"
     return BeginStandIn(based_on=state.version, member=name, why=f"keeps the binary log and acknowledges: {why}")
+
+
+def for_recovery(state: ClusterState, view: ClusterView, refusal: Refusal) -> BeginStandIn | None:
+    """Begin an empty log if the primary is lost, and only a member outside the sync set could take over.
+
+    Such a member may have every acknowledged write, but starts and is promoted only on a witness's word."""
+    is_hopeless = state.is_short_of_replicas() or refusal.reason is Reason.LACKS_REQUIRED
+    has_outsider = not set(state.data_members) <= set(state.sync_set)
+    if state.stand_in or state.phase is Phase.PREPARING or view.up(state, state.primary):
+        return None
+    if not (is_hopeless and has_outsider and (name := witness.candidate(state, view, state.primary))):
+        return None
+    why = f"testifies for a member outside the sync set: no replica can replace {state.primary}"
+    return BeginStandIn(based_on=state.version, member=name, why=why)
 
 
 def _away(state: ClusterState, view: ClusterView) -> dict[str, str]:
