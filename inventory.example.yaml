@@ -15,9 +15,9 @@ all:
           # majority (half of the data hosts) | all | async (none: a failover may lose writes) | a number |
           # zone (one replica outside the primary's raftctl_zone)
           # durability: majority
-          # When too few replicas are left: strict (commits wait) | available (the number is lowered, and
-          # status says so). With two data hosts, or with `zone` and data hosts in two zones, the default is available:
-          # else the loss of either stops all writes
+          # When too few replicas are left: strict (a witness stands in for one; if that is not enough, commits wait) |
+          # available (the number is lowered, and status says so). A new cluster must name one if strict would stop its
+          # writes for one lost host, as in a MySQL group of two
           # durability_policy: strict
           # When a replica acknowledges: disk (once the transaction is synced there) | memory (once it has arrived:
           # a blackout can lose the last writes). See docs/understand/failures.md
@@ -54,6 +54,9 @@ all:
 
           # rebuild:
             # max_bandwidth: none              # bytes a second for a full copy, such as 100M. none: MySQL's clone_max_* settings hold
+
+          # witness:                           # not with `engine: group`
+            # max_log: auto                    # the binary log that it keeps for an absent replica, such as 20G. auto: a share of its disk
 
           # monitoring:
             # enabled: true                    # Prometheus metrics at https://HOST:8008/metrics

@@ -19,9 +19,11 @@ from raftctl.bootstrap.adoption import Adoption
 from raftctl.bootstrap.checks import variable_checks
 from raftctl.bootstrap.checks.finding import Finding, Severity, failure, failures, passed, warning
 from raftctl.bootstrap.checks.host_facts import GATHER_SECONDS, HostFacts, as_found, gather_all
+from raftctl.bootstrap.checks.layout_survey import LayoutSurvey
 from raftctl.bootstrap.checks.preflight import check_cluster
 from raftctl.bootstrap.checks.reachability import check_replication_addresses
 from raftctl.bootstrap.checks.vip_checks import check_running
+from raftctl.bootstrap.checks.witness_checks import check_witnesses
 from raftctl.bootstrap.checks.zone_checks import check_zones
 from raftctl.bootstrap.cluster_plan import find_primary, is_in_use, plan_adoption, plan_servers, writable_server
 from raftctl.bootstrap.credentials import files as own_files
@@ -43,7 +45,7 @@ from raftctl.bootstrap.primary import SERVES_OLD_ROWS, FirstPrimary, kept_settin
 from raftctl.bootstrap.publishing import PublishSurvey, check_servers
 from raftctl.bootstrap.receivers import check_receivers
 from raftctl.bootstrap.repository import BackupSurvey
-from raftctl.bootstrap.rolling import change_in_turn
+from raftctl.bootstrap.rolling import change_in_turn, check_stand_in
 from raftctl.bootstrap.safer_defaults import SaferDefaults
 from raftctl.bootstrap.seed import CLONE_SECONDS, RESTART_SECONDS
 from raftctl.bootstrap.server_change import ServerChange
@@ -60,7 +62,7 @@ from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
 from raftctl.hosts.activity import MysqldActivity
 from raftctl.hosts.reach import reach, services_of
 from raftctl.inventory.model import ClusterInventory, InventoryHost, data_names
-from raftctl.inventory.relations import require_layout
+from raftctl.inventory.relations import require_layout, require_policy
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.server_config import When
@@ -147,6 +149,7 @@ def begin(cluster: ClusterInventory, *, dry_run: bool) -> contextlib.AbstractCon
     """Lock the cluster for a bootstrap. Raises RaftctlError."""
     if not presence.exists(cluster.credentials / "secrets.json"):
         require_layout(cluster)  # a new cluster: refuse before asking any host
+        require_policy(cluster)
     return operation(cluster, "bootstrap", dry_run=dry_run)
 
 
@@ -168,11 +171,13 @@ def examine(
     if not failures(findings):
         findings += _examine_plan(cluster, facts, credentials.secrets, has_cluster=has_cluster)
     findings += flushers.check_named_memory(cluster)
-    findings += check_zones(cluster, facts, has_cluster=has_cluster)
+    layout = LayoutSurvey(cluster, facts, has_cluster=has_cluster)
+    findings += check_zones(layout) + check_witnesses(layout)
     findings += check_receivers(cluster)
     findings += check_servers(cluster, _servers_of(facts))
     findings += _examine_publishing(cluster, facts, credentials.secrets, has_cluster=has_cluster and not new)
     if not has_cluster:
+        findings += _examine_policy(cluster)
         findings += variable_checks.check_names(cluster, _servers_of(facts))
     elif not new:
         findings += variable_checks.check_members(formation.read_status(api_of(cluster), cluster.members()))
@@ -186,6 +191,14 @@ def examine(
         what = f"{', '.join(old)} in {cluster.credentials}: expired, or valid for less than a year"
         findings.append(warning(cluster.name, "certificate", what, "run `raftctl bootstrap`"))
     return findings
+
+
+def _examine_policy(cluster: ClusterInventory) -> list[Finding]:
+    try:
+        require_policy(cluster)
+    except UsageError as error:
+        return [failure(cluster.name, "settings", str(error), error.hint)]
+    return []
 
 
 def _examine_publishing(
@@ -322,6 +335,7 @@ class _Bootstrap:
         if state is None:
             require_layout(self._cluster)
         if state is None and not is_formed(self._cluster, facts):
+            require_policy(self._cluster)
             first = find_primary(self._cluster, facts, secrets)  # it refuses before any change
             servers, findings = plan_adoption(self._cluster, facts, secrets, first)
             findings += variable_checks.check_names(self._cluster, _servers_of(facts))
@@ -365,6 +379,7 @@ class _Bootstrap:
         changes = [line for plan in in_order for line in plan.changes]
         if first is None:
             changes += self._replacement.describe(state) if self._replacement else []
+            self._report.warnings += check_stand_in(state, [plan.host.name for plan in plans if plan.restart])
             yield Step(partial(self._update, plans, state, new=new), plan=changes)
             yield Step(partial(self._wait_until_healthy, tolerated=formation.lacking_rows(self._members)), _WAITING)
         else:
@@ -599,7 +614,7 @@ def _describe_adoption(cluster: ClusterInventory, first: FirstPrimary, in_use: S
     if vip := cluster.settings.vip_address:
         yield f"{first.name}: holds the VIP {vip}, which moves with the primary from now on"
     if cluster.engine.traits.counts_acks:
-        meaning = durability.describe(settings, data_names(cluster.hosts))
+        meaning = durability.describe(cluster.planned_state())
         yield f"{meaning} (durability_policy: {settings.durability_policy})"
         if acks:
             yield f"{durability.describe_storage(settings)} (acknowledge_from: {settings.acknowledge_from})"

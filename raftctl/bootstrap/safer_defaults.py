@@ -13,17 +13,19 @@ from msgspec.structs import replace
 
 from raftctl.bootstrap import flushers, formation
 from raftctl.bootstrap.checks.finding import Finding, warning
+from raftctl.client import stand_ins
 from raftctl.client.api import ApiClient
 from raftctl.client.waiting import FIRST_CALL_SECONDS, wait_for_member
 from raftctl.cluster.request_bodies import SettingsRequest
-from raftctl.cluster.settings.defaults import default_settings
+from raftctl.cluster.settings.defaults import USUAL
+from raftctl.cluster.settings.durability import needs_choice
 from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.state import ClusterState, HistoryEntry, Member
 from raftctl.errors import NoQuorumError
 from raftctl.inventory.load import changeable
 from raftctl.inventory.model import ClusterInventory
 from raftctl.migrations.log.edge import chosen_before_rise, has_risen
-from raftctl.reports.facts import MemberFacts
+from raftctl.reports.facts import MemberFacts, MemberReport
 from raftctl.runner.steps import Step
 from raftctl.status.catalogue import IssueCode
 from raftctl.status.model import ClusterStatus
@@ -36,16 +38,37 @@ SETTLE_SECONDS: Final = 20.0
 class Ranking(msgspec.Struct, frozen=True):
     """A setting whose default has become safer. `key`: as in the inventory. `values`: from the weakest to the safest.
 
-    The default itself, and the layouts that get it, stand in `raftctl.cluster.settings.defaults`.
-    `lacks`: what the cluster still needs for the safer value, "" if nothing."""
+    The default itself stands in `Settings`. `suits`: whether this layout gets it.
+    `lacks`, `waits_for`: what the cluster still needs for the safer value, "" if nothing. They read its status and the
+    members' own reports."""
 
     key: str
     values: tuple[str, ...]
     lacks: Callable[[ClusterStatus], str] = lambda _status: ""
+    suits: Callable[[ClusterState], bool] = lambda _state: True
+    waits_for: Callable[[ClusterState, Mapping[str, MemberReport]], str] | None = None
+
+
+def why_no_stand_in(state: ClusterState, reports: Mapping[str, MemberReport]) -> str:
+    """Return why `strict` could stop the writes of a cluster that depends on a witness, "" if it could not."""
+    if not needs_choice(state, counts_witnesses=False):
+        return ""
+    if silent := [name for name in state.data_members if name not in reports]:
+        return f"{silent[0]} does not answer"
+    strict = replace(state, settings=replace(state.settings, durability_policy="strict"))
+    troubles = {name: why for name, why in stand_ins.troubles(strict, reports).items() if why}
+    able = replace(state, members={name: member for name, member in state.members.items() if name not in troubles})
+    return "; ".join(dict.fromkeys(troubles.values())) if needs_choice(able) else ""
 
 
 RANKINGS: Final[tuple[Ranking, ...]] = (
     Ranking("acknowledge_from", ("memory", "disk"), flushers.why_not_all_work),
+    Ranking(
+        "durability_policy",
+        ("available", "strict"),
+        suits=lambda state: not needs_choice(state),
+        waits_for=why_no_stand_in,
+    ),
     Ranking("group.exit_state_action", ("READ_ONLY", "OFFLINE_MODE")),
     Ranking("group.consistency", ("EVENTUAL", "BEFORE_ON_PRIMARY_FAILOVER")),
 )
@@ -69,11 +92,10 @@ class Move(msgspec.Struct, frozen=True):
 
 def moves(state: ClusterState, named: Mapping[str, object], rankings: Collection[Ranking]) -> list[Move]:
     """Return the defaults that the cluster should take. `named`: the inventory's values, by field of `Settings`."""
-    default = default_settings(state.members.values(), durability=state.settings.durability)
     fields, found = changeable(state.engine), []
-    for ranking in (one for one in rankings if one.key in fields):
+    for ranking in (one for one in rankings if one.key in fields and one.suits(state)):
         field = fields[ranking.key]
-        old, new = getattr(state.settings, field), getattr(default, field)
+        old, new = getattr(state.settings, field), getattr(USUAL, field)
         is_safer = {old, new} <= set(ranking.values) and ranking.values.index(new) > ranking.values.index(old)
         if is_safer and named.get(field, new) == new and field not in state.chosen.names:
             found.append(Move(ranking, field, old, new, state.chosen.is_complete))
@@ -115,11 +137,14 @@ class SaferDefaults(msgspec.Struct, frozen=True):
         except NoQuorumError:
             return []  # then the plan says that it cannot tell
 
+    def _awaited(self, move: Move) -> str:
+        return move.ranking.waits_for(*stand_ins.ask(self.api, self.members)) if move.ranking.waits_for else ""
+
     def _move(self, move: Move) -> None:
         for _ in Deadline(min(self.timeout, SETTLE_SECONDS)).gentle_tries():
             state = formation.wait_for_leader(self.api, self.members, timeout=self.timeout).state
             status = formation.read_status(self.api, self.members)
-            if not (why := why_not_now(move, state, self.cluster.named_settings, status)):
+            if not (why := why_not_now(move, state, self.cluster.named_settings, status) or self._awaited(move)):
                 break
         else:
             self.changed.remove(str(move))

@@ -137,8 +137,8 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
 def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState | Rejection:
     """Make `command.target` the primary, with the role `data`. Transactions it lacks are lost.
 
-    Commits then do not wait for replicas, because no other member is known to have the target's data.
-    The other data members must compare their data with the target's before they can replicate."""
+    The other data members must compare their data with the target's before they can replicate. So commits wait until
+    `command.required_acks` of them have joined, or a witness stands in for the last one."""
     if command.incarnation <= state.incarnation:
         return Rejection.STALE
     target = state.members.get(command.target)
@@ -155,7 +155,11 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
     if command.settings is not None:
         if not are_valid_settings(command.settings, state.data_members, state.engine):
             return Rejection.INVALID_SETTINGS
-        state = _with_settings(state, command.settings, defaults.differing(timers.asked_for(state), command.settings))
+        chosen = defaults.chosen_by_a_move(timers.asked_for(state), command.settings)
+        state = _with_settings(state, command.settings, chosen)
+    is_strict = state.settings.durability_policy == "strict" and state.engine.traits.counts_acks
+    if not 0 <= command.required_acks < (len(survivors & set(state.data_members)) if is_strict else 1):
+        return Rejection.INVALID_ACKS
     return replace(
         state,
         phase=Phase.PROMOTING,
@@ -171,8 +175,8 @@ def _force_members(state: ClusterState, command: c.ForceMembers) -> ClusterState
         sync_set=(command.target,),
         passive=(),
         held={command.target: command.certificate},
-        required_acks=0,
-        source_acks=0,
+        required_acks=command.required_acks,
+        source_acks=command.required_acks,
         locked=tuple(m for m in state.data_members if m != command.target),
         joining=tuple(m for m in state.joining if m != command.target),
         leaving="",  # membership changes from before the disaster must be requested again

@@ -261,9 +261,10 @@ class ForceMembers(Command, frozen=True, kw_only=True, tag="force-members"):
     branch: str = ""  # a random id, because two administrators may choose the same `incarnation`
     promoted: tuple[str, ...] = ()  # survivors that get a vote, and with a mysqld the role `data`
     demoted: tuple[str, ...] = ()  # lost members that lose their vote, and the role `data`
-    settings: Settings | None = None  # instead of those that these roles cannot meet; a change counts as chosen
+    settings: Settings | None = None  # instead of those that do not suit these roles; see `defaults.chosen_by_a_move`
     revoked: tuple[str, ...] = ()  # the uids of credentials whose revocation this log may lack
     is_restore: bool = False  # it ends all sources, which would bring back what the restore has left out
+    required_acks: int = 0  # of the surviving replicas, for each commit from the first on; only with `strict`
 
 
 class ChangeSettings(Command, frozen=True, kw_only=True, tag="change-settings"):

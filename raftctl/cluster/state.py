@@ -117,7 +117,7 @@ BANDWIDTH_MAX: Final = 1 << 20  # MiB a second: the most that MySQL's clone_max_
 class Settings(msgspec.Struct, frozen=True):
     """The cluster's settings for durability, failover and timing. Times are in seconds.
 
-    The defaults are those of a new cluster. `settings/defaults.py` adapts some to its layout and engine."""
+    The defaults are those of a new cluster."""
 
     durability: str = "majority"  # majority | zone | all | async | a number of replica acknowledgements
     durability_policy: str = "strict"  # strict | available

@@ -11,6 +11,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping
+from fractions import Fraction
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,11 +20,11 @@ import msgspec
 from raftctl import presence
 from raftctl.cluster.names import LABEL, NAME_RULE, is_valid
 from raftctl.cluster.rules.membership import PRIORITY_MAX, ZONE_LENGTH_MAX
-from raftctl.cluster.settings.defaults import USUAL, default_heartbeat, default_settings
+from raftctl.cluster.settings.defaults import USUAL, default_heartbeat
 from raftctl.cluster.settings.timers import ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL_MIN, times_of, with_times
 from raftctl.cluster.settings.variables import PREFIX
 from raftctl.cluster.settings.vip import INTERFACE_NAME, parse_address
-from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, GRACE_SECONDS_MAX, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, GRACE_SECONDS_MAX, Engine, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
 from raftctl.inventory.ansible import is_safe
@@ -70,6 +71,7 @@ SETTINGS = {
     "failover.when_slow": "when_slow",
     "switchover.grace": "switchover_grace",
     "rebuild.max_bandwidth": "rebuild_max_bandwidth",
+    "witness.max_log": "witness_max_log",
     "raft.election_timeout": "election_timeout",
     "raft.heartbeat_interval": "heartbeat_interval",
     "vip.address": "vip_address",
@@ -81,6 +83,10 @@ _CLUSTER_NAME = re.compile(rf"(?=.{{1,64}}$){LABEL}(?:\.{LABEL})*")
 _ZONE = rf"[^\x00-\x1f\x7f]{{1,{ZONE_LENGTH_MAX}}}"
 _CONNECTIONS = re.compile(r"(?:ansible\.(?:builtin|legacy)\.)?(local|ssh|smart|paramiko|paramiko_ssh)")
 _BANDWIDTH = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*([MGmg])(?:i?B)?(?:/s)?")  # not Mb, which means bits
+_SIZE = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,6})?)\s*(?:([KMGTkmgt])(?:i?B)?|B)")
+_SIZE_UNITS = {"T": 1 << 40, "G": 1 << 30, "M": 1 << 20, "K": 1 << 10, "B": 1}
+_DISK_SHARE = "auto"
+_ONLY_SEMI_SYNC = ("acknowledge_from", "witness.max_log")
 _HOOKS = ("before_switchover", "after_demote", "after_promote", "fence", "on_event")
 
 
@@ -288,7 +294,7 @@ def changeable(engine: Engine) -> dict[str, str]:
     """Return those of SETTINGS and GROUP_SETTINGS that a cluster with this engine has."""
     if engine is not Engine.GROUP:
         return SETTINGS
-    return {name: field for name, field in SETTINGS.items() if name != "acknowledge_from"} | GROUP_SETTINGS
+    return {name: field for name, field in SETTINGS.items() if name not in _ONLY_SEMI_SYNC} | GROUP_SETTINGS
 
 
 def _put(section: dict[str, Any], name: str, value: Any, where: tuple[str, ...]) -> None:
@@ -304,6 +310,8 @@ def as_written(settings: Settings, engine: Engine = DEFAULT_ENGINE) -> dict[str,
     values = {name: getattr(settings, field) for name, field in changeable(engine).items()}
     values["failover.max_outage"] = settings.max_outage or None
     values["rebuild.max_bandwidth"] = f"{settings.rebuild_max_bandwidth}M" if settings.rebuild_max_bandwidth else None
+    if "witness.max_log" in values:
+        values["witness.max_log"] = _written_size(settings.witness_max_log) if settings.witness_max_log else _DISK_SHARE
     values |= {name: None for name, value in values.items() if value == ""}
     values |= {PREFIX + name: value for name, value in settings.mysqld.items()}
     return {name: format_duration(value) if isinstance(value, float) else value for name, value in values.items()}
@@ -365,7 +373,7 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     monitoring, hooks = top.section("monitoring"), top.section("hooks")
     hosts = tuple(_host(host, name, tree, path, defaults) for host in tree.hosts_of(name))
     engine = top.choice("engine", DEFAULT_ENGINE)
-    settings, named = _settings(top, raft, failover, engine, [host.member for host in hosts])
+    settings, named = _settings(top, raft, failover, engine)
     cluster = ClusterInventory(
         name=name,
         path=path,
@@ -386,23 +394,19 @@ def _cluster(name: str, tree: GroupTree, path: Path, top: Fields) -> ClusterInve
     return cluster
 
 
-def _settings(
-    top: Fields, raft: Fields, failover: Fields, engine: Engine, members: list[Member]
-) -> tuple[Settings, dict[str, Any]]:
+def _settings(top: Fields, raft: Fields, failover: Fields, engine: Engine) -> tuple[Settings, dict[str, Any]]:
     """Return the settings of a new cluster, and the values that the inventory names, by field of `Settings`."""
     group = group_settings(top, engine)
-    default = default_settings(
-        members,
-        election_timeout=raft.duration("election_timeout", USUAL.election_timeout, low=ELECTION_TIMEOUT_MIN),
+    election_timeout = raft.duration("election_timeout", USUAL.election_timeout, low=ELECTION_TIMEOUT_MIN)
+    default = with_times(USUAL, election_timeout, default_heartbeat(election_timeout))
+    settings = msgspec.structs.replace(
+        default,
         durability=top.text(
             "durability",
-            USUAL.durability,
+            default.durability,
             pattern=r"majority|zone|all|async|[1-9][0-9]{0,2}",
             form="majority, zone, all, async or a number of replica acknowledgements",
         ),
-    )
-    settings = msgspec.structs.replace(
-        default,
         acknowledge_from=_acknowledge_from(top, engine) or default.acknowledge_from,
         durability_policy=top.word("durability_policy", default.durability_policy, ("strict", "available")),
         failover_automatic=failover.boolean("automatic", default.failover_automatic),
@@ -412,6 +416,7 @@ def _settings(
         fast_catch_up=failover.boolean("fast_catch_up", default.fast_catch_up),
         when_slow=failover.word("when_slow", default.when_slow, ("switchover", "warn")),
         rebuild_max_bandwidth=_bandwidth(top.section("rebuild")),
+        witness_max_log=_max_log(top.section("witness"), engine),
         switchover_grace=_grace(top.section("switchover"), default.switchover_grace),
         heartbeat_interval=raft.duration("heartbeat_interval", default.heartbeat_interval, low=HEARTBEAT_INTERVAL_MIN),
         mysqld=mysqld_settings(top),
@@ -447,6 +452,26 @@ def _bandwidth(rebuild: Fields) -> int:
         what = f"must be a size from 1M to {BANDWIDTH_MAX >> 10}G, in bytes a second"
         rebuild.fault("max_bandwidth", what, hint="write 100M or 1G, or none for no limit")
     return mebibytes
+
+
+def _max_log(witness: Fields, engine: Engine) -> int:
+    """Return `max_log` in bytes, 0 for a share of the witness's disk."""
+    value = witness.raw("max_log")
+    witness.done()
+    if value in (None, _DISK_SHARE):
+        return 0
+    if not engine.traits.counts_acks:
+        witness.fault("max_log", "has no effect: the witness of a MySQL group keeps no log", hint="remove it")
+    found = _SIZE.fullmatch(str(value))
+    size = int(Fraction(found[1]) * _SIZE_UNITS[(found[2] or "B").upper()]) if found else 0
+    if not 0 < size < 1 << 62:
+        hint = f"write 500M or 20G, or {_DISK_SHARE} for a share of the witness's disk"
+        witness.fault("max_log", "must be a size above 0 and below 4194304T, with its unit", hint=hint)
+    return size
+
+
+def _written_size(size: int) -> str:
+    return next(f"{size // factor}{unit}" for unit, factor in _SIZE_UNITS.items() if size % factor == 0)
 
 
 def _acknowledge_from(top: Fields, engine: Engine) -> str:

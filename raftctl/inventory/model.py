@@ -14,7 +14,7 @@ import msgspec
 from raftctl.cluster.events import Severity
 from raftctl.cluster.names import full_name
 from raftctl.cluster.names import join_address as join_address  # noqa: PLC0414 (re-exported)
-from raftctl.cluster.state import DEFAULT_ENGINE, Engine, Member, MemberRole, Settings
+from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 from raftctl.reports.backups import WEEKLY, Schedule
 from raftctl.secret import Secret
@@ -195,6 +195,10 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def voters(self) -> tuple[str, ...]:
         return tuple(host.name for host in self.hosts if host.vote)
+
+    def planned_state(self) -> ClusterState:
+        """Return the members and settings with which a new cluster would begin."""
+        return ClusterState(self.name, self.engine, members=self.members(), settings=self.settings)
 
     def applied_to(self, running: Settings) -> Settings:
         """Return the `running` settings with the values that the inventory names."""

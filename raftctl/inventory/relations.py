@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from raftctl.cluster.names import in_account, is_address
-from raftctl.cluster.settings.durability import required_acks, why_not_preferable
+from raftctl.cluster.settings.durability import needs_choice, required_acks, why_not_preferable
 from raftctl.cluster.settings.zones import ONE_SPELLING, why_ambiguous, why_unsuitable
 from raftctl.cluster.state import ZONE_DURABILITY, Engine, MemberRole
 from raftctl.errors import UsageError
@@ -66,6 +66,29 @@ def require_layout(cluster: ClusterInventory) -> None:
     require_odd_number(cluster)
     if wrong := why_not_preferable(cluster.settings.failover_prefer_zone, cluster.members().values()):
         fault((cluster.name, "raftctl", "failover", "prefer_zone"), wrong[0], hint=wrong[1])
+
+
+def lacks_policy(cluster: ClusterInventory) -> bool:
+    """Whether a new cluster with this layout must name `durability_policy`, and the inventory does not."""
+    return "durability_policy" not in cluster.named_settings and needs_choice(cluster.planned_state())
+
+
+def require_policy(cluster: ClusterInventory) -> None:
+    """Refuse a new cluster for which no policy is a safe default. Raises UsageError."""
+    if not lacks_policy(cluster):
+        return
+    lost = "zone" if cluster.settings.durability == ZONE_DURABILITY else "data member"
+    why, more = "no replica is to spare, and no witness can stand in", "a witness"
+    if not cluster.engine.traits.counts_acks:
+        why, more = "a MySQL group of two has no member to spare", "a third data member"
+    elif lost == "zone":
+        more = "a witness in a third zone"
+    fault(
+        (cluster.name, "raftctl", "durability_policy"),
+        f"must be named, because {why}",
+        hint=f"with `durability_policy: strict`, all writes stop while one {lost} is away. With `available`, they go "
+        f"on with fewer copies, and a second failure can lose them. With {more}, you need not choose",
+    )
 
 
 def _require_zones(cluster: ClusterInventory) -> None:

@@ -63,6 +63,7 @@ from raftctl.operations.backup_jobs import run_on_member
 from raftctl.operations.force_members import choose_log_donor
 from raftctl.operations.restore_hosts import RestoredHost
 from raftctl.planner.backup_duties import lineage_of
+from raftctl.planner.disaster.copies import GO_ON, Copies, plan_copies
 from raftctl.reports.backups import Order
 from raftctl.reports.facts import MemberFacts, MySQLState
 from raftctl.reports.observation import MySQLObservation
@@ -75,7 +76,7 @@ SETTLE_SECONDS: Final = 30.0  # for a failover or a restart that is under way
 _PASSING: Final = (
     *(IssueCode.MEMBER_UNREACHABLE, IssueCode.CHANGE_UNDER_WAY, IssueCode.PRIMARY_NOT_WRITABLE, IssueCode.ACKS_SHORT),
     *(IssueCode.NOT_IN_SYNC_SET, IssueCode.NOT_ACKNOWLEDGING, IssueCode.DURABILITY_LOWERED),
-    *(IssueCode.WRITES_IN_ONE_ZONE, IssueCode.REBUILDING),
+    *(IssueCode.WRITES_IN_ONE_ZONE, IssueCode.REBUILDING, IssueCode.WITNESS_LOG),
 )
 
 
@@ -138,7 +139,7 @@ class ClusterRestore:
         )
         stop = "stop all writes and disconnect all clients" + ("" if self._is_foreign else "; archive the last writes")
         install = f"replace the data of {self.primary} with that copy. From here on there is no way back"
-        reopen = f"let {self.primary} accept writes, and rebuild the other members from it"
+        reopen = f"make {self.primary} the primary, and rebuild the other members from it"
         before = [
             Step(self._build, plan=[build], undo=self._discard_unfinished),
             Step(self._stop_writes, "stopping all writes", plan=[stop], undo=self._go_on_as_before),
@@ -260,6 +261,10 @@ class ClusterRestore:
             state, self.plan, self._written, archive, is_latest=self._is_latest, source=self._target.cluster
         )
         self.warnings += [f"{name} does not answer, and keeps the old data until it is back" for name in self._away]
+        self.warnings += self._copies().warnings
+
+    def _copies(self) -> Copies:
+        return plan_copies(self._state, self.primary, self._hosts.keys() - self._away)
 
     def _check_rebuilds(self, size: int, *, needs_keys: bool) -> dict[str, ServerFacts]:
         names = sorted({self.primary, *self._observe()})
@@ -481,6 +486,7 @@ class ClusterRestore:
             why=f"`raftctl restore` has brought the cluster to {timestamp(self.plan.time)}",
             branch=self._mark.branch,
             is_restore=True,
+            required_acks=self._copies().acks,
         )
         run_on_host(self._hosts[donor].host, "become-sole-voter", data=to_json(command))  # first: one log must remain
         join = "join-with-empty-log", str(incarnation), command.branch
@@ -511,7 +517,9 @@ class ClusterRestore:
             copying = {f"{one.member}: {one.text}" for one in status.issues if one.code is IssueCode.REBUILDING}
             catch_up.note(status, self._hosts.keys())
             self.progress(f"waiting: {'; '.join(sorted(copying) or late)}", None)
-        raise RaftctlError("not all members work yet", causes=late, hint="see `raftctl status`")
+        waits = any(one.code is IssueCode.ACKS_SHORT for one in status.issues)
+        hint = "see `raftctl status`" + (f". {GO_ON}" if waits else "")
+        raise RaftctlError("not all members work yet", causes=late, hint=hint)
 
     def _late(self, status: ClusterStatus) -> list[str]:
         """Return what the restore has yet to achieve. Other problems are not its business."""

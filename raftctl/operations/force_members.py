@@ -241,8 +241,10 @@ def _greets(member: Member) -> bool:
 
 def force(
     cluster: ClusterInventory, plan: ForcePlan, *, by: str, progress: Progress, timeout: float = TIMEOUT_SECONDS
-) -> None:
-    """Carry out the plan and wait until the new primary is writable. Raises RaftctlError."""
+) -> bool:
+    """Carry out the plan and wait until the new primary is writable. Raises RaftctlError.
+
+    Return False if its writes still wait for replicas at the timeout, as the policy `strict` demands."""
     cluster = with_known_ports(cluster)
     # Not the lock of the long operations: one that hangs without a majority must not delay this command.
     with lock_this_machine(cluster, "force-members", file=FORCE_FILE):
@@ -266,6 +268,8 @@ def force(
                 _end_old_group([cluster.host(name) for name in _old_group(plan)])
                 if plan.target not in _old_group(plan):
                     _end_delay(cluster, plan.target)
+            if plan.copies.acks:
+                plan = _with_last_writes(cluster, plan)
             donor, command = _choose_donor(survivors, plan, by=by)
             command = msgspec.structs.replace(command, revoked=revoked_here(cluster.credentials))
             progress(f"{donor.name} has the longest log: the cluster continues from this Raft log")
@@ -274,7 +278,7 @@ def force(
         finally:
             on_all(_start_controller, stopped)
     progress(f"waiting until {plan.target} is writable")
-    _wait_until_writable(cluster, plan, progress, timeout=timeout)
+    return _wait_until_writable(cluster, plan, progress, timeout=timeout)
 
 
 def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
@@ -303,6 +307,15 @@ def _require_still_lost(cluster: ClusterInventory, plan: ForcePlan) -> None:
     if left:
         why = f"the planned primary, {plan.target}, lacks {left.count()} new transactions ({left})"
         raise _came_back([why], ForceReason.PLAN_CHANGED)
+
+
+def _with_last_writes(cluster: ClusterInventory, plan: ForcePlan) -> ForcePlan:
+    """Add what the new primary has acknowledged since the plan. No replica may join the sync set without it (rule R6).
+
+    Raises MySQLError."""
+    with log_in(own_endpoint(cluster.host(plan.target), _secrets(cluster))) as conn:
+        held = rules_for(cluster.engine).holdings(observe(conn)) or GTIDSet()
+    return msgspec.structs.replace(plan, certificate=plan.certificate | held)
 
 
 def _came_back(causes: list[str], reason: ForceReason) -> RefusedError:
@@ -352,6 +365,7 @@ def _choose_donor(
         promoted=tuple(member.name for member in plan.swap.promoted),
         demoted=tuple(member.name for member in plan.swap.demoted),
         settings=plan.swap.settings,
+        required_acks=plan.copies.acks,
     )
     return donor, command
 
@@ -415,20 +429,26 @@ def _has_controller(host: InventoryHost) -> bool:
     return True
 
 
-def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, progress: Progress, *, timeout: float) -> None:
-    movement = _Movement(timeout, progress)
+def _wait_until_writable(cluster: ClusterInventory, plan: ForcePlan, progress: Progress, *, timeout: float) -> bool:
+    movement, lacks_replicas = _Movement(timeout, progress), False
 
     def problem(facts: MemberFacts) -> str:
-        seen = facts.report.observation
-        if facts.state.incarnation >= plan.incarnation and seen is not None and seen.writable:
-            return ""
+        nonlocal lacks_replicas
+        state, seen = facts.state, facts.report.observation
+        if state.incarnation >= plan.incarnation and seen is not None:
+            if seen.writable and not state.is_short_of_acks():
+                return ""
+            lacks_replicas = state.is_short_of_acks() and state.required_gtids <= seen.gtid_executed
         movement.note(facts)
         return facts.report.note or "its controller answers, but reports no reason"
 
     api, member = api_of(cluster), cluster.host(plan.target).member
     for _ in movement.deadline.tries():
+        lacks_replicas = False
         if not (last := wait_for_member(api, member, timeout=0.0, problem=problem)):
-            return
+            return True
+    if lacks_replicas:
+        return False
     raise NoQuorumError(
         f"the membership changed, but {plan.target} is not writable after {movement.deadline}",
         causes=[last],
@@ -447,14 +467,12 @@ def describe(plan: ForcePlan, *, in_group: bool) -> list[str]:
         "continue the cluster from the newest Raft log of the remaining members",
         *plan.swap.plan,
         f"make {plan.target} the primary in epoch {plan.epoch}"
-        + (
-            "; it starts a new MySQL group and accepts writes"
-            if in_group
-            else "; until a replica is back, new writes exist only on the primary"
-        ),
+        + ("; it starts a new MySQL group and accepts writes" if in_group else ""),
     ]
     if others:
         lines.append(f"let {', '.join(others)} join again, and compare their data with {plan.target}")
+    if plan.copies.witness:
+        lines.append(f"let {plan.copies.witness} stand in for a replica until that has joined")
     if plan.readers:
         lines.append(f"let {', '.join(plan.readers)} follow {plan.target}, still without a vote")
     away = [name for name in plan.excluded if name not in plan.fence]

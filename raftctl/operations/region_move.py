@@ -11,8 +11,10 @@ from typing import Final
 
 from raftctl.client.cluster import Cluster, requester
 from raftctl.cluster.request_bodies import SetRequest, SettingsRequest, SwitchoverRequest
+from raftctl.cluster.settings.defaults import chosen_by_a_move
+from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.settings.zones import rank
-from raftctl.cluster.state import ClusterState, Member, MemberRole, Settings
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Member, MemberRole, Settings
 from raftctl.errors import RefusedError, UsageError
 from raftctl.operations.requests import DECISION_SECONDS, MemberRequest, PrimaryChange
 from raftctl.planner.disaster import region
@@ -144,7 +146,9 @@ class RegionMove:
                 raise
 
     def _configure(self, settings: Settings) -> None:
-        body = SettingsRequest(by=requester(), replaces=self.before.settings_number, settings=settings)
+        state = self.before
+        chosen = chosen_by_a_move(asked_for(state), settings) if state.cluster_version >= CLUSTER_VERSION else None
+        body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=settings, chosen=chosen)
         self._cluster.post(self._status, "/v1/settings", body, DECISION_SECONDS)
 
     def _step_for(self, member: Member) -> Step:

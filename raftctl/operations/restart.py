@@ -16,6 +16,7 @@ from typing import Final
 
 from raftctl.bootstrap.checks.startup import installed_version, moved_socket, read_startup, startup_error
 from raftctl.bootstrap.server_change import while_restarting
+from raftctl.client import stand_ins
 from raftctl.client.api import CallError
 from raftctl.client.catching_up import CatchUp
 from raftctl.client.cluster import PATIENT_SECONDS, Cluster, requester
@@ -109,7 +110,7 @@ class RollingRestart:
         self._drained = restart_plan.drained(status)
         hosts = [cluster.inventory.host(name) for name in plan.names]
         for name in plan.names[len(plan.down) :]:
-            restart_plan.require_writes_go_on(status, name)
+            self._require_writes_go_on(status, name)
         asks = plan.switches_over and not plan.down
         change = self._plan_switchover(status) if asks else None
         progress("checking the hosts")
@@ -130,6 +131,12 @@ class RollingRestart:
         self.warnings = [*filter(None, [restart_plan.warning(status, plan)]), *found]
         lines = restart_plan.describe(status, plan, change.target if change else None, elects=elects)
         return [Step(self._in_turn, plan=[*lines, *found])]
+
+    def _require_writes_go_on(self, status: ClusterStatus, name: str) -> None:
+        witnesses = {}
+        if any(row.mysql is None for row in status.members):
+            witnesses = stand_ins.troubles(*stand_ins.ask(self._cluster.api, self._cluster.in_order(status)))
+        restart_plan.require_writes_go_on(status, name, witnesses)
 
     def _wait_for_comparisons(self, status: ClusterStatus, names: Sequence[str]) -> list[str]:
         """A controller knows what waits for a restart only once it has compared its mysqld with the newest settings.
@@ -157,7 +164,7 @@ class RollingRestart:
                 self._turn = name
                 if self._obstacles(status):
                     status = self._settle()
-                restart_plan.require_writes_go_on(status, name)
+                self._require_writes_go_on(status, name)
             elif not restart_plan.is_down_replica(self._status(), name):
                 self.done.append(self.left.pop(0))  # it has started meanwhile, and so has read its option files
                 self._unproven[name] = time.monotonic()

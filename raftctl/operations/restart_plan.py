@@ -48,6 +48,7 @@ CATCHING_UP: Final = frozenset(
         IssueCode.NOT_IN_SYNC_SET,
         IssueCode.DURABILITY_LOWERED,
         IssueCode.WRITES_IN_ONE_ZONE,
+        IssueCode.WITNESS_LOG,
     }
 )
 _IS_SECRET: Final = re.compile("password|pwd|secret|token")
@@ -204,6 +205,7 @@ def obstacles(status: ClusterStatus, pending: Collection[str], turn: str = "", a
     curable = {(code, name) for code in CURABLE for name in pending if name != status.primary}
     if ailing in pending and is_ailing(status, ailing):
         curable |= {(code, ailing) for code in AILMENTS | CATCHING_UP}
+        curable |= {(IssueCode.WITNESS_LOG, member) for member in members if member}  # it stands in for that one
     return [
         issue
         for issue in status.availability_issues
@@ -211,8 +213,10 @@ def obstacles(status: ClusterStatus, pending: Collection[str], turn: str = "", a
     ]
 
 
-def require_writes_go_on(status: ClusterStatus, name: str) -> None:
-    """Raise RefusedError if writes would stop while the member's mysqld is down."""
+def require_writes_go_on(status: ClusterStatus, name: str, witnesses: Mapping[str, str] | None = None) -> None:
+    """Raise RefusedError if writes would stop while the member's mysqld is down.
+
+    `witnesses`: those that may stand in, each with the reason why it cannot now."""
     left, needed = _copies(status, name)
     manually = "If writes may stop, restart mysqld on the host yourself, with systemctl"
     if left == 0:
@@ -221,18 +225,34 @@ def require_writes_go_on(status: ClusterStatus, name: str) -> None:
             reason=Reason.LAST_MEMBER,
             hint=f"add a member first: see `raftctl member add --help`. {manually}",
         )
-    if (left < needed or _leaves_one_zone(status, name)) and status.durability.policy == "strict":
+    if _is_short(status, name) and status.durability.policy == "strict" and not _stand_in(status, name, witnesses):
         what = f"{needed} of the {left + 1} data members" if left < needed else "a data member in a second zone"
         raise RefusedError(
             f"writes would stop during the restart of {name}: with durability_policy: strict, each needs {what}",
             reason=Reason.WOULD_LOSE_DURABILITY,
+            causes=dict.fromkeys(filter(None, (witnesses or {}).values())),
             hint=f"run `raftctl config set durability_policy=available` first, and set strict afterwards. {manually}",
         )
 
 
+def _stand_in(status: ClusterStatus, name: str, witnesses: Mapping[str, str] | None) -> str:
+    """Return the witness that can stand in while this member restarts, "" if none can."""
+    left, needed = _copies(status, name)
+    rows = _members(status)
+    near = {row.zone for row in rows if row.role == MemberRole.DATA and row.name != name}
+    able = [row for row in rows if (witnesses or {}).get(row.name) == ""]
+    able = [row for row in able if not (_leaves_one_zone(status, name) and row.zone in near)]
+    return able[0].name if able and left + 1 >= needed else ""
+
+
+def _is_short(status: ClusterStatus, name: str) -> bool:
+    left, needed = _copies(status, name)
+    return left < needed or _leaves_one_zone(status, name)
+
+
 def warning(status: ClusterStatus, plan: Plan) -> str | None:
     """Say what the policy `available` gives up during the restarts. None if writes keep all their copies."""
-    for name in plan.names:
+    for name in plan.names if status.durability.policy == "available" else ():
         left, needed = _copies(status, name)
         if left < needed and name not in plan.down:
             copies = f"have {left} copies instead of {needed}"

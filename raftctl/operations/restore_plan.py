@@ -13,7 +13,6 @@ from raftctl.backup.restoring.cluster_jobs import ArchiveVerdict
 from raftctl.backup.restoring.restore_point import Plan, Target
 from raftctl.backup.storage.catalog import timestamp
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import RefusedError
 from raftctl.member_files.restore_mark import RestoreMark, RestorePhase
@@ -189,5 +188,3 @@ def losses(
             f"the cluster stops following {', '.join(state.sources)}, which would bring the later writes back. What it "
             "has received from there and not applied is lost for good"
         )
-    if wanted_acks(state, state.data_members):
-        yield "until the replicas are rebuilt, new writes are only on the primary: let applications wait for the end"

@@ -27,7 +27,7 @@ from raftctl.hosts.services import Unit
 from raftctl.inventory.load import parse_inventory
 from raftctl.inventory.model import ClusterInventory
 from raftctl.inventory.publish_settings import read_publishing
-from raftctl.inventory.relations import even_number, require_layout
+from raftctl.inventory.relations import even_number, lacks_policy, require_layout
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.profile import profile_for
 from raftctl.sandbox import layout as layouts
@@ -280,6 +280,8 @@ def open_or_plan(directory: Path, shape: Shape) -> AnySandbox:
     if complaint := even_number(shape.nodes + shape.witnesses):
         raise UsageError(f"a new cluster cannot have {complaint}", hint=f"use --witnesses {shape.witnesses + 1}")
     require_layout(cluster)
+    if lacks_policy(cluster):  # a group of two is to survive a fault, and a durability such as `all` is to hold
+        layout = msgspec.structs.replace(layout, policy="strict" if cluster.engine.traits.counts_acks else "available")
     sandbox = _sandbox(directory, layout)
     layouts.save(directory, layout)
     return sandbox

@@ -100,7 +100,8 @@ class SandboxMember(msgspec.Struct, frozen=True, omit_defaults=True):
 class Layout(msgspec.Struct, frozen=True):
     """The members of a sandbox, with their addresses and ports.
 
-    `tag`: the sandbox's unique id. `subnet`: "" if the members use loopback. `image`: "" unless they are containers."""
+    `tag`: the sandbox's unique id. `subnet`: "" if the members use loopback. `image`: "" unless they are containers.
+    `policy`: the `durability_policy` that the sandbox has chosen, because its layout must name one."""
 
     members: tuple[SandboxMember, ...]
     settings: dict[str, str]
@@ -110,6 +111,7 @@ class Layout(msgspec.Struct, frozen=True):
     mysql_options: tuple[OptionFile, ...] = ()
     bootstrap: bool = True
     vip: bool = False
+    policy: str = ""
 
     def member(self, name: str) -> SandboxMember:
         """Return the member. Raises UsageError if there is none with this name."""
@@ -140,7 +142,7 @@ class Layout(msgspec.Struct, frozen=True):
     def cluster_settings(self) -> dict[str, str]:
         """The settings for the inventory."""
         address = {"vip.address": f"{self.subnet.rpartition('.')[0]}.{_VIP_HOST_NUMBER}/24"} if self.vip else {}
-        return address | self.settings
+        return address | ({"durability_policy": self.policy} if self.policy else {}) | self.settings
 
     @property
     def is_rehearsal(self) -> bool:

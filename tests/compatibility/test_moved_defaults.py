@@ -46,6 +46,22 @@ def test_only_a_value_that_nobody_has_chosen_moves(tmp_path: Path, monkeypatch: 
         assert (old.upgrade().changed, values()) == ([], ("warn", False))
 
 
+def test_a_pair_moves_to_strict_after_the_rise(tmp_path: Path) -> None:
+    with sandbox_of(LAST_RELEASE, tmp_path, "--nodes", "2", "--witnesses", "1") as old:
+        stage = old.stage
+        with stage.writing(patience=60) as writer:
+            old.upgrade(keep_way_back=True)
+            assert stage.wait_healthy().durability.policy == "available"
+            assert "durability_policy" in [line.partition(":")[0] for line in old.upgrade().changed]
+            assert stage.wait_healthy().durability.policy == "strict"
+            (replica,) = {"db1", "db2"} - {stage.healthy_primary()}
+            stage.sandbox.kill(replica, Target.HOST)
+            stage.wait(lambda now: bool(now.acknowledging_witness), "the witness stands in")
+            assert writer.wait_for(20, 60)
+            stage.sandbox.start(replica, Target.HOST)
+        stage.verify(writer)
+
+
 def test_a_cluster_moves_to_disk_once_every_flusher_works(tmp_path: Path) -> None:
     with sandbox_of(LAST_RELEASE, tmp_path) as old:
         stage = old.stage

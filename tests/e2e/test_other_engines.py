@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftctl.controller.watchers.data import emptied
 from raftctl.sandbox.base import Target
 from raftctl.status.model import IssueCode
@@ -83,8 +85,10 @@ def test_a_delayed_replica_gets_them_and_keeps_its_delay(distribution):
             assert conn.query("SHOW REPLICA STATUS")[0]["SQL_Delay"] == 3600
 
 
-def test_an_automatic_rebuild_for_which_writes_wait_brings_them(distribution):
-    with start_stage(nodes=2, witnesses=1, settings=(*CALM, "durability_policy=strict")) as stage:
+@pytest.mark.parametrize("witnesses", [0, 1], ids=["writes wait", "a witness stands in"])
+def test_an_automatic_rebuild_of_a_needed_replica_brings_them(distribution, witnesses):
+    settings = (*CALM, "durability=all", "durability_policy=strict")
+    with start_stage(nodes=3 - witnesses, witnesses=witnesses, settings=settings) as stage:
         sandbox, replica = stage.sandbox, stage.healthy_primary()
         primary = next(row.name for row in stage.status().members if row.mysql and row.name != replica)
         other_engines.create(sandbox, replica)

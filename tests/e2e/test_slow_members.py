@@ -39,7 +39,8 @@ def wait_named(stage, name):
     [("semi-sync", 2, 0.3), ("semi-sync", 3, 1), ("group", 3, 0.3)],
 )
 def test_a_primary_with_a_slow_disk_hands_over(engine, data, seconds, record_property):
-    with start_stage(nodes=data, witnesses=3 - data, settings=(f"engine={engine}",)) as stage:
+    settings = (f"engine={engine}", f"durability_policy={'available' if data == 2 else 'strict'}")
+    with start_stage(nodes=data, witnesses=3 - data, settings=settings) as stage:
         old = stage.healthy_primary()
         with stage.writing(patience=30) as writer:
             stage.slow_disk(old, seconds)

@@ -263,7 +263,8 @@ def test_commits_that_fill_a_thread_pool_go_on_when_the_only_replica_dies(distri
         pytest.skip("this MySQL has no thread pool")
     pool = "plugin_load_add = thread_pool.so\nthread_pool_size = 1\nthread_pool_max_transactions_limit = 0\n"
     options = (OptionFile(f"[mysqld]\n{pool}"),)
-    with start_stage(nodes=2, witnesses=1, settings=CALM, mysql_options=options) as stage:
+    settings = (*CALM, "durability_policy=available")
+    with start_stage(nodes=2, witnesses=1, settings=settings, mysql_options=options) as stage:
         before = stage.wait_healthy()
         primary, replica = before.primary, "db2" if before.primary == "db1" else "db1"
         table = f"`{stage.database}`.pooled"

@@ -7,6 +7,7 @@ import pytest
 from raftctl.cluster.settings.durability import describe, required_acks
 from raftctl.cluster.state import Settings
 from raftctl.errors import UsageError
+from tests.support.builders.member_facts import cluster_state
 from tests.support.builders.settings import some_settings
 
 
@@ -53,4 +54,10 @@ def test_what_cannot_be_met_or_read_is_refused(durability: str) -> None:
     ],
 )
 def test_bootstrap_says_what_the_settings_mean(settings: Settings, meaning: str) -> None:
-    assert describe(settings, ["db1", "db2", "db3"]) == meaning
+    assert describe(cluster_state(settings=settings)) == meaning
+
+
+@pytest.mark.parametrize(("version", "is_named"), [(5, False), (6, True)])
+def test_it_names_a_witness_that_may_stand_in(version: int, is_named: bool) -> None:
+    pair = cluster_state(data=("db1", "db2"), witnesses=("w1",), cluster_version=version)
+    assert ("witness" in describe(pair)) == is_named

@@ -43,7 +43,7 @@ lazy from raftctl.migrations.log import edge
 lazy from raftctl.migrations.log.edge import has_risen, needs_upgrade
 lazy from raftctl.planner.primary.switch_back import is_away, is_overruled, renewal, wait_seconds, why_off
 lazy from raftctl.planner.settings.timers import refuse_change
-lazy from raftctl.planner.settings.zone_settings import policy_for, refuse_zones, turns_zone
+lazy from raftctl.planner.settings.zone_settings import refuse_zones, turns_zone
 lazy from raftctl.reports.facts import MemberFacts
 
 app = App(help="Show and change the settings of the running cluster.\n\nExample: raftctl config show")
@@ -143,7 +143,7 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
     failover.prefer_zone, failover.max_outage, failover.fast_catch_up, failover.when_slow, switchover.grace,
-    rebuild.max_bandwidth, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
+    rebuild.max_bandwidth, witness.max_log, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
     write the new values into it yourself. A value that you have set stays when an upgrade brings a new default, even if
@@ -153,11 +153,11 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
     primary last. If it needs a restart, run `raftctl restart --pending` afterwards.
     mysqld.NAME=unset gives each member its earlier value back.
 
-    A change to or from durability=zone returns when it is in force. durability_policy follows its default then, unless
-    you have chosen one. failover.prefer_zone=none removes the preference. Setting the same zone again brings the
-    primary back after your own switchover out of it.
+    A change to or from durability=zone returns when it is in force. failover.prefer_zone=none removes the
+    preference. Setting the same zone again brings the primary back after your own switchover out of it.
 
-    failover.max_outage=none and rebuild.max_bandwidth=none remove these limits.
+    failover.max_outage=none and rebuild.max_bandwidth=none remove these limits. witness.max_log=auto gives the
+    cluster its share of the witness's disk again.
 
     vip.address=none removes the virtual IP. A new one is first checked on the hosts, through SSH.
 
@@ -200,8 +200,6 @@ def edit(options: Options, dry_run: DryRun = False, yes: Yes = False) -> None:
         found = parse_yaml(_in_editor(text.encode()), name="the edited text")
         if not isinstance(found, dict):
             raise UsageError("the edited text contains no settings", hint="keep the form `name: value` on each line")
-        if found.get("durability_policy") == state.settings.durability_policy:
-            del found["durability_policy"]  # an untouched line names no policy
         return _without_variables(state, but=found) | found
 
     _change(options, edited, dry_run=dry_run, yes=yes)
@@ -289,15 +287,8 @@ def _new_settings(cluster: Cluster, state: ClusterState, changes: Mapping[str, A
         raise RefusedError(refusal.text, reason=refusal.reason.value, hint=refusal.hint)
     if not turns_zone(state, settings.durability):
         return settings, []
-    policy, notes = policy_for(state, settings.durability), []
-    is_named = "durability_policy" in {*changes, *cluster.inventory.named_settings}
-    if policy != settings.durability_policy and not is_named:
-        notes = [
-            f"durability_policy follows its default. To keep it, add durability_policy={settings.durability_policy}"
-        ]
-        settings = replace(settings, durability_policy=policy)
-    meaning = f"{describe(settings, state.lasting_data_members)} (durability_policy: {settings.durability_policy})"
-    return settings, [*notes, meaning]
+    meaning = describe(replace(state, settings=settings))
+    return settings, [f"{meaning} (durability_policy: {settings.durability_policy})"]
 
 
 def _chosen(

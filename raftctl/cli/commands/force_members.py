@@ -18,6 +18,7 @@ lazy from raftctl.cluster.state import Engine
 lazy from raftctl.inventory.model import ClusterInventory
 lazy from raftctl.operations import force_members as forced
 lazy from raftctl.operations.access import valid_names
+lazy from raftctl.planner.disaster.copies import GO_ON
 lazy from raftctl.planner.disaster.forced import ForcePlan, ForceReason, ForceRefusal, judge_force
 lazy from raftctl.planner.disaster.region import inventory_notes, members_in
 lazy from raftctl.planner.engines import rules_for
@@ -61,6 +62,9 @@ def force_members(
     Name every voter that still works, and no other. The one with the most data becomes the primary. First the command
     lists what may be lost, and asks for confirmation. It refuses if a voter that you did not name still answers.
 
+    With durability_policy: strict, commits wait for the surviving replicas. Without a witness that stands in, there are
+    no writes until these have joined. If that takes longer than --timeout, the command says so and exits with 0.
+
     If a survivor's mysqld waits in its pre-start check, the command lets it start read-only, also with --dry-run.
 
     To promote a distant region, name its members too. They become data members, and the lost ones lose their votes.
@@ -88,17 +92,21 @@ def force_members(
     if confirm is None:  # the administrator took time to confirm: a lost primary may be back and accept writes
         before, plan = plan, _ask_and_plan(cluster, names, target=to or "", may_fence=fence, wakes=True)
         # A MySQL group may still accept writes, which changes the transaction counts in `losses`: do not compare them.
-        if forced.describe(plan, in_group=in_group) != steps or (plan.losses != before.losses and not in_group):
+        has_changed = forced.describe(plan, in_group=in_group) != steps or plan.copies != before.copies
+        if has_changed or (plan.losses != before.losses and not in_group):
             why = "the hosts have changed since you saw the plan: nothing was done"
             raise RefusedError(why, reason=ForceReason.PLAN_CHANGED.value, hint="run the command again")
     with shown() as progress:
-        forced.force(
+        is_writable = forced.force(
             cluster, plan, by=requester(), progress=progress, timeout=options.timeout or forced.TIMEOUT_SECONDS
         )
     text = f"{plan.target} is the primary of {cluster.name} now"
     value = {"primary": plan.target, "incarnation": plan.incarnation, "known_lost": plan.known_lost}
+    value["writable"] = is_writable
     swap = plan.swap
     notes = [*swap.changes, *inventory_notes(cluster.members().values(), (*swap.promoted, *swap.demoted))]
+    if not is_writable:
+        notes.append(f"writes still wait for a replica to join: `raftctl status` shows how far it is. {GO_ON}")
     if holders := valid_names(cluster, {plan.target: cluster.host(plan.target).member}):
         lacks = "the survivors' log may lack a grant, or a revocation from another machine"
         notes.append(f"{lacks}. It gives access to {', '.join(holders)}: see `raftctl access list`")
@@ -133,7 +141,7 @@ def _ask_and_plan(
 
 
 def _show_losses(plan: ForcePlan) -> None:
-    for text in (*plan.losses, *plan.swap.notes):
+    for text in (*plan.losses, *plan.copies.warnings, *plan.swap.notes):
         typer.echo(f"warning: {text}", err=True)
 
 

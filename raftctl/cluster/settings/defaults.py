@@ -1,7 +1,7 @@
 """The defaults of the settings, and which values a person has chosen instead.
 
-Each default stands in `Settings`, as it holds for three data members with semi-sync. `default_settings` has all that
-depends on the cluster. `bootstrap/safer_defaults.py` moves a running cluster to a safer default."""
+Each default stands in `Settings`. A layout that `strict` does not suit has no other default, but must name its policy
+(`durability.needs_choice`). `bootstrap/safer_defaults.py` moves a running cluster to a safer default."""
 
 from __future__ import annotations
 
@@ -10,29 +10,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftctl.cluster.state import ZONE_DURABILITY, ChosenSettings, ClusterState, Member, MemberRole, Settings
+from raftctl.cluster.state import ChosenSettings, ClusterState, Settings
 
 USUAL: Final = Settings()
 CHOOSABLE: Final = frozenset(Settings.__struct_fields__) - {"mysqld"}  # raftctl has no default for a MySQL variable
-
-
-def default_settings(
-    members: Iterable[Member],
-    *,
-    durability: str = USUAL.durability,
-    election_timeout: float = USUAL.election_timeout,
-) -> Settings:
-    """Return the settings of a new cluster whose inventory names no others than these two."""
-    settings = replace(
-        USUAL,
-        durability=durability,
-        election_timeout=election_timeout,
-        heartbeat_interval=default_heartbeat(election_timeout),
-    )
-    data = [member for member in members if member.role is MemberRole.DATA]
-    if len({member.zone if durability == ZONE_DURABILITY else member.name for member in data}) == 2:
-        settings = replace(settings, durability_policy="available")  # else the loss of either stops all writes
-    return settings
 
 
 def default_heartbeat(election_timeout: float) -> float:
@@ -43,6 +24,11 @@ def default_heartbeat(election_timeout: float) -> float:
 def differing(one: Settings, other: Settings) -> tuple[str, ...]:
     """Return those of CHOOSABLE in which the two differ, sorted."""
     return tuple(name for name in sorted(CHOOSABLE) if getattr(one, name) != getattr(other, name))
+
+
+def chosen_by_a_move(before: Settings, after: Settings) -> tuple[str, ...]:
+    """A move to a region changes settings in a person's name. The policy only follows the layout, also back."""
+    return tuple(name for name in differing(before, after) if name != "durability_policy")
 
 
 def with_chosen(before: ChosenSettings, names: Iterable[str], *, changed: Iterable[str] = ()) -> ChosenSettings:

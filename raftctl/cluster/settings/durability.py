@@ -7,6 +7,8 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftctl.cluster.rules.membership import ZONE_LENGTH_MAX
 from raftctl.cluster.settings import vip
 from raftctl.cluster.settings.zones import by_zone, is_zoned, zones_of
@@ -42,17 +44,21 @@ def required_acks(settings: Settings, data_members: Collection[str]) -> int:
     return acks
 
 
-def describe(settings: Settings, data_members: Collection[str]) -> str:
+def describe(state: ClusterState) -> str:
     """Say what the settings mean for the application's writes."""
-    acks = required_acks(settings, data_members)
+    acks = required_acks(state.settings, state.lasting_data_members)
     if acks == 0:
         return "writes wait for no replica: a failover may lose the latest ones"
-    if settings.durability == ZONE_DURABILITY:
-        alone = "continue in one zone" if settings.durability_policy == "available" else "stop"
-        return f"each write waits for a replica in another zone; if none is left, writes {alone}"
-    fewer = "continue without them" if settings.durability_policy == "available" else "stop"
+    is_strict = state.settings.durability_policy == "strict"
+    if state.settings.durability == ZONE_DURABILITY:
+        then = "stop" if is_strict else "continue in one zone"
+        if stand_ins(state):
+            return "each write waits for a replica in another zone; if none is left, for a witness in another zone"
+        return f"each write waits for a replica in another zone; if none is left, writes {then}"
+    then = "stop" if is_strict else "continue without them"
     replicas = "1 replica" if acks == 1 else f"{acks} replicas"
-    return f"each write waits for {replicas}; if too few are left, writes {fewer}"
+    witness = "a witness stands in for one that is away; " if stand_ins(state) else ""
+    return f"each write waits for {replicas}; {witness}if too few are left, writes {then}"
 
 
 def describe_storage(settings: Settings) -> str:
@@ -157,6 +163,18 @@ def can_commit(state: ClusterState, members: Collection[str]) -> bool:
     if is_zoned(state) and state.settings.durability_policy == "strict":
         return len(zones_of(state, (*data, *helpers))) > 1
     return len(data) + bool(helpers) > wanted_acks(state, data)
+
+
+def needs_choice(state: ClusterState, *, counts_witnesses: bool = True) -> bool:
+    """Whether `strict` would stop all writes for one lost data member, or with `zone` for one lost zone.
+
+    Such a layout has neither a spare replica nor a witness that may stand in, so a person must choose its policy."""
+    state = replace(state, settings=replace(state.settings, durability_policy="strict"))
+    state = replace(state, cluster_version=CLUSTER_VERSION)
+    data = state.lasting_data_members
+    members = (*data, *(stand_ins(state) if counts_witnesses else ()))
+    place = {m: state.members[m].zone if is_zoned(state) else m for m in members}
+    return len(data) > 1 and not all(can_commit(state, [m for m in members if place[m] != place[one]]) for one in data)
 
 
 def _configured(durability: str, members: int) -> int:

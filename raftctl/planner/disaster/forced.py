@@ -14,13 +14,17 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
+from raftctl.cluster.apply import swapped
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, MemberRole, Phase
+from raftctl.planner.disaster.copies import Copies, plan_copies
 from raftctl.planner.disaster.region import GROUP_MEMBERS_MAX, Swap, plan_swap
 from raftctl.planner.disaster.survivor_probe import SurvivorProbe
+from raftctl.planner.evidence.witness import log_in
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
+from raftctl.reports.witness_log import WitnessLog
 
 
 class ForceReason(enum.StrEnum):
@@ -62,6 +66,7 @@ class ForcePlan(msgspec.Struct, frozen=True, kw_only=True):
     losses: tuple[str, ...]
     readers: tuple[str, ...] = ()
     swap: Swap = Swap()
+    copies: Copies = Copies()
 
     @property
     def known_lost(self) -> int:
@@ -79,7 +84,7 @@ class ForceRules(Protocol):
     def continues_by_itself(self, state: ClusterState, reports: Mapping[str, MemberReport]) -> bool:
         """Whether the members recover without an operator once Raft has a majority.
 
-        `reports` come from the members whose mysqlds answer and could become the primary."""
+        `reports` come from the members whose mysqlds answer and could become the primary, and from witnesses."""
 
     def proves_all_acknowledged(self, state: ClusterState, replicas: Collection[str]) -> bool:
         """Whether `replicas` together surely have every write that the last primary acknowledged."""
@@ -215,6 +220,7 @@ def _is_needed(survey: _Survey) -> Iterable[ForceRefusal]:
     Case 1: the survivors are a majority of the voting members, and also of the Raft voters. (New ones vote later.)
     Case 2: an earlier `force-members` has finished (`is_done`), and every voter is a survivor."""
     reports = {m: report for m in survey.held if (report := _current_report(survey.probes[m]))}
+    reports |= {m: facts.report for m, facts in survey.answers.items() if facts.report.witness_log}
     works = survey.serving or survey.rules.continues_by_itself(survey.state, reports)
     keeps_primary = set(survey.serving) <= set(survey.survivors)
     if not works or (keeps_primary and _has_rival(survey)) or _old_region_runs(survey):
@@ -401,7 +407,7 @@ _CHECKS: Final = (  # in the order in which the operator reads their refusals
 
 
 def _plan(survey: _Survey) -> ForcePlan:
-    chosen = survey.chosen
+    chosen, swap = survey.chosen, _swap(survey)
     lost = _known(survey) - survey.held[chosen]
     # An excluded member may have a higher incarnation, if somebody ran `force-members` with other survivors.
     latest = max(found.facts.state.incarnation for found in survey.probes.values() if found.facts)
@@ -418,8 +424,28 @@ def _plan(survey: _Survey) -> ForcePlan:
         lost=lost,
         losses=tuple(_losses(survey, lost)),
         readers=tuple(sorted(survey.readers)),
-        swap=_swap(survey),
+        swap=swap,
+        copies=_copies(survey, swap),
     )
+
+
+def _copies(survey: _Survey, swap: Swap) -> Copies:
+    """Writes must not wait for a survivor that cannot join by itself.
+
+    A primary that still accepts writes outruns its certificate. So its k rises only by the usual proof (rule R6)."""
+    state, probes = survey.state, survey.probes
+    members = state.members | {m.name: m for m in (*swap.promoted, *swap.demoted)}
+    members[survey.chosen] = swapped(members[survey.chosen], vote=True)
+    after = msgspec.structs.replace(state, members=members, settings=swap.settings or state.settings, retiring=())
+    troubled = [m for m, facts in survey.answers.items() if (log := facts.report.witness_log) and _is_broken(log)]
+    able = [m for m in survey.survivors if not (probes[m].unfit or probes[m].damage or m in troubled)]
+    copies = plan_copies(after, survey.chosen, able)
+    return msgspec.structs.replace(copies, acks=0, witness="") if survey.chosen in survey.still_serving else copies
+
+
+def _is_broken(log: WitnessLog) -> bool:
+    """A witness that its own log has filled gets a new one."""
+    return bool(log.trouble) and not (log.is_full and log.size_bytes)
 
 
 def _swap(survey: _Survey) -> Swap:
@@ -442,13 +468,34 @@ def _known(survey: _Survey) -> GTIDSet:
     """Return all known transactions of the cluster, even those that no survivor has."""
     told = [facts.primary_held for facts in survey.answers.values()]
     seen = [found.mysql.holds for found in survey.probes.values() if found.mysql]
-    return GTIDSet.union_of([survey.state.required_gtids, *told, *seen])
+    return GTIDSet.union_of([survey.state.required_gtids, *told, *seen, _only_in_the_log(survey) or GTIDSet()])
+
+
+def _only_in_the_log(survey: _Survey) -> GTIDSet | None:
+    """Return what the witness that stands in has, and the new primary lacks. None if that witness cannot tell."""
+    state = survey.state
+    if state.stand_in is None or survey.chosen in survey.still_serving:
+        return GTIDSet()
+    found = survey.probes.get(state.stand_in.witness)
+    log = log_in(state, found.facts.report) if found and found.facts else None
+    return log.logged - survey.held[survey.chosen] if log else None
+
+
+def _about_the_log(survey: _Survey) -> Iterable[str]:
+    if survey.state.stand_in is None:
+        return
+    name, target, logged = survey.state.stand_in.witness, survey.chosen, _only_in_the_log(survey)
+    if logged is None and target != survey.state.last_primary:
+        yield f"{name} has stood in for a replica, and cannot tell what its log has. That log is given up"
+    elif logged:
+        yield f"the log on {name} has {logged.count()} acknowledged transactions that {target} lacks. They are given up"
 
 
 def _losses(survey: _Survey, lost: GTIDSet) -> Iterable[str]:
     target, held = survey.chosen, survey.held
     if lost:
         yield f"{target} lacks {lost.count()} transactions that are known to have existed: {lost}"
+    yield from _about_the_log(survey)
     for other in held:
         if alone := held[other] - held[target]:
             yield f"{other} has {alone.count()} transactions that {target} lacks. {other} is rebuilt without them"

@@ -12,10 +12,10 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.apply import swapped
-from raftctl.cluster.settings.durability import are_valid_settings, why_not_preferable
+from raftctl.cluster.settings.durability import are_valid_settings, needs_choice, why_not_preferable
 from raftctl.cluster.settings.timers import asked_for
 from raftctl.cluster.settings.zones import by_zone, why_unsuitable
-from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, MemberRole, Settings
+from raftctl.cluster.state import CLUSTER_VERSION, ZONE_DURABILITY, ClusterState, Member, MemberRole, Settings
 from raftctl.errors import UsageError
 
 GROUP_MEMBERS_MAX: Final = 9  # MySQL's limit
@@ -67,7 +67,7 @@ def plan_swap(state: ClusterState, *, promoted: Collection[str], demoted: Collec
         demoted=lose,
         settings=settings if changes else None,
         changes=tuple(changes),
-        notes=tuple(_notes(settings, after)),
+        notes=tuple(_notes(_with_layout(state, after, settings))),
     )
 
 
@@ -78,12 +78,15 @@ def _data(members: Iterable[Member]) -> list[str]:
 def _unmet_settings(state: ClusterState, after: Collection[Member]) -> Iterable[tuple[str, str, str]]:
     """Yield each setting that does not suit the members `after` the swap: its key, its new value, and why."""
     settings, data = state.settings, _data(after)
+    why = ""
     if settings.durability == ZONE_DURABILITY and (unsuitable := why_unsuitable(after, state.engine)):
-        yield "durability", "majority", unsuitable[0]
+        why = unsuitable[0]
     elif not are_valid_settings(settings, data, state.engine):
-        yield "durability", "majority", "too few replicas are left"
-    if settings.durability_policy == "strict" and len(data) < min(3, len(state.data_members)):
-        yield "durability_policy", "available", "no replica is to spare, so writes go on without one"
+        why = "too few replicas are left"
+    if why:
+        yield "durability", "majority", why
+        settings = replace(settings, durability="majority")
+    yield from _policy(state, _with_layout(state, after, settings))
     if unpreferable := why_not_preferable(settings.failover_prefer_zone, after):
         yield "failover.prefer_zone", "", unpreferable[0]
     if settings.vip_interface:
@@ -91,13 +94,37 @@ def _unmet_settings(state: ClusterState, after: Collection[Member]) -> Iterable[
         yield "vip.interface", "", "only a host in the subnet of the VIP may take it"
 
 
-def _notes(settings: Settings, after: Collection[Member]) -> Iterable[str]:
+def _with_layout(state: ClusterState, members: Iterable[Member], settings: Settings) -> ClusterState:
+    named = {member.name: member for member in members}
+    return replace(state, members=named, settings=settings, joining=(), retiring=(), leaving="")
+
+
+def _can_spare_one(state: ClusterState) -> bool:
+    """Whether `strict` lets writes go on without any one data member."""
+    has_witnesses = state.cluster_version >= CLUSTER_VERSION
+    return len(state.data_members) > 1 and not needs_choice(state, counts_witnesses=has_witnesses)
+
+
+def _policy(before: ClusterState, after: ClusterState) -> Iterable[tuple[str, str, str]]:
+    """The policy follows the layout, but `available` stays if a person has chosen it."""
+    # Until the version has risen, the log cannot tell a person's choice from that of an earlier move.
+    is_chosen = "durability_policy" in before.chosen.names or before.cluster_version < CLUSTER_VERSION
+    if before.settings.durability_policy == "strict":
+        shrinks = len(after.data_members) < min(3, len(before.data_members))
+        if (shrinks or _can_spare_one(before)) and not _can_spare_one(after):
+            yield "durability_policy", "available", "no replica is to spare, so writes go on without one"
+    elif _can_spare_one(after) and not is_chosen:
+        yield "durability_policy", "strict", "these members can keep every copy while one of them is away"
+
+
+def _notes(after: ClusterState) -> Iterable[str]:
+    settings = after.settings
     if settings.vip_address:
         command = "`raftctl config set vip.address=ADDRESS`"
         yield f"the VIP {settings.vip_address} works only in its subnet. If this region has another, run {command}"
-    if sum(member.vote for member in after) < 3:
+    if sum(member.vote for member in after.members.values()) < 3:
         yield "with fewer than three votes, no failover can replace a lost host: add a witness or a data member"
-    if settings.durability_policy == "available" and len(_data(after)) > 2:
+    if settings.durability_policy == "available" and _can_spare_one(after):
         yield "these members are enough for `raftctl config set durability_policy=strict`"
 
 

@@ -274,7 +274,11 @@ def _would_lose_durability(state: ClusterState, name: str, needed: int) -> Refus
         f"without {name}, writes would wait: too few replicas could acknowledge them. Each write needs "
         f"{needed} of the replicas (durability: {state.settings.durability}, durability_policy: strict)"
     )
-    hint = "add a member first, bring the missing replicas back, or lower the durability"
+    hint = (
+        "add a member under a new name first, or bring the missing replicas back. To go on with fewer copies, as to "
+        f"replace {name} under its own name, run `raftctl config set durability_policy=available`, and set strict "
+        "again afterwards"
+    )
     return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)
 
 

@@ -1,10 +1,9 @@
-"""Online changes of `durability: zone` and `failover.prefer_zone`: what is refused, what follows, and when it holds."""
+"""Online changes of `durability: zone` and `failover.prefer_zone`: what is refused, and when it holds."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.cluster.settings.defaults import default_settings
 from raftctl.cluster.settings.durability import wanted_acks, why_not_preferable
 from raftctl.cluster.settings.zones import (
     ONE_SPELLING,
@@ -49,16 +48,6 @@ def _lasting(state: ClusterState) -> list[Member]:
 def turns_zone(state: ClusterState, durability: str) -> bool:
     """Whether a change to `durability` turns `zone` on or off."""
     return (durability == ZONE_DURABILITY) != (state.settings.durability == ZONE_DURABILITY)
-
-
-def policy_for(state: ClusterState, durability: str) -> str:
-    """Return the policy after a change to `durability`. With `zone`, a default gives way to the new default."""
-    policy = state.settings.durability_policy
-    before, after = (
-        default_settings(_lasting(state), durability=one).durability_policy
-        for one in (state.settings.durability, durability)
-    )
-    return after if turns_zone(state, durability) and policy == before else policy
 
 
 def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -> str:

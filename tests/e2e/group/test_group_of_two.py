@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 @pytest.fixture(scope="module")
 def pair(distribution: MySQLDistribution) -> Iterator[Stage]:
     """Two data members and a witness."""
-    with start_stage(nodes=2, witnesses=1, settings=("engine=group",)) as made:
+    with start_stage(nodes=2, witnesses=1, settings=("engine=group", "durability_policy=available")) as made:
         yield made
 
 

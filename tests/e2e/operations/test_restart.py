@@ -174,9 +174,20 @@ def test_ctrl_c_leaves_no_mysqld_stopped_and_says_how_to_continue(stage: Stage, 
     assert (changes.restarted(), changes.of_primary()) == ({first}, [])
 
 
-@pytest.mark.parametrize("engine", ENGINES)
-def test_two_data_members_restart_only_with_the_policy_available(distribution: MySQLDistribution, engine: str) -> None:
-    settings = (f"engine={engine}", "durability_policy=strict", *CALM)
+def test_a_pair_restarts_under_strict_while_its_witness_stands_in(distribution: MySQLDistribution) -> None:
+    with start_stage(namespaces=False, nodes=2, witnesses=1, settings=CALM) as pair:
+        changes = Changes(pair)
+        with pair.writing() as writer:
+            done = restart(pair)
+        assert (done.returncode, "only on the primary" in done.stderr) == (0, False), (done.stderr, pair.story())
+        assert changes.restarted() == {*changes.replicas, changes.primary}
+        assert changes.of_primary() == ["begin-switchover"]
+        assert "change-acks" not in {entry.kind for entry in pair.history()}
+        pair.verify(writer)
+
+
+def test_a_group_of_two_restarts_only_with_the_policy_available(distribution: MySQLDistribution) -> None:
+    settings = ("engine=group", "durability_policy=strict", *CALM)
     with start_stage(namespaces=False, nodes=2, witnesses=1, settings=settings) as pair:
         changes = Changes(pair)
         refused = restart(pair)

@@ -88,6 +88,7 @@ def test_there_and_back(stage, page):
     assert stage.status().incarnation == 1
     page.run_until("--confirm")
     promoted = stage.wait(lambda s: s.primary in FAR and s.quorum.voters == 2, "the region has both votes")
+    assert promoted.durability.policy == "available"
     assert writer.tally(stage.endpoint(promoted.primary)).lost == 0
 
     with stage.writing() as writer:
@@ -114,7 +115,8 @@ def test_there_and_back(stage, page):
         # As if an earlier move had been interrupted after its first step.
         assert stage.raftctl("member", "set", "db1", "role=data", "--yes").returncode == 0
         page.run_until("--region a")
-        assert wait_until_in(stage, home).primary in home
+        back = wait_until_in(stage, home)
+        assert (back.primary in home, back.durability.policy) == (True, "strict")
         assert writer.wait_for(20, 60)
         assert "(no-target)" in stage.raftctl("switchover", "--zone", "far", "--yes").stderr
         zone, name = ("a", "db1") if stage.status().primary == "db2" else ("b", "db2")

@@ -85,10 +85,10 @@ def test_durability_zone_is_in_force_when_the_command_returns(zoned: Stage) -> N
         return
     zoned.make_primary("db2")
     with zoned.writing(patience=60.0) as writer:
-        for durability, policy, passive in (("zone", "available", ("db3",)), ("majority", "strict", ())):
+        for durability, passive in (("zone", ("db3",)), ("majority", ())):
             assert "waits_for" not in run(zoned, "config", "set", f"durability={durability}"), zoned.story()
             told = facts(zoned, "db3")
-            assert (told.state.settings.durability_policy, told.state.passive) == (policy, passive)
+            assert (told.state.settings.durability_policy, told.state.passive) == ("strict", passive)
             assert told.report.observation
             assert told.report.observation.semi_sync.replica_status == (not passive)
     assert not writer.errors

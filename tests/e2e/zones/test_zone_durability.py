@@ -1,4 +1,4 @@
-"""Rule R20 on 2+2+witness, under a writer. MySQL itself is asked who acknowledges."""
+"""Rule R20 on 2+2+witness with the policy `available`, under a writer. MySQL itself is asked who acknowledges."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ A, B = {"db1", "db2"}, {"db3", "db4"}
 
 @pytest.fixture(scope="module")
 def stage(distribution):
-    settings = ("durability=zone", "failover.cooldown=1s", *CALM)
+    settings = ("durability=zone", "durability_policy=available", "failover.cooldown=1s", *CALM)
     with start_stage(nodes=4, witnesses=1, zones=tuple("aabbc"), settings=settings) as made:
         yield made
 

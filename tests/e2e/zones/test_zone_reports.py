@@ -20,7 +20,8 @@ DATA_MS, WITNESS_MS = 100, 320  # long enough for a busy machine; the second is 
 
 @pytest.fixture(scope="module")
 def stage(distribution):
-    with start_stage(nodes=2, witnesses=1, zones=("a", "b", "c"), settings=("durability=zone", *CALM)) as made:
+    settings = ("durability=zone", "durability_policy=available", *CALM)
+    with start_stage(nodes=2, witnesses=1, zones=("a", "b", "c"), settings=settings) as made:
         yield made
 
 

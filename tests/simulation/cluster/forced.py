@@ -155,6 +155,7 @@ class ForcedWorld(MemberWorld):
             learners=self.learners,
             target=plan.target,
             certificate=plan.certificate,
+            required_acks=plan.copies.acks,
         )
         self.commit(decision)
         assert self.state.incarnation == plan.incarnation, "the log rejected it"

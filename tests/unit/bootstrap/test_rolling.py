@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from raftctl import __version__
 from raftctl.bootstrap import rolling
-from raftctl.cluster.state import Pause
-from raftctl.errors import RaftctlError
+from raftctl.cluster.state import Pause, StandIn
+from raftctl.errors import RaftctlError, RefusedError
 from raftctl.reports.facts import MySQLState
 from raftctl.runner.steps import Runner
-from tests.support.builders.member_facts import cut_off, healthy, with_mysql_state, with_state
+from tests.support.builders.member_facts import cluster_state, cut_off, healthy, with_mysql_state, with_state
 
 
 class Hosts:
@@ -49,6 +49,15 @@ def test_the_primary_comes_last(monkeypatch):
     hosts = Hosts(healthy())
     hosts.upgrade(monkeypatch)
     assert hosts.changed == ["db2", "db3", "db1"]
+
+
+def test_the_controllers_that_commits_need_stay_while_a_witness_stands_in(monkeypatch):
+    state = cluster_state(data=("db1", "db2"), witnesses=("w1",), sync_set=("db1",), stand_in=StandIn("w1", log=7))
+    hosts = Hosts(healthy(state=state))
+    with pytest.raises(RefusedError) as refused:
+        hosts.upgrade(monkeypatch, ("w1", "db1", "db2"))
+    assert (hosts.changed, "durability_policy=available" in refused.value.hint) == (["db2"], True)
+    assert [len(rolling.check_stand_in(state, names)) for names in (["db2"], ["db2", "w1"], ["db1"])] == [0, 1, 1]
 
 
 def test_a_controller_that_does_not_answer_comes_first(monkeypatch):

@@ -84,13 +84,13 @@ ZONED = {"durability": "zone", "durability_policy": "available"}
 @pytest.mark.parametrize(
     ("before", "words", "policy"),
     [
-        ({}, "durability=zone", "available"),
-        ({}, "durability=zone durability_policy=strict", "strict"),
-        (ZONED, "durability=all", "strict"),
+        ({}, "durability=zone", "strict"),
+        ({}, "durability=zone durability_policy=available", "available"),
+        (ZONED, "durability=all", "available"),
         ({"zones": "aabcc", "durability_policy": "available"}, "durability=zone", "available"),
     ],
 )
-def test_the_policy_follows_zone_unless_it_was_chosen(orders, raftctl, before, words, policy):
+def test_a_change_to_or_from_zone_keeps_the_policy(orders, raftctl, before, words, policy):
     serve_zones(orders, **before)
     said = json.loads(raftctl("config", "set", *words.split(), "--yes", "--timeout", "3s", "-o", "json").stdout)
     assert said["settings"]["durability_policy"] == policy

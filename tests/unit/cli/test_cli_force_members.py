@@ -111,7 +111,7 @@ class Hosts:
         monkeypatch.setattr(force_members, "_ask_all", lambda *_: later)
         monkeypatch.setattr(force_members, "_secrets", lambda _: None)
         monkeypatch.setattr(force_members, "kill_mysqld", self.kill_mysqld)
-        monkeypatch.setattr(force_members, "_wait_until_writable", lambda *_, **__: None)
+        monkeypatch.setattr(force_members, "_wait_until_writable", lambda *_, **__: True)
         for name in ("reach", "services_of", "own_endpoint", "log_in", "stop_receiving", "observe", "run_on_host"):
             monkeypatch.setattr(force_members, name, getattr(self, name))
 

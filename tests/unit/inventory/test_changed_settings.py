@@ -70,6 +70,31 @@ def test_a_limit_is_set_kept_and_removed(inventory, name, field, right, wrong):
             changed(inventory, **{name: text})
 
 
+@pytest.mark.parametrize(
+    ("text", "size", "shown"),
+    [("20G", 20 << 30, "20G"), ("1.5 GiB", 3 << 29, "1536M"), ("2t", 2 << 40, "2T"), ("1001B", 1001, "1001B")],
+)
+def test_the_witnesss_limit_is_set_shown_kept_and_removed(inventory, text, size, shown):
+    limited = changed(inventory, witness__max_log=text)
+    assert (limited.witness_max_log, as_written(limited)["witness.max_log"]) == (size, shown)
+    assert changed_settings(inventory, "orders", limited, {}) == limited
+    assert changed_settings(inventory, "orders", limited, {"witness.max_log": "auto"}) == RUNNING
+
+
+@pytest.mark.parametrize("wrong", [20, 0, "0G", "-1G", "20Gb", "none", False, "50%", "4194304T", "0.1B", ["1G"]])
+def test_a_limit_that_is_no_size_is_refused_with_examples(inventory, wrong):
+    with pytest.raises(UsageError, match="witness -> max_log") as refused:
+        changed(inventory, witness__max_log=wrong)
+    assert "auto" in refused.value.hint
+
+
+def test_a_group_has_no_witnesss_log(inventory):
+    inventory.write_text(GROUP)
+    assert "witness.max_log" not in as_written(RUNNING, Engine.GROUP)
+    with pytest.raises(UsageError, match="keeps no log"):
+        changed(inventory, witness__max_log="1G")
+
+
 @pytest.mark.parametrize(("heartbeat", "after"), [(0.3, 0.09), (0.05, 0.05)])
 def test_only_a_default_heartbeat_follows_the_election_timeout(inventory: Path, heartbeat: float, after: float) -> None:
     found = changed_settings(
@@ -92,6 +117,7 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "failover.when_slow": "switchover",
         "switchover.grace": "3s",
         "rebuild.max_bandwidth": None,
+        "witness.max_log": "auto",
         "raft.election_timeout": "500ms",
         "raft.heartbeat_interval": "300ms",
         "vip.address": None,

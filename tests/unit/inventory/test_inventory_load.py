@@ -67,7 +67,7 @@ def test_the_example_file_loads_and_pins_no_default() -> None:
     assert [cluster.named_settings for cluster in inventory.clusters.values()] == [{}, {}]
     assert inventory.cluster("orders").settings == Settings()
     billing = inventory.cluster("billing")
-    assert billing.settings == Settings(durability_policy="available")
+    assert billing.settings == Settings()
     assert [host.name for host in billing.hosts] == ["bill1", "bill2", "bill-witness"]
     assert billing.host("bill-witness").member.mysql is None
 
@@ -89,15 +89,6 @@ def test_an_empty_raftctl_mapping_is_a_cluster_with_defaults() -> None:
     host = cluster.host("db1")
     assert (host.address, host.mysql_port, host.raft_port, host.api_port) == ("db1", 3306, 8007, 8008)
     assert (host.directory, host.services, host.role) == ("/var/lib/raftctl", "", MemberRole.DATA)
-
-
-def test_two_data_hosts_go_on_writing_after_the_loss_of_one() -> None:
-    hosts = "db1: , db2: , w1: {raftctl_role: witness}"
-    assert (
-        only_cluster(f"orders: {{vars: {{raftctl: }}, hosts: {{{hosts}}}}}").settings.durability_policy == "available"
-    )
-    chosen = only_cluster(f"orders: {{vars: {{raftctl: {{durability_policy: strict}}}}, hosts: {{{hosts}}}}}")
-    assert chosen.settings.durability_policy == "strict"
 
 
 @pytest.mark.parametrize(("election", "heartbeat"), [("200ms", 0.06), ("1s", 0.3), ("5s", 0.3)])

@@ -24,8 +24,8 @@ def cluster(zones, settings, **others):
     ("zones", "settings", "others", "policy"),
     [
         ("abc", ZONE, {"r1": READER}, "strict"),
-        ("aabb", ZONE, {"w1": WITNESS}, "available"),
-        ("aabb", ZONE | {"durability_policy": "strict"}, {"w1": WITNESS}, "strict"),
+        ("aabb", ZONE, {"w1": WITNESS}, "strict"),
+        ("aabb", ZONE | {"durability_policy": "available"}, {"w1": WITNESS}, "available"),
         ("aabb", {}, {"w1": WITNESS, "w2": WITNESS | {"raftctl_vote": False}}, "strict"),
     ],
 )

@@ -157,6 +157,26 @@ def test_the_plan_says_if_writes_have_fewer_copies(state, warns):
     assert [warns in line for line in extra] == ([True] if warns else [])
 
 
+def test_a_pair_restarts_with_all_its_copies_if_its_witness_can_stand_in():
+    now = status(**PAIR)
+    planning.require_writes_go_on(now, "db2", {"w1": ""})
+    assert planning.warning(now, plan_restart(now, ())) is None
+    with pytest.raises(RefusedError) as refused:
+        planning.require_writes_go_on(now, "db2", {"w1": "its disk is full"})
+    assert list(refused.value.causes) == ["its disk is full"]
+
+
+def test_with_durability_zone_the_witness_must_be_in_another_zone():
+    def zoned(zones):
+        now = status(**PAIR)
+        rows = tuple(replace(row, zone=zone) for row, zone in zip(now.members, zones, strict=True))
+        return replace(now, members=rows, durability=replace(now.durability, mode="zone"))
+
+    planning.require_writes_go_on(zoned("abc"), "db2", {"w1": ""})
+    with pytest.raises(RefusedError):
+        planning.require_writes_go_on(zoned("aba"), "db2", {"w1": ""})
+
+
 def test_writes_do_not_need_an_async_member():
     members = {**cluster_state(**PAIR).members, "db3": member("db3", role=MemberRole.ASYNC)}
     now = status(healthy(state=replace(cluster_state(**PAIR), members=members)))

@@ -61,6 +61,14 @@ def test_a_surviving_primary_stays_primary_and_has_all_its_acknowledged_writes()
     assert "has every write that it acknowledged" in plan.losses[-1]
 
 
+@pytest.mark.parametrize(("writable", "acks"), [(False, 1), (True, 0)])
+def test_k_is_set_only_if_the_certificate_has_every_acknowledged_write(writable: bool, acks: int) -> None:
+    state = cluster_state(data=("db1", "db2", "db3", "db4", "db5"), required_acks=2)
+    survivors = {"db1": alive("db1", state=state, writable=writable), "db2": alive("db2", state=state)}
+    copies = judged(survivors).copies
+    assert (copies.acks, "only on the primary" in copies.warnings[0]) == (acks, writable)
+
+
 def test_a_surviving_replica_may_lack_known_transactions_of_the_primary() -> None:
     plan = judged({"db2": alive("db2", executed=90, primary_held=gtids(100))})
     assert (plan.target, plan.certificate, plan.known_lost) == ("db2", gtids(90), 10)

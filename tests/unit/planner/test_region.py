@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftctl.cluster.apply import apply
 from raftctl.cluster.commands import ForceMembers, Rejection
-from raftctl.cluster.state import Engine, MemberRole
+from raftctl.cluster.state import ChosenSettings, Engine, MemberRole
 from raftctl.errors import UsageError
 from raftctl.planner.disaster.forced import ForceReason, judge_again, judge_force
 from raftctl.planner.disaster.region import members_in, plan_swap
@@ -59,6 +59,7 @@ def entry(plan):
         promoted=tuple(one.name for one in plan.swap.promoted),
         demoted=tuple(one.name for one in plan.swap.demoted),
         settings=plan.swap.settings,
+        required_acks=plan.copies.acks,
     )
 
 
@@ -181,6 +182,21 @@ def test_settings_that_the_region_cannot_meet_change(field, before, after):
     swap = plan_swap(replace(STATE, settings=settings), promoted=FAR, demoted=(*HOME, "w1"))
     assert swap.settings == replace(settings, durability_policy="available", **{field: after})
     assert len(swap.changes) == 1 + (before != after)
+
+
+@pytest.mark.parametrize("engine", Engine)
+def test_the_way_back_gives_strict_back_unless_a_person_has_chosen_available(engine):
+    away = forced(judged(*FAR), replace(STATE, engine=engine))
+    assert (away.settings.durability_policy, away.chosen.names) == ("available", ())
+    assert plan_swap(away, promoted=HOME, demoted=FAR).settings.durability_policy == "strict"
+    for kept in (replace(away, chosen=ChosenSettings(("durability_policy",))), replace(away, cluster_version=5)):
+        back = plan_swap(kept, promoted=HOME, demoted=FAR)
+        assert (back.settings, "durability_policy=strict" in back.notes[-1]) == (None, True)
+
+
+def test_a_region_with_a_witness_stays_strict():
+    after = forced(judged(*FAR, "w1"))
+    assert (after.settings.durability_policy, after.required_acks) == ("strict", 1)
 
 
 @pytest.mark.parametrize("zone", ["", "fra"])
