@@ -8,6 +8,7 @@ import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
+import pymysql
 import pytest
 
 from raftctl.cluster.events import Event
@@ -37,6 +38,8 @@ def _leaves_everything_running(stage: Stage) -> Iterator[None]:
     yield
     stage.sandbox.heal()
     for name in stage.sandbox.layout.names:
+        if stage.sandbox.host(name).is_on():
+            stage.sandbox.thaw(name, Target.HOST)
         stage.sandbox.start(name, Target.HOST)
 
 
@@ -91,7 +94,7 @@ def test_writes_go_on_while_the_replica_is_away(stage: Stage, fault: str) -> Non
         wait_for_witness(stage)
         assert writer.wait_for(100, SECONDS), stage.story()
         away = stage.wait(lambda now: now.durability.sync_set == (primary,), "the replica has left the sync set")
-        assert (away.durability.required_acks, away.durability.transactions_at_risk) == (1, 0)
+        assert (away.durability.required_acks, away.at_risk.transactions) == (1, 0)
         (stage.sandbox.thaw if fault == "freeze" else stage.sandbox.start)(replica, Target.HOST)
         assert pair(stage) == (primary, replica)
         assert writer.wait_for(20, SECONDS)
@@ -218,9 +221,8 @@ def test_a_full_witness_stops_writes_until_a_person_chooses_one_copy(stage: Stag
     wait_for_witness(stage)
     with stage.writing(patience=SECONDS) as writer, contextlib.closing(root(stage, primary)) as conn:
         conn._read_timeout = 10
-        with pytest.raises(Exception, match="timed out"):
-            for _ in range(2000):
-                conn.cursor().execute(fill)
+        with pytest.raises(pymysql.OperationalError, match="timed out"):
+            conn.cursor().executemany(fill, [()] * 2000)
         assert sum(path.stat().st_size for path in log_files(stage)) <= 1 << 20
         follow(stage, IssueCode.WITNESS_LOG_FILLING, "config set durability_policy=available")
         assert writer.wait_for(20, SECONDS), stage.story()

@@ -21,8 +21,9 @@ from raftctl.errors import HostError
 from raftctl.mysql.binlog.search import Position
 from raftctl.mysql.binlog.segments import GTIDCollector
 from raftctl.mysql.binlog.semi_sync_stream import Description, Events, StreamCutter
+from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.observe.probe import observe
+from raftctl.mysql.observe.probe import parse_owned
 from raftctl.mysql.replication.dump_request import acknowledging_dump
 from raftctl.raftnode.side_connection import DialledSide
 
@@ -34,12 +35,14 @@ class Order(NamedTuple):
     """`log`, `version`: as in `messages.Open`. `required`: the cluster's required GTIDs.
 
     `replicated`: where a new log begins (`planner/local/replicated.py`), None if that is unknown.
+    `reserved`: the GTIDs that idle sessions own.
     `landmark` returns a place in the binary log with only these transactions before it, if it knows one."""
 
     log: int
     version: int
     required: GTIDSet
     replicated: GTIDSet | None
+    reserved: GTIDSet
     landmark: Callable[[GTIDSet], Position | None]
 
 
@@ -74,11 +77,12 @@ class Shipper:
             self._relay(acknowledging_dump(conn, known, self.order.landmark(known)), witness)
 
     def _open(self, conn: Connection, witness: DialledSide) -> messages.Opened:
-        order, seen = self.order, observe(conn)
-        kept = seen.gtid_executed | order.required
+        """Read no table: that would wait for an account statement, which may wait for this very stream."""
+        order = self.order
+        committing = parse_owned(variables.read(conn, "gtid_owned")) - order.reserved  # first: they become executed
+        kept, purged = variables.gtid_executed(conn) | order.required, variables.gtid_purged(conn)
         start = kept if order.replicated is None else order.replicated & kept
-        has = kept | seen.gtid_owned
-        witness.send(pack(messages.Open(order.log, order.version, start=start, purged=seen.gtid_purged, has=has)))
+        witness.send(pack(messages.Open(order.log, order.version, start=start, purged=purged, has=kept | committing)))
         return _expected(witness.receive(), messages.Opened)
 
     def _relay(self, source: socket.socket, witness: DialledSide) -> None:

@@ -30,6 +30,7 @@ from raftctl.mysql.observe.probe import observe
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.witness_log import may_ship
 from raftctl.raftnode.side_connection import DialledSide
+from raftctl.reports.facts import MySQLState
 
 if TYPE_CHECKING:
     from raftctl.controller.witness_log.feed import Feed
@@ -139,7 +140,8 @@ class WitnessLogWatch(Watcher):
                 self._shipper.stop()
             return
         assert state.stand_in is not None
-        is_ready = self._report.epoch == state.epoch and mysqld.last_probe.observation is not None
+        is_probed = mysqld.memory.high_water.held.promoted >= (state.incarnation, state.epoch)
+        is_ready = is_probed and mysqld.last_probe.state is not MySQLState.DOWN
         if self._shipper is not None and self._shipper.order.log != state.stand_in.log:
             self._shipper.stop()
         elif self._shipper is None and self._keys is not None and is_ready:
@@ -150,8 +152,9 @@ class WitnessLogWatch(Watcher):
         from raftctl.controller.witness_log.shipper import Order, Shipper
 
         assert state.stand_in is not None
-        replicated = self._mysqld.memory.high_water.held.replicated
-        order = Order(state.stand_in.log, state.version, state.required_gtids, replicated, self._landmark)
+        replicated, seen = self._mysqld.memory.high_water.held.replicated, self._report.observation
+        reserved = seen.gtid_reserved if seen else GTIDSet()
+        order = Order(state.stand_in.log, state.version, state.required_gtids, replicated, reserved, self._landmark)
         attached = partial(asyncio.get_running_loop().call_soon_threadsafe, self._attached)
         self._shipper = Shipper(order, Sealer(keys), attached=attached)
         start_task(self._ship(self._shipper, state.stand_in.witness))
