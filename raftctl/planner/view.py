@@ -189,7 +189,7 @@ def receives(state: ClusterState, report: MemberReport | None) -> bool:
         return False
     if observation is not None and observation.group is not None and observation.group.members:
         return observation.group.has_majority
-    if observation is None or observation.channel is None:
+    if observation is None or observation.channel is None or not state.primary:
         return False
     channel = observation.channel
     return channel.receiver is ReceiverState.ON and channel.source == state.members[state.primary].mysql

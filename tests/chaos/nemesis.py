@@ -20,7 +20,6 @@ from raftctl.cluster.state import ClusterState
 from raftctl.errors import HostError, MySQLError, NoQuorumError, RaftctlError, RefusedError
 from raftctl.mysql.connection.client import connect
 from raftctl.operations.newcomer import retire
-from raftctl.planner.refusal import Reason
 from raftctl.reports.facts import MemberFacts
 from raftctl.sandbox.cluster import Target
 from raftctl.status.model import ClusterStatus
@@ -78,7 +77,6 @@ class Nemesis:
         self.backlogs = Backlogs(stage)
         self.backups = backups.Faults(stage, journal.directory)
         self._bad_disks: set[str] = set()
-        self._owes_strict = False
         self._disk_faults = contextlib.ExitStack()
         self.zones = by_zone(stage.cluster.inventory.members().values())
 
@@ -352,10 +350,6 @@ class Nemesis:
             try:
                 self._post("/v1/members/remove", {"by": BY, "name": destroyed})
             except RaftctlError as error:
-                is_needed = isinstance(error, RefusedError) and error.reason == Reason.WOULD_LOSE_DURABILITY
-                if is_needed and len(self._data) == 2 and destroyed in self._data:  # as the refusal advises
-                    self._owes_strict = True
-                    self._set_policy(state, "available")
                 return f"{destroyed} has lost its disk, and cannot be removed: {error}"
             return f"{destroyed} is being removed"
         if destroyed:
@@ -367,19 +361,6 @@ class Nemesis:
             self._journal.note("added" if (text := self._add(name)) == "" else "not added", name, text)
         if missing:
             return f"{', '.join(missing)} had to be added"
-        if self._owes_strict and state.settings.durability_policy != "strict":
-            return self._set_policy(state, "strict") or "the policy had to be set back"
-        self._owes_strict = False
-        return ""
-
-    def _set_policy(self, state: ClusterState, policy: str) -> str:
-        """Returns why that failed, or ""."""
-        wanted = replace(state.settings, durability_policy=policy)
-        try:
-            self._post("/v1/settings", SettingsRequest(by=BY, replaces=state.settings_number, settings=wanted))
-        except RaftctlError as error:
-            return f"the policy cannot be set to {policy}: {error}"
-        self._journal.note("policy", "", policy)
         return ""
 
     def _add(self, name: str) -> str:

@@ -82,7 +82,8 @@ def test_hooks_run_as_any_service_of_root_does(hosts: ContainerHosts, hooked: No
 
 def test_the_deadline_ends_all_children_without_the_caller(hosts: ContainerHosts, hooked: None) -> None:
     let(hosts, "db1", "hangs", "setsid sh -c 'trap \"\" TERM; echo $$ > /tmp/child; sleep 100' & sleep 100")
-    caller = f"python3 -c {shlex.quote(CALLER)} $(dirname $(realpath /opt/raftctl/raftctl))/lib '{PROGRAM}'"
+    python = "$(realpath /proc/$(systemctl show -p MainPID --value raftctl-controller)/exe)"
+    caller = f"{python} -c {shlex.quote(CALLER)} $(dirname $(realpath /opt/raftctl/raftctl))/lib '{PROGRAM}'"
     hosts.sh("db1", f"systemd-run --quiet --collect --unit=caller --expand-environment=no {caller}")
     wait_until(lambda: hosts.sh("db1", "cat /tmp/child || true"), what="the hook runs")
     hosts.sh("db1", "systemctl kill --signal=KILL caller || true")

@@ -337,6 +337,8 @@ class Membership:
         if state.members[name].vote:
             lines.append(f"{name} leaves Raft: {layout.majority_text(state, name, None)}")
             lines += layout.zone_warnings(state, name, None)
+        if name in state.lasting_data_members and len(left := _without(state.lasting_data_members, name)) == 1:
+            lines.append(f"until another data member has joined, new writes are only on {left[0]}")
         lines.append(f"{name} is no longer a member; its replication account is dropped")
         return tuple(lines)
 

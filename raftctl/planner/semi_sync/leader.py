@@ -238,6 +238,8 @@ def _needed_for_durability(state: ClusterState, view: ClusterView, name: str) ->
     if name not in state.data_members or name in state.joining or not _is_strict(state):
         return None
     after = msgspec.structs.replace(state, leaving=name)
+    if state.stand_in is not None and name not in state.sync_set and not wanted_acks(after, ()):
+        return None  # a pair replaces its lost host: without that host's data, the log would protect nothing
     needed = wanted_acks(after, ()) or min(state.required_acks, 1)  # for a single member, wanted_acks is 0
     able = len(able_without(state, view, name)) - (name == state.primary)  # one replica must replace the primary
     if is_zoned(state):  # a passive replica may acknowledge to the next primary
@@ -275,9 +277,8 @@ def _would_lose_durability(state: ClusterState, name: str, needed: int) -> Refus
         f"{needed} of the replicas (durability: {state.settings.durability}, durability_policy: strict)"
     )
     hint = (
-        "add a member under a new name first, or bring the missing replicas back. To go on with fewer copies, as to "
-        f"replace {name} under its own name, run `raftctl config set durability_policy=available`, and set strict "
-        "again afterwards"
+        "add a member first, or bring the missing replicas back. To go on with fewer copies, run "
+        "`raftctl config set durability_policy=available`, and set strict again afterwards"
     )
     return Refusal(Reason.WOULD_LOSE_DURABILITY, text, name, hint)
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from raftctl.cluster.commands import Promote, Proof, ShrinkSyncSet
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import ADMIN_USER, SHIPPER_UUID
+from raftctl.cluster.request_bodies import RemoveRequest
 from raftctl.cluster.state import CLUSTER_VERSION, Loss, MemberRole, Phase, StandIn
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.local import actions as do
@@ -13,7 +14,8 @@ from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.replicated import Replicated, at_promotion
 from raftctl.planner.local.witness_log import Mark, damaged, opened
 from raftctl.planner.plans import Compare, LogToFetch, Wait
-from raftctl.planner.semi_sync import diagnosis, failover, leader, local, recovery
+from raftctl.planner.requests import plan_request
+from raftctl.planner.semi_sync import diagnosis, failover, forced, leader, local, recovery
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import Reader
 from raftctl.reports.witness_log import WitnessLog
@@ -167,3 +169,16 @@ def test_the_first_writes_of_a_new_primary_do_not_count_as_lost(is_receiving):
     view = a_view(state, reports=[closed, witness(state, "A:1-100", "A:101-102", is_receiving=is_receiving)])
     view.members["db1"] = replace(view.members["db1"], closed_seconds=diagnosis.LATE_SECONDS)
     assert (diagnosis.diagnose(state, view, "db1") is None) is is_receiving
+
+
+@pytest.mark.parametrize(("sync_set", "is_refused"), [(("db1",), False), (("db1", "db2"), True)])
+def test_a_pair_may_remove_a_replica_that_is_gone(sync_set, is_refused):
+    state = a_state(**layout("abc"), sync_set=sync_set, stand_in=LOG)
+    view = a_view(state, reports=[witness(state, "A:1-80", "A:81-100", is_receiving=True)], missing=["db2"])
+    plan = plan_request(state, replace(view, voters=tuple(state.members)), RemoveRequest(name="db2"))
+    assert isinstance(plan, list) is is_refused
+
+
+def test_force_members_can_judge_a_switchover_without_its_primary():
+    state = a_change(Phase.SWITCHOVER)
+    assert forced.continues_by_itself(state, {m: a_report(m, state=state) for m in ("db2", "db3")})
