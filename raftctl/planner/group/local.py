@@ -52,7 +52,8 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
         and not any(map(_decides_on_clients, plan.actions))
     ):
         # It needs no quorum of controllers, and comes first: what follows may fail for as long as it is cut off.
-        refuse = do.RefuseClients(is_cut_off=view_of(seen).state is GroupState.ONLINE and not view_of(seen).is_foreign)
+        is_unaware = view_of(seen).state is GroupState.ONLINE and not view_of(seen).is_foreign
+        refuse = do.RefuseClients(is_cut_off=is_unaware and me not in state.stops)  # a shutdown begins like that, too
         plan = msgspec.structs.replace(plan, actions=(refuse, *plan.actions))
     return plan
 
