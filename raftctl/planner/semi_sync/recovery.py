@@ -86,12 +86,16 @@ def acknowledged(state: ClusterState, view: ClusterView, replicas: Mapping[str, 
 def strays(state: ClusterState, report: MemberReport, acknowledged: GTIDSet) -> Refusal | None:
     """Refuse a member outside the sync set whose further transactions may lie beneath the log's writes.
 
-    Those that it has received from the lost primary do not: it was ahead of the witness, and has fetched nothing."""
+    Those that it has received from the lost primary do not: it was ahead of the witness, and has fetched nothing.
+    One without a channel has fetched nothing either. It removes its channel after a restart, to compare again.
+    So a former primary may have a tail of its own, if nothing has been acknowledged since."""
     more, seen = report.holds - report.harmless - acknowledged, report.observation
     if not more or report.member in state.sync_set or seen is None:
         return None
-    has_followed = seen.channel is not None and seen.channel.source == state.members[state.previous_primary].mysql
-    if has_followed and not more.restrict(seen.server_uuid):
+    has_followed = seen.channel is None or seen.channel.source == state.members[state.previous_primary].mysql
+    was_primary = seen.channel is None and report.member not in (*state.proven_replicas, *state.joining)
+    is_mere_tail = was_primary and not (state.may_lack_writes or state.losses)  # else a person may have given it up
+    if is_mere_tail or (has_followed and not more.restrict(seen.server_uuid)):
         return None
     text = f"{report.member} has {more.count()} transactions that {state.previous_primary} did not have"
     return Refusal(Reason.ERRANT_TRANSACTIONS, text, report.member)
