@@ -72,7 +72,7 @@ def _deadlock(state: ClusterState, seen: MySQLObservation, context: LocalContext
         return Deadlock.CLONE_WAITS
     # End the waiting commits before a locked replica is rebuilt. It may have acknowledged one just before the lock,
     # and the rebuild would erase its copy.
-    if is_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state):
+    if is_stalled and seen.semi_sync.wait_sessions and _too_many_locked_out(state, seen, context):
         return Deadlock.LOCKED_OUT
     if _commit_blocks_accounts(seen, context) and lacks_replicas:
         return Deadlock.ACCOUNTS_BLOCKED
@@ -124,11 +124,13 @@ def _ignores_acks(context: LocalContext) -> bool:
     return has_hung and context.commits_wait_seconds >= IGNORED_ACKS_SECONDS
 
 
-def _too_many_locked_out(state: ClusterState) -> bool:
+def _too_many_locked_out(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> bool:
     """Whether too few replicas can acknowledge commits, because some accounts are locked.
 
-    True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas."""
-    able = len(state.unlocked_acknowledgers) + bool(state.acting_witness)
+    True only with the durability policy `strict`. With the other policy, commits stop waiting for these replicas.
+    A witness that stands in counts unless it has been away or full for a while (rule R26)."""
+    is_expected = context.commits_wait_seconds < HANGING_SECONDS or any(reader.is_shipper for reader in seen.readers)
+    able = len(state.unlocked_acknowledgers) + bool(state.acting_witness and is_expected)
     strict = not may_lower_acks(state)
     return strict and bool(set(state.locked) & set(state.acknowledgers)) and able < state.source_acks
 
