@@ -1,4 +1,4 @@
-"""The mutants: each rule of Raft, rules R13 to R25 and the claims of `status`, broken by one replacement."""
+"""The mutants: each rule of Raft, rules R13 to R26 and the claims of `status`, broken by one replacement."""
 
 from __future__ import annotations
 
@@ -18,6 +18,9 @@ class Mutant:
             raise LookupError(f"{self.name}: the text to break stands {count} times in {self.module}")
         return source.replace(self.old, self.new)
 
+
+STAND_IN = "tests/unit/planner/semi_sync/test_stand_in.py"
+STAND_IN_RULES = "tests/unit/cluster/test_stand_in_rules.py"
 
 MUTANTS = [
     Mutant(
@@ -503,7 +506,7 @@ START = ZONE_MODEL + "::test_no_interleaving_breaks_a_rule_in_zones[zones, {}-sh
 ZONE_LOSS = ZONE_MODEL + "::test_the_loss_of_any_zone_does_what_explain_says[2+2+witness-power-available]"
 MUTANTS += [
     Mutant("R20: let a near replica acknowledge", SYNC_SET, "passive=is_near", "passive=False", ZONE_LOSS),
-    Mutant("R20: ask passive replicas", "cluster/state.py", "len(self.passive) - self.req", "self.req", ZONE_LOSS),
+    Mutant("R20: ask passive replicas", "cluster/state.py", "- len(self.passive) + (self.st", "+ (self.st", ZONE_LOSS),
     Mutant("R20: go on without any replica", SYNC_SET, " if is_alone else", " if False else", ZONE_LOSS),
     Mutant(
         "R20: claim two zones too early",
@@ -1740,7 +1743,7 @@ MUTANTS += [
     ),
     Mutant(
         "R13: promote a target with what it has only received",
-        "planner/semi_sync/switchover.py",
+        "reports/facts.py",
         "else seen.keeps",
         "else seen.holds",
         "tests/unit/planner/local/test_synced.py",
@@ -1947,5 +1950,103 @@ MUTANTS += [
         "self._ask_or_kill(Question.HANG_UP)",
         "self._ask_or_kill(Question.STATUS)",
         "tests/unit/controller/watchers/test_flusher_wiring.py",
+    ),
+    Mutant(
+        "R26: keep the log after an accepted loss",
+        "cluster/rules/stand_in.py",
+        " and not state.accepts_loss",
+        "",
+        STAND_IN_RULES,
+    ),
+    Mutant(
+        "R26: end the log although too few replicas may acknowledge",
+        "cluster/rules/stand_in.py",
+        "if state.is_short_of_replicas() else",
+        "if False else",
+        STAND_IN_RULES,
+    ),
+    Mutant(
+        "R26: keep the log after `force-members`",
+        "cluster/apply.py",
+        "stand_in=None,",
+        "stand_in=state.stand_in,",
+        STAND_IN_RULES,
+    ),
+    Mutant(
+        "R26: leave the witness out of the fence quorum",
+        "cluster/state.py",
+        " + (self.stand_in is not None)",
+        "",
+        STAND_IN_RULES,
+    ),
+    Mutant(
+        "R26: promote on the witness's word without the replicas'",
+        "planner/semi_sync/recovery.py",
+        "if len(replicas) + 1 < state.fence_quorum():",
+        "if False:",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: trust a witness that is not fenced",
+        "planner/evidence/witness.py",
+        "if log and is_fenced and",
+        "if log and",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: take the report of an earlier log",
+        "planner/evidence/witness.py",
+        "(report.member, log.log) == (stand_in.witness, stand_in.log)",
+        "report.member == stand_in.witness",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: trust a damaged log before it is whole again",
+        "planner/local/witness_log.py",
+        " and mark.awaited <= mark.start | logged",
+        "",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: take a stream from a primary that has lost some of the log",
+        "planner/local/witness_log.py",
+        "if not logged <= has:",
+        "if False:",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: take a crash's tail for replicated",
+        "planner/local/replicated.py",
+        " and last[0] == session",
+        "",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: require a crash's tail of a primary that is promoted again",
+        "planner/semi_sync/failover.py",
+        "made.certificate & (needed | committed(state, view))",
+        "made.certificate",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: begin no log for a member outside the sync set",
+        "planner/semi_sync/leader.py",
+        "if begin := stand_in.for_recovery(state, view, failover):",
+        "if begin := None:",
+        STAND_IN,
+    ),
+    Mutant(
+        "R26: take a member without a channel for one that has fetched the log",
+        "planner/semi_sync/recovery.py",
+        "seen.channel is None or seen.channel.source",
+        "seen.channel is not None and seen.channel.source",
+        "tests/simulation/test_witness_model.py::test_a_pair_needs_no_person_after_this[member_outside_is_ahead_of_the_log]",
+    ),
+    Mutant(
+        "R26: count on a witness that stays away",
+        "planner/semi_sync/primary.py",
+        "state.acting_witness and is_expected",
+        "state.acting_witness",
+        STAND_IN,
     ),
 ]

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -28,7 +28,8 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import Authority, Commits, LocalContext, LocalPlan
+from raftctl.planner.local.witness_log import Mark, may_ship
+from raftctl.planner.plans import Authority, Commits, LocalContext, LocalPlan, LogToFetch
 from raftctl.planner.semi_sync import local
 from raftctl.planner.semi_sync.primary import proven_acks
 from raftctl.planner.semi_sync.switchover import request_switchover
@@ -58,7 +59,8 @@ class Server(NamedTuple):
 
     `has`: transactions that were replicated or written here. All are executed, except those in `waiting` and `relay`.
     `waiting`: this source's transactions without enough acknowledgements, each with the members that gave one.
-    `state`: the old cluster state on which an unreachable controller acts, NOBODY if it has the newest one."""
+    `state`: the old cluster state on which an unreachable controller acts, NOBODY if it has the newest one.
+    `ships`: the number of the log for which its shipper runs. `log`: only a witness has one (`exhaustive_witness`)."""
 
     has: int
     alive: bool = True
@@ -80,6 +82,8 @@ class Server(NamedTuple):
     knows_login: bool = True
     proofs: int = 0  # what the controller has proven, as a number in `Tables`; 0: nothing
     state: int = NOBODY
+    ships: int = 0
+    log: Mark | None = None
 
 
 class Model(NamedTuple):
@@ -89,7 +93,8 @@ class Model(NamedTuple):
     `acknowledged`: the transactions that clients know to be committed. `opened`: the newest epoch that became writable.
     `epochs`: each server's own epoch. `crashes`, `cuts`, `writes`, `silences` and `wishes`: how many may still happen.
     `lags`: to apply is a step of its own. That only matters for power cuts, and multiplies the states.
-    `silent`: the controllers that are cut off, as a bit mask. `wishes` are switchovers and `Tables.orders`."""
+    `silent`: the controllers that are cut off, as a bit mask. `wishes` are switchovers and `Tables.orders`.
+    `logs`: how many logs a witness has begun."""
 
     state: int
     servers: tuple[Server, ...]
@@ -107,6 +112,15 @@ class Model(NamedTuple):
     wishes: int
     cuts: int
     lags: bool
+    logs: int = 0
+
+
+class Around(NamedTuple):
+    """What a look depends on besides the server. `clients` counts those that acknowledge, and `readers` names them."""
+
+    clients: int
+    readers: int = 0
+    log_to_fetch: LogToFetch | None = None
 
 
 @dataclasses.dataclass
@@ -194,22 +208,31 @@ class Tables:
             members[name] = Seen(report=report, age=0.1, receiving_age=0.1 if receiving else LONG, first=first)
         return ClusterView(members=members, listening_seconds=LONG, version_seconds=LONG)
 
-    def look(self, number: int, me: int, server: Server, clients: int) -> tuple[int, LocalPlan]:
+    def around(self, model: Model, me: int) -> Around:
+        return Around(len(clients_of(model, me)))
+
+    def observe(self, me: int, server: Server, around: Around) -> MySQLObservation:
+        return observation(me, server, around.clients)
+
+    def more_steps(self, model: Model) -> Iterable[tuple[str, Model]]:
+        return ()
+
+    def look(self, number: int, me: int, server: Server, around: Around) -> tuple[int, LocalPlan]:
         """Observe and decide as the controller does.
 
         Return the number of its report, and the plan."""
-        key = (number, me, server, clients)
+        key = (number, me, server, around)
         if key not in self._looked:
-            self._looked[key] = self._look(number, me, server, clients)
+            self._looked[key] = self._look(number, me, server, around)
         return self._looked[key]
 
-    def _look(self, number: int, me: int, server: Server, clients: int) -> tuple[int, LocalPlan]:
+    def _look(self, number: int, me: int, server: Server, around: Around) -> tuple[int, LocalPlan]:
         state, name = self.states[number], NAMES[me]
         mark = {"unsynced": server.mark in (MARKED, FORGOT), "forgot": server.mark == FORGOT}
         if not server.alive:
             report = MemberReport(name, 1, state.version, state.epoch, mysql=MySQLFacts(MySQLState.DOWN), **mark)
             return self.report_number(report, (me, number, server.mark)), LocalPlan()
-        seen = observation(me, server, clients)
+        seen = self.observe(me, server, around)
         flusher = server.has_flusher and state.settings.acknowledge_from == "disk" and not state.is_async
         context = LocalContext(
             authority=Authority.LEASED,
@@ -220,6 +243,7 @@ class Tables:
             flusher=flusher,
             flushed=server.mark in (FLUSHED, TORN),
             torn=server.mark == TORN,
+            log_to_fetch=around.log_to_fetch,
             **mark,
         )
         plan = self.rules.decide_local(state, name, seen, context)
@@ -233,12 +257,13 @@ class Tables:
             holds=seen.holds if fenced else GTIDSet(),
             locked=(context.proofs.locked or ()) if state.primary == name else (),
             source_acks=proven_acks(state, name, seen, context),
+            ships=bool(server.ships) or may_ship(state, name),
             mysql=MySQLFacts(
                 local.describe(state, name, seen), seen, errant=plan.errant, needs_rebuild=plan.needs_rebuild
             ),
             **mark,
         )
-        return self.report_number(report, (me, number, server, clients)), plan
+        return self.report_number(report, (me, number, server, around)), plan
 
 
 @functools.cache
@@ -310,6 +335,8 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
     for i, server in enumerate(model.servers):
         stepped = controller_steps(model, tables, i)
         yield f"{NAMES[i]} looks and acts", stepped
+        if server.log is not None:
+            continue
         if not model.silent >> i & 1:
             yield f"{NAMES[i]} looks", controller_steps(model, tables, i, acts=False)
         yield f"{NAMES[i]} takes all its steps", model if stepped == model else further_steps(stepped, tables, i)
@@ -324,7 +351,7 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
         elif model.crashes:
             yield f"{NAMES[i]} crashes", crashed(model, i)._replace(crashes=model.crashes - 1)
         if server.alive and server.relay:
-            yield f"{NAMES[i]} applies", _with(model, i, server._replace(relay=0, unsynced=0))
+            yield f"{NAMES[i]} applies", with_server(model, i, server._replace(relay=0, unsynced=0))
         if server.has_flusher:
             yield from _steps_of_flusher(model, i)
         if model.cuts:
@@ -335,15 +362,16 @@ def successors(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
     for label, wish in _wishes(model, tables) if model.wishes else ():
         yield f"a person {label}", led(model, tables, wish)._replace(wishes=model.wishes - 1)
     yield from _losses(model, tables)
+    yield from tables.more_steps(model)
 
 
 def _steps_of_flusher(model: Model, me: int) -> Iterator[tuple[str, Model]]:
     """A flusher that dies counts as a crash. It stays dead."""
     server = model.servers[me]
     if unproven(server):
-        yield f"{NAMES[me]} syncs its relay log", _with(model, me, server._replace(unsynced=0))
+        yield f"{NAMES[me]} syncs its relay log", with_server(model, me, server._replace(unsynced=0))
     if model.crashes and server.uses_flusher:
-        without = _with(model, me, server._replace(has_flusher=False, receiving=False))
+        without = with_server(model, me, server._replace(has_flusher=False, receiving=False))
         yield f"{NAMES[me]}'s flusher dies", without._replace(crashes=model.crashes - 1)
 
 
@@ -367,7 +395,7 @@ def _losses(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
         for who, members in ({f"{name}'s controller": (name,) for name in NAMES[: len(model.servers)]} | zones).items():
             cut = model._replace(silent=mask_of(members), silences=model.silences - 1)
             for i in map(NAMES.index, members):
-                cut = _with(cut, i, cut.servers[i]._replace(state=model.state))
+                cut = with_server(cut, i, cut.servers[i]._replace(state=model.state))
             yield f"{who} is cut off", cut
     for who, members in zones.items() if model.cuts else ():
         dark = model
@@ -376,7 +404,7 @@ def _losses(model: Model, tables: Tables) -> Iterator[tuple[str, Model]]:
         yield f"{who} loses power", dark._replace(cuts=model.cuts - 1)
 
 
-def _with(model: Model, index: int, server: Server) -> Model:
+def with_server(model: Model, index: int, server: Server) -> Model:
     return Model(model.state, _replaced(model.servers, index, server), *model[2:])  # faster than `_replace`
 
 
@@ -391,6 +419,9 @@ def led(model: Model, tables: Tables, command: AnyCommand | None) -> Model:
     after = tables.apply(model.state, command)
     if after == model.state:
         return model
+    if (stand_in := tables.states[after].stand_in) and stand_in.log > 0:  # see `state_keys.essence`
+        model = model._replace(logs=model.logs + 1)
+        after = tables.number_of(replace(tables.states[after], stand_in=replace(stand_in, log=-model.logs)))
     epoch, before = tables.states[after].epoch, tables.states[model.state].epoch
     servers = model.servers
     if epoch != before:  # the primary's answers from another epoch no longer count
@@ -404,7 +435,7 @@ def controller_steps(model: Model, tables: Tables, me: int, *, acts: bool = True
     """Observe, report, and take the first action of the plan if `acts` is true."""
     server = model.servers[me]
     number = model.state if server.state == NOBODY else server.state
-    heard, plan = tables.look(number, me, server, len(clients_of(model, me)))
+    heard, plan = tables.look(number, me, server, tables.around(model, me))
     if not model.silent >> me & 1:
         model = _hear(model, tables, me, heard)
     # These two have no effect here.
@@ -458,6 +489,8 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
             server = server._replace(
                 source=NAMES.index(primary), receiving=False, knows_login=True, uses_flusher=flusher
             )
+        case do.FetchLog(witness):
+            server = server._replace(source=NAMES.index(witness), knows_login=False, uses_flusher=False)
         case do.DiscardRelayLog() | do.SyncRelayLog() | do.MarkForgotten() | do.CaughtUp() | do.WaitApplied():
             server = _with_relay_log_changed(server, action, tables.rules)
         case do.AskPrimary(primary):
@@ -480,20 +513,20 @@ def acted(model: Model, tables: Tables, me: int, action: Action, state: ClusterS
         case do.StopWriting():
             server = server._replace(writable=False, closing=bool(server.waiting))
             if server.waiting:
-                return _with(model, me, server)
+                return with_server(model, me, server)
         case do.Fence():
-            return crashed(model, me) if server.waiting else _with(model, me, server._replace(writable=False))
+            return crashed(model, me) if server.waiting else with_server(model, me, server._replace(writable=False))
         case do.Rebuild(donor):
             source = model.servers[NAMES.index(donor)]
             if source.alive and not source.waiting and not source.relay:
                 copy = Server(has=source.has, mark=server.mark, has_flusher=server.has_flusher, state=server.state)
-                return _with(model, me, copy)
+                return with_server(model, me, copy)
         case do.StartApplier() | do.DisableOfflineMode():
             pass
         case _:
             raise AssertionError(action)
     server = server._replace(proofs=tables.done(server.proofs, action, state.epoch, answer))
-    return settled(_with(model, me, server), tables, me)
+    return settled(with_server(model, me, server), tables, me)
 
 
 def _with_relay_log_changed(server: Server, action: Action, rules: Rules) -> Server:
@@ -526,16 +559,16 @@ def locked(model: Model, tables: Tables, me: int, members: int) -> Model:
     """Lock the accounts and end their connections."""
     if not tables.rules.locks_accounts:
         return model
-    model = _with(model, me, model.servers[me]._replace(locked=members))
+    model = with_server(model, me, model.servers[me]._replace(locked=members))
     for i, server in enumerate(model.servers):
         if server.source == me and members >> i & 1:
-            model = _with(model, i, server._replace(receiving=False))
+            model = with_server(model, i, server._replace(receiving=False))
     return model
 
 
 def opened(model: Model, me: int, epoch: int) -> Model:
     server = model.servers[me]
-    model = _with(model, me, server._replace(writable=True))._replace(epochs=_replaced(model.epochs, me, epoch))
+    model = with_server(model, me, server._replace(writable=True))._replace(epochs=_replaced(model.epochs, me, epoch))
     if epoch < model.opened:
         return model
     if missing := model.acknowledged & ~(server.has & ~server.relay):
@@ -561,15 +594,15 @@ def crashed(model: Model, me: int) -> Model:
         knows_login=model.servers[me].knows_login,
         state=model.servers[me].state,
     )
-    model = _with(model, me, server)
+    model = with_server(model, me, server)
     for i, other in enumerate(model.servers):
         if other.source == me and other.receiving:
-            model = _with(model, i, other._replace(receiving=False))
+            model = with_server(model, i, other._replace(receiving=False))
     return model
 
 
 def restarted(model: Model, me: int) -> Model:
-    return _with(model, me, model.servers[me]._replace(alive=True))
+    return with_server(model, me, model.servers[me]._replace(alive=True))
 
 
 def rebooted(model: Model, me: int, *, lost: int) -> Model:
@@ -584,13 +617,13 @@ def rebooted(model: Model, me: int, *, lost: int) -> Model:
         mark=_AFTER_A_POWER_CUT.get(server.mark, server.mark),
         state=NOBODY if server.state == NOBODY else model.state,
     )
-    return _with(model, me, server)._replace(cuts=model.cuts - 1)
+    return with_server(model, me, server)._replace(cuts=model.cuts - 1)
 
 
 def written(model: Model, tables: Tables, me: int) -> Model:
     server, number = model.servers[me], model.written
     server = server._replace(has=server.has | 1 << number, waiting=(*server.waiting, (number, 0)))
-    model = _with(model, me, server)._replace(written=number + 1, writes=model.writes - 1)
+    model = with_server(model, me, server)._replace(written=number + 1, writes=model.writes - 1)
     return settled(model, tables, me)
 
 
@@ -601,20 +634,20 @@ def received(model: Model, tables: Tables, me: int, *, acknowledges: bool) -> Mo
     server = model.servers[me]
     source = model.servers[server.source]
     if not source.alive:
-        return _with(model, me, server._replace(receiving=False))
+        return with_server(model, me, server._replace(receiving=False))
     new = source.has & ~source.relay & ~server.has
     if model.lags:
         syncs = server.acknowledges and not server.from_memory
         server = server._replace(relay=server.relay | new, unsynced=server.unsynced | (0 if syncs else new))
     if acknowledges and server.uses_flusher and source.waiting and tables.rules.syncs_before_replying:
         server = server._replace(unsynced=0)
-    model = _with(model, me, server._replace(has=server.has | new))
+    model = with_server(model, me, server._replace(has=server.has | new))
     if not acknowledges:
         return model
     if source.waiting:
         check_not_passive(tables.states[model.state], NAMES[me], NAMES[server.source])
     waiting = tuple((t, ackers | 1 << me) for t, ackers in source.waiting)
-    return settled(_with(model, server.source, source._replace(waiting=waiting)), tables, server.source)
+    return settled(with_server(model, server.source, source._replace(waiting=waiting)), tables, server.source)
 
 
 def settled(model: Model, tables: Tables, me: int) -> Model:
@@ -631,7 +664,7 @@ def settled(model: Model, tables: Tables, me: int) -> Model:
     if model.epochs[me] < model.opened and not gtids(fresh) <= state.required_gtids:
         raise Violation("old-primary", f"{NAMES[me]} acknowledges {gtids(fresh)} after a newer primary opened")
     closing = server.closing and bool(waiting)
-    return _with(model, me, server._replace(waiting=waiting, closing=closing))._replace(acknowledged=told)
+    return with_server(model, me, server._replace(waiting=waiting, closing=closing))._replace(acknowledged=told)
 
 
 def check(model: Model, tables: Tables) -> None:

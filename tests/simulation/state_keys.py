@@ -26,7 +26,10 @@ def essence(state: ClusterState) -> ClusterState:
     """Return what can decide something in a search. Its version is 1, and an outdated report has the version 0.
 
     Such a report is from before an aborted switchover if that was the last decision. After further decisions it may
-    be from either side, and the search takes the side on which the planner refuses less."""
+    be from either side, and the search takes the side on which the planner refuses less.
+
+    A witness's log is named after a version, so each new one gets the same number here. A search must give it one of
+    its own, which is negative, because no log's number may exceed the version."""
     unread = () if state.settings.failover_prefer_zone else ("switch_back",)
     is_just_aborted = state.aborted_version == state.version
     return replace(without(state, *_DECIDE_NOTHING, *unread), version=1, aborted_version=int(is_just_aborted))

@@ -93,6 +93,17 @@ def test_members_that_have_gone_leave_nothing_behind() -> None:
     assert replace(life.state, history=(), version=first.version, member_changes=0) == first
 
 
+def test_a_witness_that_has_stood_in_leaves_nothing_behind() -> None:
+    members = [a_member("db1"), a_member("db2"), a_member("w1", role=MemberRole.WITNESS)]
+    life = Life(a_state(members=members), random.Random(0))
+    first = life.state
+    for kind in (c.BeginStandIn, c.StopStandIn, c.EndStandIn) * 3:
+        life.does(kind, member="w1")
+        assert life.sizes()["stand_in"] < 100
+        assert len(pack(life.state.history[-1])) <= ENTRY_BYTES_MAX
+    assert replace(life.state, history=(), version=first.version) == first
+
+
 def test_a_state_that_is_full_of_long_texts_fits_into_a_snapshot() -> None:
     life = Life(a_state(), random.Random(0))
     many = GTIDSet.parse(",".join(f"{n:08x}-71ca-11e1-9e33-c80aa9429562:1-123456" for n in range(200)))

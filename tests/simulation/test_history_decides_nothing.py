@@ -24,13 +24,19 @@ from tests.simulation.cluster.operated import (
     group_life,
     lone_primary_life,
     semi_sync_life,
+    stand_in_life,
     unchanged,
 )
 from tests.simulation.state_keys import without
 from tests.support.builders.planner_builders import a_state
 
 Life = Callable[..., list[object]]
-SEEDS = {semi_sync_life: range(len(WISHES)), lone_primary_life: range(1), group_life: range(2 * len(WISHES))}
+SEEDS = {
+    semi_sync_life: range(len(WISHES)),
+    lone_primary_life: range(1),
+    stand_in_life: range(1),
+    group_life: range(2 * len(WISHES)),
+}
 
 
 def cut(state: ClusterState) -> ClusterState:
@@ -86,6 +92,7 @@ TOLD_BY = {
     "last_rebuild": (Event.COMPLETE_REBUILD,),
     "last_failover": (Event.BEGIN_FAILOVER, Event.GROUP_ELECTED),
     "founded_ms": (Event.INIT_CLUSTER,),
+    "stand_in": (Event.BEGIN_STAND_IN, Event.PROMOTE),
 }
 ONLY_FOR_SHELLS = ("rebuilds_from_primary", "last_rebuild", "last_failover", "founded_ms")
 _OF_BOTH = ("losses", "cancelled_rebuilds", "accepted_rebuilds", "stops", "handover_attempts", "switch_back")
@@ -93,6 +100,7 @@ FACTS = {
     group_life: (*_OF_BOTH, "founding_attempts", "rebuilds_from_primary", "last_rebuild", "last_failover"),
     semi_sync_life: (*_OF_BOTH, "aborted_version", "proven_replicas", "founded_ms"),
     lone_primary_life: ("promoted_epoch",),
+    stand_in_life: ("stand_in",),
 }
 
 

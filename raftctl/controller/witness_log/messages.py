@@ -46,7 +46,7 @@ class Record(Message, frozen=True):
 class Open(Message, frozen=True):
     """The primary offers to continue the log `log`, which it knows from the state with this `version`.
 
-    `start`: where an empty log begins. `purged`: what it cannot send. `has`: all in its binary log, even uncommitted."""
+    `start`: where an empty log begins. `purged`: what it cannot send. `has`: all in its binary log."""
 
     log: int
     version: int

@@ -31,7 +31,7 @@ from tests.simulation.cluster.flusher import FlusherWatch
 from tests.simulation.cluster.mark import HeldFile, Mark
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster.mysqld import Mysqld
+    from tests.simulation.cluster.mysqld import Mysqld, Transaction
     from tests.simulation.cluster.world import World
 
 
@@ -111,6 +111,14 @@ class Controller:
     @property
     def confirmed(self) -> bool:
         return self.local.confirmed
+
+    def answers_for(self, transaction: Transaction) -> bool:
+        """Whether no failover can rely on this member and miss the transaction."""
+        return self.mark.answers_for(transaction)
+
+    def has_logged(self, transaction: Transaction) -> bool:
+        """Whether its disk has the transaction outside of MySQL, as only a witness's can."""
+        return False
 
     def _leave_behind(self, task: Task) -> None:
         """Abandon a statement that was sent.

@@ -54,6 +54,11 @@ class Config:
     durability: str = "zone"  # for `ZoneWorld`, at first
     zone_fault_rate: float = 0.0
     change_rate: float = 0.0  # of the durability, its policy, or a member's zone
+    witness_fault_rate: float = 0.0  # for `WitnessWorld`, like the next ones
+    absence_rate: float = 0.0  # a data host stays away for long, or is rebuilt
+    damages_log: bool = False
+    log_sync_rate: float = 1.0  # how quickly the witness's disk syncs
+    checks_starts: bool = True  # mysqld starts only after the pre-start check (rule R9)
 
     @classmethod
     def drawn(cls, rng: random.Random, power_rng: random.Random, flusher_rng: random.Random) -> Config:
@@ -170,8 +175,7 @@ class Faults:
         self._later(lambda: self._restart(name))
 
     def _restart(self, name: str) -> None:
-        if name not in self._world.cloning:
-            self._world.mysqlds[name].start()
+        self._world.start_mysqld(name)
 
     def kill_primary(self) -> None:
         if self._world.state.primary:

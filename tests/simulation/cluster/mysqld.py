@@ -75,6 +75,8 @@ class Dump:
 
 
 class Mysqld:
+    login = ""  # the account of its replicas, where a decision reads that
+
     def __init__(self, name: str, address: str, acknowledged: Callable[[Mysqld, Transaction], None]) -> None:
         self.name = name
         self.address = address
@@ -117,6 +119,7 @@ class Mysqld:
             return
         self.alive, self.frozen = True, False
         self.starts += 1
+        self.prepared: list[Transaction] = []  # after a crash: what only the next start commits for good
         self.read_only = self.super_read_only = True
         self.closing = self.offline = False
         self.running = 0  # statements that passed the read-only check but are not in the binary log yet
@@ -142,7 +145,21 @@ class Mysqld:
         self.alive = False
         for commit in self.waiting:
             self._execute(commit.transaction)
-        self.waiting = []
+        self.prepared, self.waiting = [commit.transaction for commit in self.waiting], []
+
+    def uncut(self, keep: GTIDSet) -> list[Transaction]:
+        """Return the transactions outside `keep` that the pre-start check cannot remove (rule R9)."""
+        lacking = [t for t in self.binlog if not keep.has(*t.gtid)]
+        is_tail = lacking == self.prepared[len(self.prepared) - len(lacking) :] and not self.alive
+        return [] if is_tail else lacking
+
+    def cut(self, keep: GTIDSet) -> int:
+        """Remove what crash recovery would commit outside `keep`, if nothing else lies there. Return how much."""
+        count = 0 if self.uncut(keep) else sum(not keep.has(*t.gtid) for t in self.prepared)
+        if count:
+            self.lose_writes(count)
+            self.renew_uuid()
+        return count
 
     def lose_power(self, keep: int, *, tears: bool = False) -> None:
         """Kill it and lose unsynced data.
@@ -296,7 +313,7 @@ class Mysqld:
             self.receiver_error = LOCKED if ok else UNREACHABLE
             return
         mine = self.executed_set | self.received_set
-        served = source.executed_set.restrict(source.uuid) | _gtids(c.transaction for c in source.waiting)
+        served = source.executed_set.restrict(source.uuid) | gtids_of(c.transaction for c in source.waiting)
         if not source.purged <= mine or not mine.restrict(source.uuid) <= served:
             self.receiver, self.receiver_error = ReceiverState.OFF, REFUSED
             return
@@ -483,7 +500,7 @@ class Mysqld:
             read_only=self.read_only,
             super_read_only=self.super_read_only,
             offline_mode=self.offline,
-            gtid_owned=_gtids(c.transaction for c in self.waiting),
+            gtid_owned=gtids_of(c.transaction for c in self.waiting),
             gtid_executed=self.executed_set,
             gtid_purged=self.purged,
             gtid_received=self.received_set,
@@ -511,6 +528,7 @@ class Mysqld:
             source_host=host,
             source_port=int(port),
             source_uuid="",
+            source_user=self.channel.login,
             receiver=self.receiver,
             applier_running=self.applier_running,
             applier_error_code=self.applier_error,
@@ -522,5 +540,5 @@ class Mysqld:
         )
 
 
-def _gtids(transactions: Iterable[Transaction]) -> GTIDSet:
+def gtids_of(transactions: Iterable[Transaction]) -> GTIDSet:
     return GTIDSet(Interval(t.uuid, "", t.number, t.number) for t in transactions)

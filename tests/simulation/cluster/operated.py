@@ -7,6 +7,7 @@ from __future__ import annotations
 import dataclasses
 import random
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -27,12 +28,14 @@ from raftctl.planner.requests import RequestPlan, plan_request, plan_turn
 from raftctl.planner.view import ClusterView
 from raftctl.reports.vitals import Gauge, Part
 from tests.simulation import group_model as g
+from tests.simulation.cluster import witness_schedules
 from tests.simulation.cluster.controller import Controller
 from tests.simulation.cluster.faults import STEADY_POWER, only
 from tests.simulation.cluster.members import MemberWorld
-from tests.simulation.cluster.mysqld import Mysqld, Transaction, Violation
+from tests.simulation.cluster.mysqld import Mysqld, Transaction
 from tests.simulation.cluster.schedules import MEMORY
 from tests.simulation.cluster.setback_schedules import lone_primary_is_restored
+from tests.simulation.cluster.witnessed import WitnessWorld
 from tests.simulation.cluster.world import Rules, World
 
 Change = Callable[[ClusterState], ClusterState]
@@ -205,24 +208,38 @@ def semi_sync_life(seed: int, history: Change = unchanged, known: Change = uncha
     return world.decided
 
 
-def lone_primary_life(seed: int, history: Change = unchanged, known: Change = unchanged) -> list[object]:
-    """The only copy of some writes is lost, and the primary that has lost them is promoted again (rule R16)."""
+class _Changing(Rules):
+    def __init__(self, history: Change, known: Change) -> None:
+        self._history, self._known = history, known
 
-    class Changing(Rules):
-        def apply(self, state: ClusterState, command: c.AnyCommand, index: int) -> ClusterState:
-            after = super().apply(state, command, index)
-            return state if after is state else known(history(after))
+    def apply(self, state: ClusterState, command: c.AnyCommand, index: int) -> ClusterState:
+        after = super().apply(state, command, index)
+        return state if after is state else self._known(self._history(after))
 
-    focus = STEADY_POWER | MEMORY | {"available": True, "has_operator": True}
-    world = World(seed, rules=Changing(), focus=focus)
+
+def _traced(world: World, life: Callable[[], None], *, may_fail: bool) -> list[object]:
     world.lines = []
     try:
-        world.run(lone_primary_is_restored)
-    except Violation as violation:
-        if known is unchanged:
+        life()
+    except AssertionError as error:
+        if not may_fail:
             raise
-        world.lines.append(violation.check)
+        world.lines.append(type(error).__name__)
     return [*world.lines]
+
+
+def lone_primary_life(seed: int, history: Change = unchanged, known: Change = unchanged) -> list[object]:
+    """The only copy of some writes is lost, and the primary that has lost them is promoted again (rule R16)."""
+    focus = STEADY_POWER | MEMORY | {"available": True, "has_operator": True}
+    world = World(seed, rules=_Changing(history, known), focus=focus)
+    return _traced(world, partial(world.run, lone_primary_is_restored), may_fail=known is not unchanged)
+
+
+def stand_in_life(seed: int, history: Change = unchanged, known: Change = unchanged) -> list[object]:
+    """A witness acknowledges for a pair's replica, which then takes over with the log (rule R26)."""
+    world = WitnessWorld(seed, rules=_Changing(history, known), focus=witness_schedules.CALM)
+    life = partial(witness_schedules.play, world, witness_schedules.replica_is_away_briefly)
+    return _traced(world, life, may_fail=known is not unchanged)
 
 
 # --- Group Replication --------------------------------------------------------------------------------

@@ -45,6 +45,7 @@ class TwoDisks:
         self._followed = [t for t in self._followed if self._is_to_be_followed(t)]
         for transaction in self._followed:
             disks = [m.name for m in mysqlds if m.has(transaction) and not _is_behind_tear(m, transaction)]
+            disks += [one.name for one in world.controllers.values() if one.has_logged(transaction)]
             if len(disks) < 2:
                 raise Violation("two-disks", f"{transaction} is only on the disk of {disks}")
 

@@ -25,13 +25,14 @@ from raftctl.migrations.log.edge import has_risen
 from raftctl.planner import semi_sync
 from raftctl.planner.evidence.high_water import Held, HighWater
 from raftctl.planner.local import actions as do
+from raftctl.planner.local import witness_log
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.memory import Memory
 from raftctl.planner.plans import LocalContext, LocalPlan, Verdict
 from raftctl.planner.primary.failsafe import Look, Receiver
 from raftctl.planner.primary.lease import may_be_granted
 from raftctl.planner.semi_sync.leader import decide
-from raftctl.planner.semi_sync.local import decide_local, promised_epoch
+from raftctl.planner.semi_sync.local import decide_local, decide_start, promised_epoch
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.planner.view import ClusterView
@@ -93,6 +94,19 @@ class Rules:
     needs_lease = True
     describe = staticmethod(semi_sync.describe)
     proven_acks = staticmethod(semi_sync.proven_acks)
+
+    # Rule R26.
+    syncs_log_first = True
+    confirms_before_accepting = True
+    accepts = staticmethod(witness_log.accepts)
+    current_mark = staticmethod(witness_log.current)
+    damaged_mark = staticmethod(witness_log.damaged)
+    opened_mark = staticmethod(witness_log.opened)
+    decide_start = staticmethod(decide_start)
+
+    def start_of_log(self, replicated: GTIDSet | None, kept: GTIDSet) -> GTIDSet:
+        """Return what `Shipper._open` offers."""
+        return kept if replicated is None else replicated & kept
 
     def memory(self, me: str, now: float, held: Held) -> Memory:
         return Memory(me, now, held=held, rules=lambda _: self)
@@ -426,6 +440,9 @@ class World:
 
     def boot(self, name: str) -> None:
         self.controllers[name].start()
+        self.start_mysqld(name)
+
+    def start_mysqld(self, name: str) -> None:
         if name not in self.cloning:
             self.mysqlds[name].start()
 
@@ -623,9 +640,8 @@ class World:
         self.two_disks.check()
         self._not_yet_required = [t for t in self._not_yet_required if not state.required_gtids.has(*t.gtid)]
         replicas = acknowledgers(state)
-        marks = [self.controllers[m].mark for m in replicas]
         for transaction in self._not_yet_required:
-            holders = sum(1 for mark in marks if mark.answers_for(transaction))
+            holders = sum(self.controllers[m].answers_for(transaction) for m in replicas)
             if holders < state.required_acks and transaction not in self.setbacks.taken:
                 raise Violation("ack-set", f"{transaction} is on {holders} of {replicas}")
 

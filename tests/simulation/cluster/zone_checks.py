@@ -13,8 +13,9 @@ MOMENT_SECONDS = 0.4  # a member that works needs this long to hear of a failove
 
 
 def acknowledgers(state: ClusterState) -> list[str]:
-    """Like `state.acknowledgers`, but independent of the code under test."""
-    return [m for m in state.sync_set if m not in (state.last_primary, *state.passive)]
+    """Like `state.acknowledgers`, but independent of the code under test, and with a witness that stands in."""
+    witness = [state.stand_in.witness] if state.stand_in else []
+    return [m for m in state.sync_set if m not in (state.last_primary, *state.passive)] + witness
 
 
 def is_far(state: ClusterState, member: str) -> bool:

@@ -152,7 +152,7 @@ class ZoneWorld(World):
         if self.must_leave_zone and not commits_leave_zone(self.state):
             raise Violation("gave-up", f"commits stay in one zone after {self.log[-1]}")
         for transaction in self._not_yet_required[-5:]:  # replicas receive in order
-            check_two_zones(self.state, [m for m in self.mysqlds if self.controllers[m].mark.answers_for(transaction)])
+            check_two_zones(self.state, [m for m, one in self.controllers.items() if one.answers_for(transaction)])
 
     def is_arranged(self) -> bool:
         """Whether the log has all members in S, the wanted k, and exactly the near replicas passive."""

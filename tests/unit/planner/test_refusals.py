@@ -42,6 +42,7 @@ from tests.support.builders.planner_builders import (
     gtids,
 )
 from tests.support.builders.settings import some_settings
+from tests.support.builders.stand_ins import a_recovery, a_witness_report
 from tests.unit.planner.test_damage_decisions import damaged
 from tests.unit.planner.test_membership_decisions import REFUSALS as MEMBERSHIP_REFUSALS
 
@@ -140,6 +141,10 @@ REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
         lambda: choose(
             a_change(Phase.FAILOVER, required_gtids=gtids("A:1-101")), fenced(FAILOVER, db2="A:1-100", db3="A:1-100")
         ),
+    ),
+    "a member has yet to get the witness's log": (
+        Reason.FETCHING_LOG,
+        lambda: choose(a_recovery(), a_view(a_recovery(), reports=[a_witness_report(a_recovery())], missing=["db1"])),
     ),
     "the lease has not expired": (
         Reason.LEASE_NOT_EXPIRED,

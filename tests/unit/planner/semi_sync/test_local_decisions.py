@@ -10,7 +10,7 @@ import pytest
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
-from raftctl.planner.plans import Authority, CatchUp, Commits, Data, Due, LocalContext, LocalPlan
+from raftctl.planner.plans import Authority, CatchUp, Commits, Data, Due, LocalContext, LocalPlan, LogToFetch
 from raftctl.planner.semi_sync.local import decide_local, describe, promised_epoch
 from raftctl.planner.semi_sync.replica import INCOMPLETE
 from raftctl.reports.facts import MySQLState, Stall
@@ -63,6 +63,13 @@ class Case(NamedTuple):
 LOOK_FOR_ACCOUNTS = do.CheckAccounts((("db1", ""), ("db2", ""), ("db3", "")))
 
 CASES = {
+    "a fenced member that lacks the witness's log fetches it": Case(
+        FAILOVER,
+        "db2",
+        a_replica(channel=a_channel(receiver="OFF"), semi_sync=SILENT),
+        (do.FetchLog("w1", 7), do.StartReceiver(), do.StartApplier()),
+        a_context(stopped_epoch=2, log_to_fetch=LogToFetch("w1", 7, before=gtids("A:1-90"), logged=gtids("A:91-120"))),
+    ),
     "a primary that has applied everything has forgotten nothing": Case(
         STEADY, "db1", a_source(), (do.CaughtUp(),), a_context(unsynced=True, forgot=True)
     ),
