@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.commands import Proof, Rejection
+from raftctl.cluster.commands import Rejection
 from raftctl.consensus.membership import Membership
 from raftctl.consensus.types import EntryKind, HardState, Snapshot
 from raftctl.migrations.log.version5 import commands as c
@@ -51,7 +51,7 @@ def _apply(state: ClusterState, command: c.AnyCommand, index: int) -> ClusterSta
             return msgspec.structs.replace(after, locked=state.locked)
         case c.CompleteRetirement() if command.member in state.locked:
             return state
-        case c.Promote(proof=Proof.ASYNC_MAJORITY):  # one reporter was not enough for two data members
+        case c.Promote(proof=c.Proof.ASYNC_MAJORITY):  # one reporter was not enough for two data members
             if len(set(command.reporters) & set(state.sync_set)) <= len(state.lasting_data_members) // 2:
                 return state
     return after

@@ -2031,7 +2031,7 @@ MUTANTS += [
     Mutant(
         "R26: begin no log for a member outside the sync set",
         "planner/semi_sync/leader.py",
-        "if begin := stand_in.for_recovery(state, view, failover):",
+        "if begin := begin_for_recovery(state, view, failover):",
         "if begin := None:",
         STAND_IN,
     ),

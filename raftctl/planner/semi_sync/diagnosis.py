@@ -16,8 +16,8 @@ from raftctl.planner.evidence.rehearsal import can_serve
 from raftctl.planner.evidence.trust import Use, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, channels_from_primary, judge
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.forgetting import has_forgotten
+from raftctl.planner.semi_sync.recovery import why_no_recovery
 from raftctl.planner.semi_sync.replica import holdings
 from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ClusterView, receives
@@ -99,7 +99,7 @@ def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
         return Refusal(Reason.PRIMARY_ALONE, text)
     up = [r for m in state.sync_set if m != state.primary and (r := view.up(state, m))]
     refusal = _too_few_to_fence(state, up) or _may_lack_writes(state, view, up) or _none_can_take_over(state, view, up)
-    return recovery.infeasible(state, view) if refusal and state.stand_in else refusal
+    return why_no_recovery(state, view) if refusal and state.stand_in else refusal
 
 
 def _too_few_to_fence(state: ClusterState, up: list[MemberReport]) -> Refusal | None:

@@ -33,10 +33,10 @@ from raftctl.planner.prediction.explanation import (
     work_seconds,
 )
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_failover, eligibility
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.last_writes import source_for, writes
+from raftctl.planner.semi_sync.recovery import log_to_fetch
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import MySQLObservation, ReceiverState
@@ -200,7 +200,7 @@ def _with_log_fetched(state: ClusterState, view: ClusterView) -> ClusterView:
     fenced = replace(view.members[name], fenced_seconds=float("inf"), report=replace(told, fenced_epoch=state.epoch))
     view = replace(view, members=view.members | {name: fenced})
     for own in filter(None, [view.up(state, m) for m in state.data_members]):
-        if (log := recovery.log_to_fetch(state, own, {name: fenced.report})) and log.before <= own.transactions:
+        if (log := log_to_fetch(state, own, {name: fenced.report})) and log.before <= own.transactions:
             view = _receive(view, (own.member,), log.logged)
     return _stopped(state, view)
 

@@ -23,9 +23,9 @@ from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
 from raftctl.planner.prediction.explanation import why_not_ready, work_seconds
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
-from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.diagnosis import RESTART_SECONDS, cannot_apply, diagnose, infeasible, is_far_behind
 from raftctl.planner.semi_sync.forgetting import has_forgotten, why_forgotten
+from raftctl.planner.semi_sync.recovery import all_acknowledged, recovery_waits, strays
 from raftctl.planner.semi_sync.stand_in import with_witness
 from raftctl.planner.view import ANNOUNCED_SECONDS, CAUGHT_UP_SECONDS, ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -226,7 +226,7 @@ def _without_tail(state: ClusterState, view: ClusterView, fenced: dict[str, Memb
     Crash recovery has committed more. If this host now fails for good, nobody could get those transactions."""
     if not made.keeps_log or made.target != state.previous_primary:
         return made
-    if (needed := recovery.acknowledged(state, view, _acknowledging(state, fenced))) is None:
+    if (needed := all_acknowledged(state, view, _acknowledging(state, fenced))) is None:
         return made
     return msgspec.structs.replace(made, certificate=made.certificate & (needed | committed(state, view)))
 
@@ -241,17 +241,17 @@ def _recover(
     """Promote a member that has all that the witness and the replicas may have acknowledged (rule R26)."""
     assert state.stand_in is not None
     replicas = _acknowledging(state, fenced)
-    needed = recovery.acknowledged(state, view, replicas)
+    needed = all_acknowledged(state, view, replicas)
     if needed is None or not state.required_acks:
-        return [*recovery.waits(state, view), *refusals]
+        return [*recovery_waits(state, view), *refusals]
     if _outsiders_may_ack(state, view):
-        return [*recovery.waits(state, view), _until_lease_ends(state)]
+        return [*recovery_waits(state, view), _until_lease_ends(state)]
     others = view.fenced(state, set(state.data_members) - {state.previous_primary, *replicas})
-    unfit = {m: recovery.strays(state, r, needed) or _ineligible(state, view, m, r, needed) for m, r in others.items()}
+    unfit = {m: strays(state, r, needed) or _ineligible(state, view, m, r, needed) for m, r in others.items()}
     pool = replicas | {m: others[m] for m in sorted(others) if unfit[m] is None}
     target, refused = _best(msgspec.structs.replace(state, required_gtids=needed), view, pool)
     if not target:
-        waiting = recovery.waits(state, view)
+        waiting = recovery_waits(state, view)
         told = {refusal.member for refusal in waiting}
         rest = [one for one in (*refused, *unfit.values()) if one and one.member not in told]
         return [*waiting, *rest] or refusals

@@ -20,11 +20,11 @@ from raftctl.planner.plans import Verdict
 from raftctl.planner.prediction.explanation import work_seconds
 from raftctl.planner.primary.lease import better_leaders
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync import stand_in
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unattached
 from raftctl.planner.semi_sync.errant import rebuild_errant
 from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
+from raftctl.planner.semi_sync.stand_in import begin_for_recovery, plan_stand_in
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import able_without, acks_without, admit, joins, maintain
 from raftctl.planner.view import ClusterView
@@ -71,7 +71,7 @@ def _has_way_out(state: ClusterState, refusal: Refusal) -> bool:
 def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
     failover = consider_failover(state, view)
     if isinstance(failover, Refusal):
-        if begin := stand_in.for_recovery(state, view, failover):
+        if begin := begin_for_recovery(state, view, failover):
             return Verdict(begin)
         # Another leader could renew the primary's lease. That is useless if the failover is only delayed and too few
         # replicas hear the primary: writes would still wait, and the new leader would see no reason for a failover.
@@ -86,7 +86,7 @@ def plan_primary(state: ClusterState, view: ClusterView) -> Verdict:
         return Verdict(CompletePromotion(based_on=state.version))
     if other := reconsider_target(state, view):
         return Verdict(other)
-    if step := stand_in.next_step(state, view):
+    if step := plan_stand_in(state, view):
         return Verdict(step)
     kept = keep_members(state, view, membership_rules)
     if kept.command is not None:

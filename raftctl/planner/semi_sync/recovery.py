@@ -26,7 +26,7 @@ from raftctl.reports.witness_log import WitnessLog
 # --- the leader ---------------------------------------------------------------------------------------
 
 
-def infeasible(state: ClusterState, view: ClusterView) -> Refusal | None:
+def why_no_recovery(state: ClusterState, view: ClusterView) -> Refusal | None:
     """Return why a failover could not succeed with the witness's log, None if it could."""
     assert state.stand_in is not None
     name, log = state.stand_in.witness, witness.present_log(state, view)
@@ -71,7 +71,7 @@ def _before(state: ClusterState, log: WitnessLog) -> GTIDSet:
     return (state.required_gtids | log.start) - log.logged
 
 
-def acknowledged(state: ClusterState, view: ClusterView, replicas: Mapping[str, MemberReport]) -> GTIDSet | None:
+def all_acknowledged(state: ClusterState, view: ClusterView, replicas: Mapping[str, MemberReport]) -> GTIDSet | None:
     """Return all that may have been acknowledged, if the witness and these fenced `replicas` prove it (rule R3)."""
     seen = view.members.get(state.stand_in.witness) if state.stand_in else None
     if seen is None or (log := witness.final_log(state, seen.report)) is None:
@@ -101,7 +101,7 @@ def strays(state: ClusterState, report: MemberReport, acknowledged: GTIDSet) -> 
     return Refusal(Reason.ERRANT_TRANSACTIONS, text, report.member)
 
 
-def waits(state: ClusterState, view: ClusterView) -> list[Refusal]:
+def recovery_waits(state: ClusterState, view: ClusterView) -> list[Refusal]:
     """Say what the failover awaits of the witness, and of the members that fetch its log."""
     assert state.stand_in is not None
     name = state.stand_in.witness

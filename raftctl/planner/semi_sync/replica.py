@@ -10,7 +10,6 @@ from raftctl.cluster.settings.durability import acknowledges_ahead
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.local import actions as do
 from raftctl.planner.plans import Data, LocalContext, LocalPlan, Suitability
-from raftctl.planner.semi_sync import recovery
 from raftctl.planner.semi_sync.forgetting import (
     catch_up,
     keep_syncing,
@@ -26,6 +25,7 @@ from raftctl.planner.semi_sync.housekeeping import (
     keep_next_start,
     keep_settings,
 )
+from raftctl.planner.semi_sync.recovery import plan_fetch
 from raftctl.reports.observation import DIVERGED, Channel, MySQLObservation, ReceiverState
 
 # The source could not read its binary logs for this replica (ER_SOURCE_FATAL_ERROR_READING_BINLOG since 8.0.26).
@@ -46,7 +46,7 @@ def plan_standby(state: ClusterState, me: str, seen: MySQLObservation, context: 
         return LocalPlan(secure_for_change(state, me, seen, context), note=f"waits for {state.target} to take over")
     if context.last_writes_from and (fetching := _fetch_last_writes(state, seen, context)):
         return fetching
-    if fetching := recovery.plan_fetch(state, me, seen, context):
+    if fetching := plan_fetch(state, me, seen, context):
         return fetching
     actions: tuple[do.Action, ...] = ()
     if seen.receiver_runs or context.proofs.stopped_epoch != state.epoch:

@@ -13,12 +13,12 @@ from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence import witness
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.semi_sync import sync_set
 from raftctl.planner.semi_sync.absence import acknowledging, missed
+from raftctl.planner.semi_sync.sync_set import has_left, has_nearly_caught_up, holders_among
 from raftctl.planner.view import ClusterView
 
 
-def next_step(state: ClusterState, view: ClusterView) -> BeginStandIn | StopStandIn | EndStandIn | None:
+def plan_stand_in(state: ClusterState, view: ClusterView) -> BeginStandIn | StopStandIn | EndStandIn | None:
     if state.acting_witness:
         return _stop(state, view)
     return _begin(state, view) or _end(state, view)
@@ -35,7 +35,7 @@ def _begin(state: ClusterState, view: ClusterView) -> BeginStandIn | None:
     return BeginStandIn(based_on=state.version, member=name, why=f"keeps the binary log and acknowledges: {why}")
 
 
-def for_recovery(state: ClusterState, view: ClusterView, refusal: Refusal) -> BeginStandIn | None:
+def begin_for_recovery(state: ClusterState, view: ClusterView, refusal: Refusal) -> BeginStandIn | None:
     """Begin an empty log if the primary is lost, and only a member outside the sync set could take over.
 
     Such a member may have every acknowledged write, but starts and is promoted only on a witness's word."""
@@ -58,7 +58,7 @@ def _away(state: ClusterState, view: ClusterView) -> dict[str, str]:
             found[member] = "is about to stop"
         elif member in state.rebuilds or (report and report.needs_rebuild):
             found[member] = "must be rebuilt"
-        elif member in in_vain or sync_set.has_left(state, view, member):
+        elif member in in_vain or has_left(state, view, member):
             found[member] = "does not acknowledge"
     return found
 
@@ -67,7 +67,7 @@ def _stop(state: ClusterState, view: ClusterView) -> StopStandIn | None:
     if state.phase is not Phase.STEADY:
         return None
     name, away = state.acting_witness, _away(state, view)
-    ready = [m for m in acknowledging(state, view) if m not in away and sync_set.has_nearly_caught_up(state, view, m)]
+    ready = [m for m in acknowledging(state, view) if m not in away and has_nearly_caught_up(state, view, m)]
     if is_too_near(state, name, state.primary):
         why = "it is in the primary's zone"
     elif len(ready) >= state.source_acks:
@@ -83,7 +83,7 @@ def _end(state: ClusterState, view: ClusterView) -> EndStandIn | None:
         return None
     if report.version != state.version or report.ships:
         return None
-    holders = sync_set.holders_among(state, view, state.unlocked_acknowledgers)
+    holders = holders_among(state, view, state.unlocked_acknowledgers)
     if len(holders) < state.required_acks:
         return None
     why = f"all transactions are also on {', '.join(holders)}" if holders else "writes no longer wait for a replica"

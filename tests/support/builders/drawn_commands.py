@@ -59,7 +59,8 @@ def _of_primary(state, rng, name, index):
         ]
     )
     loss = {"accepts_loss": True, "loss": "writes may be lost", "by": "ann"} if rng.random() < 0.3 else {}
-    promotion = {"proof": rng.choice(list(c.Proof)), "reporters": some, "required_acks": rng.randrange(2), "locked": ()}
+    proofs = [proof for proof in c.Proof if state.stand_in or proof is not c.Proof.WITNESS_FENCED]
+    promotion = {"proof": rng.choice(proofs), "reporters": some, "required_acks": rng.randrange(2), "locked": ()}
     passive = tuple(m for m in some if m != name and rng.random() < 0.1)
     return [
         c.BeginFailover(**on, cause=rng.choice(list(c.Cause)), target=rng.choice(["", name]), why="lost", **loss),

@@ -30,7 +30,6 @@ OTHER_QUESTIONS = {
     ("planner/semi_sync/failover.py", "_could_go_on"),  # who may acknowledge
     ("planner/semi_sync/failover.py", "_may_join"),  # the same
     ("planner/semi_sync/failover.py", "promotion"),  # the same
-    ("planner/semi_sync/switchover.py", "_durable"),  # which transactions are on its disk
 }
 
 

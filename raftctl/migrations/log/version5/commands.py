@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
-from raftctl.cluster.commands import Cause, Proof, Rejection
+from raftctl.cluster.commands import Cause, Rejection
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Credential, Engine, Member, MemberRole, ServerCertificate
 from raftctl.migrations.log.version5.state import (
@@ -25,6 +26,12 @@ from raftctl.migrations.log.version5.state import (
 
 def _version_for(member: Member) -> int:
     return FIRST_CLUSTER_VERSION if member.vote else ZONES_VERSION
+
+
+class Proof(enum.StrEnum):
+    REPLICAS_FENCED = "replicas-fenced"
+    PRIMARY_FENCED = "primary-fenced"
+    ASYNC_MAJORITY = "async-majority"
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, tag_field="command"):

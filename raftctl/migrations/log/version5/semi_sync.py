@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from raftctl.cluster.commands import Cause, Proof, Rejection
+from raftctl.cluster.commands import Cause, Rejection
 from raftctl.cluster.state import Phase
 from raftctl.migrations.log.version5 import commands as c
 from raftctl.migrations.log.version5.membership import with_primary
@@ -119,15 +119,13 @@ def _proven(state: ClusterState, command: c.Promote) -> bool:
     if command.target not in reporters:
         return False
     match command.proof:
-        case Proof.REPLICAS_FENCED:
+        case c.Proof.REPLICAS_FENCED:
             replicas = reporters - {state.previous_primary}
             enough = command.target in replicas and len(replicas - set(state.passive)) >= state.fence_quorum()
             return state.phase is Phase.FAILOVER and state.required_acks > 0 and enough
-        case Proof.PRIMARY_FENCED:
+        case c.Proof.PRIMARY_FENCED:
             return state.previous_primary in reporters and previous_primary_proves(state)
-        case Proof.WITNESS_FENCED:  # no program of that time wrote it
-            return False
-        case Proof.ASYNC_MAJORITY:
+        case c.Proof.ASYNC_MAJORITY:
             return state.phase is Phase.FAILOVER and state.is_async and (len(reporters) >= state.fence_quorum())
 
 

@@ -21,7 +21,7 @@ from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.local import decide_local, decide_start
 from raftctl.planner.semi_sync.primary import Deadlock
-from raftctl.planner.semi_sync.stand_in import next_step
+from raftctl.planner.semi_sync.stand_in import plan_stand_in
 from raftctl.planner.semi_sync.sync_set import maintain
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport
@@ -86,14 +86,14 @@ def fenced(state: ClusterState, executed: str, member: str = "db2", **changes: A
 def test_a_witness_that_can_stands_in_for_a_replica_that_is_away(
     state: ClusterState, witness: dict[str, Any], begins: bool
 ) -> None:
-    step = next_step(state, view_of(state, primary(state), a_witness_report(state, **witness)))
+    step = plan_stand_in(state, view_of(state, primary(state), a_witness_report(state, **witness)))
     assert isinstance(step, c.BeginStandIn) == begins
 
 
 def test_it_stands_in_before_a_planned_stop_and_not_while_the_replica_works() -> None:
     view = view_of(IDLE, primary(IDLE, DB2), replica(IDLE), a_witness_report(IDLE))
-    assert next_step(IDLE, view) is None
-    assert isinstance(next_step(IDLE, replace(view, stopping=("db2",))), c.BeginStandIn)
+    assert plan_stand_in(IDLE, view) is None
+    assert isinstance(plan_stand_in(IDLE, replace(view, stopping=("db2",))), c.BeginStandIn)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_it_stops_once_the_replica_is_connected_and_has_caught_up(
 ) -> None:
     state = a_pair()
     view = view_of(state, primary(state, SHIPPER, *readers), replica(state, executed), a_witness_report(state))
-    assert isinstance(next_step(state, view), c.StopStandIn) == stops
+    assert isinstance(plan_stand_in(state, view), c.StopStandIn) == stops
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_the_log_ends_when_the_shipper_has_and_the_replica_keeps_everything(
 ) -> None:
     state = a_pair(stand_in=ENDING)
     view = view_of(state, primary(state, DB2, **source), replica(state, **held), a_witness_report(state))
-    assert isinstance(next_step(state, view), c.EndStandIn) == ends
+    assert isinstance(plan_stand_in(state, view), c.EndStandIn) == ends
 
 
 @pytest.mark.parametrize(
