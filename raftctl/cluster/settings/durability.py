@@ -126,7 +126,7 @@ def wanted_acks(state: ClusterState, sync_set: Collection[str]) -> int:
 
 def may_lower_acks(state: ClusterState) -> bool:
     """Whether k may fall to `wanted_acks` when replicas leave. With `zone`, a higher k is left from another setting."""
-    has_far = is_zoned(state) and len(zones_of(state, (state.primary, *state.unlocked_acknowledgers))) > 1
+    has_far = is_zoned(state) and len(zones_of(state, {state.primary, *state.unlocked_acknowledgers} - {""})) > 1
     return state.settings.durability_policy == "available" or has_far
 
 

@@ -43,8 +43,8 @@ def is_zoned(state: ClusterState) -> bool:
 
 
 def is_too_near(state: ClusterState, member: str, primary: str) -> bool:
-    """Whether `durability: zone` asks for more than this replica's acknowledgement."""
-    return member != primary and is_zoned(state) and state.members[member].zone == state.members[primary].zone
+    """Whether `durability: zone` asks for more than this replica's acknowledgement. `primary` may be ""."""
+    return primary not in (member, "") and is_zoned(state) and state.members[member].zone == state.members[primary].zone
 
 
 def passive_under(state: ClusterState, primary: str, members: Collection[str]) -> tuple[str, ...]:

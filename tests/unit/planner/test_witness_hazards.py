@@ -182,3 +182,11 @@ def test_a_pair_may_remove_a_replica_that_is_gone(sync_set, is_refused):
 def test_force_members_can_judge_a_switchover_without_its_primary():
     state = a_change(Phase.SWITCHOVER)
     assert forced.continues_by_itself(state, {m: a_report(m, state=state) for m in ("db2", "db3")})
+
+
+@pytest.mark.parametrize("stand_in", [None, LOG])
+@pytest.mark.parametrize("phase", [Phase.FAILOVER, Phase.SWITCHOVER])
+def test_a_controller_in_a_zone_can_do_without_a_primary(phase, stand_in):
+    state, memory = a_change(phase, **layout("aabbc", durability="zone"), stand_in=stand_in), Memory("db3", 0)
+    memory.observed(state, ProbeResult(1, stopped()), CONFIRMED, 0)
+    assert 0 < memory.rest_seconds(state, 0) <= state.settings.election_timeout
