@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from raftctl.status.model import IssueCode
 from tests.support.advised import follow
 from tests.support.as_root import codes, root, sql
 from tests.support.faults.locks import writes_held
-from tests.support.stage import CALM, Stage, start_stage
+from tests.support.stage import CALM, Stage, reopened, start_stage
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
@@ -230,3 +231,18 @@ def test_a_full_witness_stops_writes_until_a_person_chooses_one_copy(stage: Stag
         assert pair(stage) == (primary, replica)
     stage.verify(writer)
     assert stage.raftctl("config", "set", "durability_policy=strict", "witness.max_log=1G", "--yes").returncode == 0
+
+
+def test_the_log_can_be_read_after_access_recover(stage: Stage, tmp_path: Path) -> None:
+    """It comes last, because it leaves another CA behind."""
+    primary, replica = pair(stage)
+    shutil.move(stage.cluster.inventory.credentials, tmp_path / "lost")
+    done = stage.raftctl("access", "recover", "--yes", timeout=300)
+    assert done.returncode == 0, done.stderr
+    stage = reopened(stage)
+    with stage.writing() as writer:
+        stage.sandbox.kill(replica, Target.HOST)
+        wait_for_witness(stage)
+        assert writer.wait_for(50, SECONDS), stage.story()
+        takes_over_with_everything(stage, writer, primary, replica)
+    stage.verify(writer)
