@@ -85,7 +85,7 @@ def remove_clone_leftovers(files: ServerFiles) -> list[str]:
     for path in _listed(files):
         with untrusted_files.acting_as(files.owner):  # that user wrote the list
             if all(os.path.lexists(path + ending) for ending in ("", _CLONED, _SAVED)):
-                erasing.delete(Path(path + _SAVED), erasing.clear(erasing.NOTHING))  # a cleared CLONE has replaced it
+                _delete(Path(path + _SAVED), erasing.clear(erasing.NOTHING))  # a cleared CLONE has replaced it
                 removed.append(path + _SAVED)
     return removed
 
@@ -101,10 +101,16 @@ def remove_unlisted_copies(files: ServerFiles) -> list[str]:
         beside = {Path(path).parent for path in (files.system_tablespace, *listed) if path}
         found = [*Path(files.datadir).rglob(f"*{_CLONED}"), *(p for one in beside for p in one.glob(f"*{_CLONED}"))]
         for path in found:
-            if os.path.realpath(path) not in known and presence.is_file(path):
-                erasing.delete(path, erasing.clear(erasing.NOTHING))  # a part of the donor's data
+            if os.path.realpath(path) not in known and presence.exists(path):
+                _delete(path, erasing.clear(erasing.NOTHING))  # a part of the donor's data
                 removed.append(str(path))
     return removed
+
+
+def _delete(path: Path, clearance: erasing.Clearance) -> None:
+    """A CLONE treats the directory of the redo log like one file."""
+    remove = erasing.delete_copy if presence.is_dir(path) and not path.is_symlink() else erasing.delete
+    remove(path, clearance)
 
 
 def remove_stale_doublewrite(files: ServerFiles) -> None:

@@ -59,3 +59,13 @@ def test_a_copied_file_goes_only_if_mysql_has_forgotten_it(tmp_path):
         (data / name).touch()
     remove_unlisted_copies(ServerFiles(str(data), "", str(data / "ibdata1"), os.geteuid()))
     assert [name for name in forgotten + kept if (data / name).exists()] == kept
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_the_copied_redo_log_goes_only_if_mysql_has_forgotten_it(tmp_path, is_listed):
+    for name in ("#clone", "#innodb_redo", "#innodb_redo.#clone"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "#ib_redo0").touch()
+    (tmp_path / "#clone/#replace_files").write_text("./#innodb_redo\n" * is_listed)
+    remove_unlisted_copies(ServerFiles(str(tmp_path), "", str(tmp_path / "ibdata1"), os.geteuid()))
+    assert ((tmp_path / "#innodb_redo.#clone").exists(), (tmp_path / "#innodb_redo").exists()) == (is_listed, True)
