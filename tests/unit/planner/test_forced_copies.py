@@ -60,7 +60,7 @@ def test_the_survivors_give_what_they_can_and_a_witness_replaces_no_excluded_mem
     if state.engine is Engine.SEMI_SYNC:
         after, _ = apply(state, entry(survivors, acks), 9)
         assert (after.incarnation, after.required_acks, after.source_acks) == (2, acks, acks)
-        assert isinstance(stand_in.next_step(after, healthy_view(after)), BeginStandIn) == bool(copies.witness)
+        assert isinstance(stand_in.plan_stand_in(after, healthy_view(after)), BeginStandIn) == bool(copies.witness)
 
 
 @pytest.mark.parametrize(
