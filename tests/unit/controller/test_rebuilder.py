@@ -281,6 +281,7 @@ async def test_a_copy_of_a_replica_ends_with_the_epoch_and_the_primary_comes_nex
             ended=happened.put_nowait,
         )
         for donor in ("db3", "db1"):
+            may_end.clear()
             assert rebuilder.begin(do.Rebuild("db1", "test"))
             assert await happened.get() == donor
             await rebuilder.watch(ProbeResult(1), None, a_state(epoch=state.epoch + epochs_later), confirmed=True)
