@@ -220,12 +220,13 @@ def _grow(state: ClusterState, command: c.GrowSyncSet) -> ClusterState | Rejecti
 
 
 def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | Rejection:
-    if state.phase is not Phase.STEADY:
-        return Rejection.WRONG_PHASE
     k, waits = command.required_acks, command.source_acks
+    is_lower = waits < state.source_acks
+    if state.phase is not Phase.STEADY and not (state.phase is Phase.PROMOTING and is_lower):
+        return Rejection.WRONG_PHASE
     if (k, waits) == (state.required_acks, state.source_acks):
         return Rejection.NOTHING_TO_DO
-    if not 0 <= k <= waits <= len(state.acknowledgers):
+    if not 0 <= k <= waits or not (is_lower or waits <= len(state.acknowledgers) + bool(state.acting_witness)):
         return Rejection.INVALID_ACKS
     if k > state.required_acks and not k <= waits == state.source_acks:
         return Rejection.INVALID_ACKS  # `source_acks` must be raised first, in an earlier command

@@ -313,11 +313,14 @@ class MysqldReconciler:
 
         If `for_clone` is set, refuse until mysqld has applied all received transactions."""
         async with self._holdings_lock:  # one request at a time, so that requests cannot delay the reconciler's probe
+            had = self.memory.high_water.held
             probe, _ = await self._probe()
         if (seen := probe.observation) is None:
             raise MySQLError(probe.error)
         if (held := self._rules.holdings(seen)) is None:
             raise MySQLError("mysqld is not the primary of a group that can commit")
+        if had.is_lost_in(seen):
+            raise MySQLError("mysqld has lost transactions")
         if for_clone and self._clone_watch.is_marked:
             raise MySQLError("its own data are incomplete")
         if for_clone and not seen.gtid_received <= seen.gtid_executed:

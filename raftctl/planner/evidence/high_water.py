@@ -52,6 +52,12 @@ class Held(msgspec.Struct, frozen=True):
     given_up: GTIDSet = GTIDSet()
     replicated: GTIDSet | None = None
 
+    def is_lost_in(self, later: MySQLObservation) -> bool:
+        """Whether mysqld lacks transactions that it had, so that nobody may compare with it or copy it.
+
+        Its GTIDs no longer say which rows it has, and it may have used some of them again."""
+        return bool(self.lost) or not self.executed <= later.gtid_executed
+
 
 class HighWater:
     """Compares each observation with `held`. Times are monotonic seconds."""

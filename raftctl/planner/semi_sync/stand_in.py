@@ -5,10 +5,13 @@ primary stops shipping, enough replicas get all that the primary had then, and o
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from msgspec.structs import replace
 
 from raftctl.cluster.commands import BeginStandIn, EndStandIn, Promote, Proof, StopStandIn
 from raftctl.cluster.rules.stand_in import may_stand_in
+from raftctl.cluster.settings.durability import wanted_acks
 from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence import witness
@@ -29,10 +32,20 @@ def _begin(state: ClusterState, view: ClusterView) -> BeginStandIn | None:
     if not name or view.up(state, state.primary) is None:
         return None
     away = _away(state, view)
-    if len(state.unlocked_acknowledgers) - len(away) >= state.source_acks:
+    if len(state.unlocked_acknowledgers) - len(away) >= _needed(state, away):
         return None
     why = ", ".join(f"{m} {why}" for m, why in away.items()) or "too few replicas may acknowledge"
     return BeginStandIn(based_on=state.version, member=name, why=f"keeps the binary log and acknowledges: {why}")
+
+
+def _needed(state: ClusterState, away: Collection[str]) -> int:
+    """Return how many acknowledgements a commit needs, or should need if the witness lets k rise to the settings.
+
+    k does not rise for a member that is still joining: without its data, the log would protect nothing."""
+    wanted = wanted_acks(state, state.sync_set)
+    replicas = set(state.lasting_data_members) - {state.primary, *state.joining}
+    can_rise = len(state.unlocked_acknowledgers) - len(away) + 1 >= wanted and len(replicas) >= wanted
+    return max(state.source_acks, wanted if can_rise else 0)
 
 
 def begin_for_recovery(state: ClusterState, view: ClusterView, refusal: Refusal) -> BeginStandIn | None:
@@ -70,8 +83,8 @@ def _stop(state: ClusterState, view: ClusterView) -> StopStandIn | None:
     ready = [m for m in acknowledging(state, view) if m not in away and has_nearly_caught_up(state, view, m)]
     if is_too_near(state, name, state.primary):
         why = "it is in the primary's zone"
-    elif len(ready) >= state.source_acks:
-        why = f"{', '.join(ready)} can acknowledge" if state.source_acks else "writes no longer wait for a replica"
+    elif len(ready) >= _needed(state, away):
+        why = f"{', '.join(ready)} can acknowledge" if ready else "writes no longer wait for a replica"
     else:
         return None
     return StopStandIn(based_on=state.version, member=name, why=f"gets no more writes: {why}")

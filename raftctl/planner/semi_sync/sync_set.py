@@ -53,7 +53,8 @@ def maintain(state: ClusterState, view: ClusterView) -> Change | None:
             change = _grow(state, view, member)
         if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)):
             return change
-    return _change_acks(state, view) if state.phase is Phase.STEADY else None
+    change = _change_acks(state, view)
+    return change if change is not None and (state.phase is Phase.STEADY or _is_due_early(state, change)) else None
 
 
 def _go_on_without(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
@@ -72,9 +73,10 @@ def _go_on_without(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
 def _is_due_early(state: ClusterState, change: Change) -> bool:
     """Whether `change` may run while a promotion is still in progress.
 
-    True only if `change` adds a replica, and the new primary has too few replicas to acknowledge writes.
+    True only if the new primary has too few replicas to acknowledge writes, and `change` adds one or asks for fewer.
     Any other change would interrupt the new primary while it is becoming writable."""
-    return isinstance(change, Admit | GrowSyncSet) and state.is_short_of_acks()
+    asks_for_fewer = isinstance(change, ChangeAcks) and change.source_acks < state.source_acks
+    return (asks_for_fewer or isinstance(change, Admit | GrowSyncSet)) and state.is_short_of_acks()
 
 
 def _observation(report: MemberReport | None) -> MySQLObservation | None:
@@ -283,9 +285,7 @@ def _shrink(state: ClusterState, view: ClusterView, member: str) -> ShrinkSyncSe
     if not (lowered or has_witness) and acks > len(rest) and all(_given_up(state, view, m) for m in leavers):
         return _leave_short(state, report, leavers, helped=members_to_rebuild(state, view))
     # Some transactions may be only on the primary and on `leavers`. `required_acks` other replicas must get them first.
-    holders, everything = holders_among(state, view, rest), _held_by_primary(state, view)
-    if everything is not None and witness.vouches_for(state, view, everything):
-        holders.append(state.acting_witness)
+    holders = _holders_with_witness(state, view, rest)
     if len(holders) < acks:
         return None
     why = f"all transactions are also on {', '.join(holders)}" if acks else "writes no longer wait for a replica"
@@ -326,6 +326,12 @@ def holders_among(state: ClusterState, view: ClusterView, members: tuple[str, ..
     return [m for m, o in observations.items() if o and o.semi_sync.replica_enabled and everything <= o.keeps]
 
 
+def _holders_with_witness(state: ClusterState, view: ClusterView, members: tuple[str, ...]) -> list[str]:
+    everything = _held_by_primary(state, view)
+    has_log = everything is not None and witness.vouches_for(state, view, everything)
+    return holders_among(state, view, members) + [state.acting_witness] * has_log
+
+
 def _held_by_primary(state: ClusterState, view: ClusterView) -> GTIDSet | None:
     """Only what it had at its last account lock, its last new `source_acks`, or the end of its shipping matters."""
     seen = view.members[state.primary]
@@ -350,6 +356,8 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         ready = [m for m in replicas if has_nearly_caught_up(state, view, m)]
         if not waits:  # its controller must turn semi-sync on next, so it must not be in the middle of a long action
             ready = [m for m in ready if view.members[m].report.version == state.version]
+        if (recent := _recently_executed(state, view)) is not None and witness.acknowledges(state, view):
+            ready += [state.acting_witness] * witness.vouches_for(state, view, recent)
         is_alone = not k and state.settings.durability_policy == "available"  # then one replica is better than none
         step = max(1, min(wanted, len(ready))) if is_alone and not waits else wanted
         if len(ready) >= step and (waits or not _are_connecting(state, view, step)):
@@ -360,7 +368,7 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
     report = view.report(state, state.primary)
     if waits == k or report is None or report.version != state.version or report.source_acks != waits:
         return None
-    holders = holders_among(state, view, replicas)
+    holders = _holders_with_witness(state, view, replicas)
     if len(holders) < waits:
         return None
     why = f"all transactions are also on {', '.join(holders)}"
@@ -381,14 +389,21 @@ def _are_connecting(state: ClusterState, view: ClusterView, wanted: int) -> bool
 def has_nearly_caught_up(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the member holds what the primary had a moment ago.
 
-    Commits would not wait long for such a member. Do not compare with the primary's newest report:
-    reports are up to a second apart, and a primary may write thousands of transactions in that time."""
-    report, primary = view.up(state, member), view.members.get(state.primary)
+    Commits would not wait long for such a member."""
+    report, recent = view.up(state, member), _recently_executed(state, view)
     observation = _observation(report)
-    source = _observation(primary.earlier or primary.report) if primary else None
-    if observation is None or source is None or not receives(state, report) or is_absent(state, view, member):
+    if observation is None or recent is None or not receives(state, report) or is_absent(state, view, member):
         return False
-    return source.gtid_executed <= observation.holds
+    return recent <= observation.holds
+
+
+def _recently_executed(state: ClusterState, view: ClusterView) -> GTIDSet | None:
+    """Return what the primary had a moment ago.
+
+    Its newest report will not do: reports are up to a second apart, and it may write thousands of transactions then."""
+    primary = view.members.get(state.primary)
+    source = _observation(primary.earlier or primary.report) if primary else None
+    return source.gtid_executed if source else None
 
 
 def admit(state: ClusterState, view: ClusterView, member: str) -> Admit | None:

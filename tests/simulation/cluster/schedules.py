@@ -394,6 +394,14 @@ MUTATIONS = (
         r16.EveryEpochPromotes, "lost-write", script=setback.primary_is_restored_as_a_switchover_is_cancelled, **MEMORY
     ),
     _mutation(
+        r16.DonatesWithLess,
+        "divergence",
+        script=setback.reset_primary_is_asked_for_a_copy,
+        **MEMORY,
+        available=True,
+        has_operator=True,
+    ),
+    _mutation(
         r16.NoEpochPromotes,
         "liveness",
         script=setback.lone_primary_is_restored,

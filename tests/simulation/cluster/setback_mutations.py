@@ -107,3 +107,10 @@ class OverlooksUnreplicated(Rules):
             return replace(seen, report=replace(seen.report, mysql=mysql))
 
         return super().decide(state, replace(view, members={m: replicated(s) for m, s in view.members.items()}))
+
+
+class DonatesWithLess(Rules):
+    """R16: let a member copy a primary that has lost transactions."""
+
+    def has_gone_back(self, held: Held, seen: MySQLObservation) -> bool:
+        return False

@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftctl.cluster.commands import AbortSwitchover, BeginFailover, BeginSwitchover, Cause
+from tests.simulation.cluster.mysqld import Violation
 from tests.simulation.cluster.power_schedules import only_db2_receives
 from tests.simulation.cluster.waiting import steady, ticks, until
 from tests.simulation.cluster.world import World
@@ -171,3 +172,21 @@ def lost_numbers_are_used_again(world: World) -> Iterator[None]:
     yield from until(world, lambda: bool(world.leader) and world.operator.accept_loss())
     world.writes = True
     yield from ticks(DECIDED_TICKS)
+
+
+def reset_primary_is_asked_for_a_copy(world: World) -> Iterator[None]:
+    """With `available`: the primary has used its first GTID again, and db3 returns before the others can take over."""
+    yield from _all_are_equal(world)
+    db1 = world.mysqlds["db1"]
+    for name in ("db2", "db3"):
+        world.mysqlds[name].stop_receiver()
+        world.mysqlds[name].kill()
+    yield from until(world, lambda: world.state.sync_set == ("db1",) and not db1.wait_for)
+    world.setbacks.reset_gtids("db1")
+    db1.begin()
+    assert db1.progress(-101)
+    before = dict(world.mysqlds["db3"].executed)
+    world.boot("db3")
+    yield from ticks(4 * DECIDED_TICKS)
+    if not before.items() <= world.mysqlds["db3"].executed.items():
+        raise Violation("divergence", "db3 has given its rows up for those of a primary whose GTIDs were reset")

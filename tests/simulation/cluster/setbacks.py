@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 ELSEWHERE = "ffffffff-0000-0000-0000-000000000000"  # the server that a dump is from
 PATIENCE_SECONDS = 15.0
+COMMITS_BETWEEN_LOOKS = 4
 
 
 class Setbacks:
@@ -48,7 +49,8 @@ class Setbacks:
                 self.restore(name, count)
                 return name
             case "gtids" if mysqld.writable and not mysqld.waiting and self._is_witnessed(name, mysqld.binlog):
-                if world.config.acks or world.controllers[name].running:  # else see the limit in the rule's details
+                is_looked_at = world.controllers[name].running and len(mysqld.binlog) > COMMITS_BETWEEN_LOOKS
+                if world.config.acks or is_looked_at:  # else see the limit in the rule's details
                     self.reset_gtids(name)
             case "dump" if mysqld.writable:
                 self.load_dump(name)

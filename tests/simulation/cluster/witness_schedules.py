@@ -13,6 +13,7 @@ from tests.simulation.cluster.waiting import steady, ticks, until
 from tests.simulation.cluster.witnessed import LAYOUTS, PROMISED, WitnessWorld
 from tests.simulation.cluster.zone_schedules import CALM as CALM_ZONES
 from tests.simulation.cluster.zone_schedules import writes_go_on
+from tests.simulation.cluster.zones import setting
 
 CALM = CALM_ZONES | STEADY_POWER | PROMISED | LAYOUTS["pair"] | {"flushers": True, "log_sync_rate": 0.5}
 
@@ -255,6 +256,19 @@ def log_is_deleted_for_good(world: WitnessWorld) -> Iterator[None]:
     world.destroy(world.keeper.name)
 
 
+def strict_is_set_while_the_replica_is_away(world: WitnessWorld) -> Iterator[None]:
+    """The log then has the writes that only the primary had, too."""
+    yield from _begin(world)
+    world.commit(setting(world.state, durability_policy="available"))
+    world.cut_power("db2")
+    yield from until(world, lambda: world.state.sync_set == ("db1",) and not world.state.required_acks)
+    yield from writes_go_on(world)
+    world.commit(setting(world.state, durability_policy="strict"))
+    yield from until(world, lambda: world.state.required_acks == 1)
+    yield from _logs(world)
+    world.destroy("db1")
+
+
 FOR_ANY_LAYOUT = (replica_is_away_briefly, replica_has_left_the_sync_set, all_lose_power, witness_is_lost)
 FOR_A_PAIR = (
     former_primary_returns,
@@ -270,4 +284,5 @@ FOR_A_PAIR = (
     failover_without_the_witness,
     witness_restarts_in_a_failover,
     loss_is_accepted,
+    strict_is_set_while_the_replica_is_away,
 )

@@ -88,6 +88,9 @@ class Rules:
         """Return what a primary answers to AskPrimary."""
         return holdings(seen)
 
+    def has_gone_back(self, held: Held, seen: MySQLObservation) -> bool:
+        return held.is_lost_in(seen)
+
     def to_store(self, high_water: HighWater) -> Held:
         return high_water.to_store
 
@@ -341,7 +344,7 @@ class World:
 
     def ask_primary(self, me: str, primary: str) -> GTIDSet | None:
         mysqld = self.mysqlds[primary]
-        if not mysqld.answers or not self.reachable(me, primary):
+        if not mysqld.answers or not self.reachable(me, primary) or self._has_gone_back(mysqld):
             return None
         return self.rules.answer(self.observe(mysqld))
 
@@ -413,6 +416,8 @@ class World:
                 pass  # a CLONE copies no relay log, so the donor must apply it first
             case do.Rebuild(donor) if self._has_lost_required(self.mysqlds[donor]):
                 pass  # the rebuilder refuses such a donor
+            case do.Rebuild(donor) if self._has_gone_back(self.mysqlds[donor]):
+                pass  # its controller refuses
             case do.Rebuild(donor):
                 self.two_disks.destroyed(mysqld)
                 mysqld.wipe(renew_uuid=self.rules.rebuild_renews_uuid)
@@ -425,6 +430,10 @@ class World:
                 pass  # the model has no such locks and settings
             case _:
                 raise AssertionError(action)
+
+    def _has_gone_back(self, mysqld: Mysqld) -> bool:
+        held = self.controllers[mysqld.name].memory.high_water.held
+        return mysqld.answers and self.rules.has_gone_back(held, self.observe(mysqld))
 
     def _has_lost_required(self, mysqld: Mysqld) -> bool:
         lacking = self.state.required_gtids - mysqld.executed_set

@@ -219,6 +219,18 @@ def passive_replica_is_ahead_and_dies(world: ZoneWorld) -> Iterator[None]:
     yield from until(world, lambda: world.state.primary in ("db3", "db4"))
 
 
+def lowered_while_a_new_primary_waits(world: ZoneWorld) -> Iterator[None]:
+    """With `durability: all`, the new primary waits for the lost one. A person settles for fewer copies."""
+    yield from arranged(world)
+    world.commit(setting(world.state, durability="all"))
+    yield from until(world, lambda: world.state.required_acks == 3 and not world.state.passive)
+    world.cut_power("db1")
+    yield from until(world, lambda: world.state.primary not in ("", "db1"))
+    yield from ticks(8)
+    world.commit(setting(world.state, durability="majority"))
+    yield from writes_go_on(world)
+
+
 SCRIPTS = (
     switchovers,
     turned_off_and_on,
@@ -231,4 +243,5 @@ SCRIPTS = (
     passive_replica_is_fenced_last,
     far_replicas_are_fenced_last,
     passive_replica_is_ahead_and_dies,
+    lowered_while_a_new_primary_waits,
 )

@@ -517,3 +517,16 @@ async def test_writes_that_a_forced_primary_lacks_do_not_stay_known_as_unacknowl
 def test_only_the_pre_start_checks_file_has_removed_transactions(tmp_path, name, is_removed):
     (tmp_path / name).touch()
     assert last_removed(tmp_path) == (str(tmp_path / name) if is_removed else "")
+
+
+@pytest.mark.parametrize("for_clone", [False, True])
+async def test_a_member_that_has_lost_transactions_is_neither_compared_nor_copied(for_clone, tmp_path, monkeypatch):
+    donor = reconciler_of(tmp_path, History("db1", ClusterLog()), ClusterLog(), Lease(0.0))
+    seen = a_replica()
+    monkeypatch.setattr(donor, "_probe", mock.AsyncMock(return_value=(ProbeResult(1, seen), None)))
+    for held in (Held(executed=seen.gtid_executed | gtids("B:1")), Held(lost=gtids("B:1"))):
+        donor.memory.high_water.held = held
+        with pytest.raises(MySQLError):
+            await donor.holdings("db2", for_clone)
+    donor.memory.high_water.held = Held(executed=seen.gtid_executed)
+    assert await donor.holdings("db2", for_clone) == seen.holds
