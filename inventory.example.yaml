@@ -58,6 +58,10 @@ all:
           # witness:                           # not with `engine: group`
             # max_log: auto                    # the binary log that it keeps for an absent replica, such as 20G. auto: a share of its disk
 
+          # checksum:
+            # schedule: weekly                 # when the cluster compares all tables. As backup.schedule, or never
+            # ignore: none                     # tables that may differ, such as percona.*, shop.tmp_*
+
           # monitoring:
             # enabled: true                    # Prometheus metrics at https://HOST:8008/metrics
 

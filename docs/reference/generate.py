@@ -67,6 +67,7 @@ _PATHS: Final = {
     "/v1/access/grant": "for `raftctl access grant`: accept a credential",
     "/v1/access/revoke": "revoke a credential",
     "/v1/sources/record": "for `raftctl source`: what this member knows about a source, with its password",
+    "/v1/comparison": "for `raftctl checksum`: store the result",
     "/v1/sources/compared": "for `raftctl checksum --source`: store the result for the cutover",
     "/v1/sources/try": "for `raftctl source`: this member logs in to an outside server, and reports what it finds",
     "/v1/sources/set": "for `raftctl source add`: add or replace a source, without any check of it",

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import math
 import random
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Final
 
+from raftctl.checksum.limits import Limits
+from raftctl.checksum.questions import Define, Executed, Local, Question, Server, ServerUuid
 from raftctl.checksum.report import Gap, Reason
 from raftctl.checksum.suspects import Suspects, Version
 from raftctl.client.waiting import on_all
@@ -17,11 +18,9 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import MySQLError, NoQuorumError, RaftctlError, of_member
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE
 from raftctl.mysql.checksum import prepare
-from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
-from raftctl.mysql.table_definitions import Definition, TableName, definition
-from raftctl.mysql.write_rules import write_rules
+from raftctl.mysql.table_definitions import Definition, TableName
 from raftctl.waiting import Deadline, poll, retry
 
 _ROUNDS: Final = 3  # how often the members pass a common GTID set before a suspect counts as different
@@ -32,19 +31,9 @@ _PACE_SECONDS: Final = 5.0  # the reads pause for a replica that lags more
 _STATUS_SECONDS: Final = 1.0
 _LOGIN_SECONDS: Final = 2.0  # a change of primary ends sessions, and refuses new ones for a moment
 _LOGIN_HINT: Final = (
-    "raftctl's own accounts cannot read your tables, so this command logs in as `raftctl bootstrap` does: "
+    "this command logs in as `raftctl bootstrap` does: "
     f"check mysql.admin_user in the inventory, and mysql.admin_password_file or {ADMIN_PASSWORD_VARIABLE}"
 )
-
-
-@dataclasses.dataclass(frozen=True)
-class Limits:
-    """`rests`: after each read, for as long as the slowest server has worked on it."""
-
-    statement_seconds: float
-    lag_seconds: float
-    total_seconds: float = math.inf
-    rests: bool = True
 
 
 @dataclasses.dataclass(frozen=True)
@@ -76,24 +65,33 @@ class Members:
     """A member that fails or lags moves from `names` to `lost`, and the others go on without it."""
 
     is_source = False  # whether `primary` is an outside source
+    can_outvote = True  # if all others agree on a row, the report names the primary as the odd one
 
     def __init__(
-        self, names: Sequence[str], log_in: Callable[[str], Connection], ask: Callable[[], Roles], limits: Limits
+        self,
+        names: Sequence[str],
+        log_in: Callable[[str], Connection | Server],
+        ask: Callable[[], Roles],
+        limits: Limits,
     ) -> None:
         self.names = list(names)
         self.limits = limits
         self.lost: list[Gap] = []
-        self.sessions: dict[str, Connection] = {}
+        self.sessions: dict[str, Server] = {}
+        self.uuids: dict[str, str] = {}
         self.ask = ask
         self._log_in = log_in
         self._roles = Roles()
-        self._uuids: dict[str, str] = {}
         self._end = Deadline(limits.total_seconds)
         self._pace, self._pace_mark = Deadline(_PACE_SECONDS), GTIDSet()
 
     @property
     def primary(self) -> str:
         return self._roles.primary
+
+    @property
+    def epoch(self) -> int | None:
+        return self._roles.epoch
 
     def connect(self) -> None:
         """Open new sessions, and let the replicas apply what the primary has now. Raises NoQuorumError, Disturbed."""
@@ -112,7 +110,7 @@ class Members:
 
     def each[T](self, read: Callable[[str], T], names: Sequence[str] | None = None) -> dict[str, T]:
         """Call `read` for these members at once. Raises ReadFailed or OutOfTime."""
-        self._require_time()
+        self.require_time()
         found = {}
 
         def work(name: str) -> None:
@@ -125,9 +123,17 @@ class Members:
         on_all(work, names)
         return {name: found[name] for name in names}
 
+    def read[T](self, question: Question[T], names: Sequence[str] | None = None) -> dict[str, T]:
+        """Ask these members at once. Raises like `each`."""
+        return self.each(lambda name: self.sessions[name].ask(question), names)
+
     def definition(self, member: str, table: TableName) -> Definition | None:
-        found = definition(conn := self.sessions[member], table)
-        return found and dataclasses.replace(found, rules=write_rules(conn, table, found))
+        return self.sessions[member].ask(Define(table))
+
+    def rest(self, busy_seconds: float) -> None:
+        """Pause after a read on which the slowest server has worked for so long."""
+        if self.limits.rests:
+            time.sleep(busy_seconds)
 
     def keep_pace(self) -> None:
         """Wait for replicas that lag, so that the reads do not add to it."""
@@ -190,22 +196,22 @@ class Members:
 
     def _without_errant(self, name: str, executed: GTIDSet, /) -> GTIDSet:
         """The primary never gets what a replica has written itself, or has from another source."""
-        return executed - executed.restrict(self._uuids[name]) - self._roles.errant.get(name, GTIDSet())
+        return executed - executed.restrict(self.uuids[name]) - self._roles.errant.get(name, GTIDSet())
 
     def _positions(self) -> dict[str, GTIDSet]:
-        return self.each(lambda name: variables.gtid_executed(self.sessions[name]))
+        return self.read(Executed())
 
     def _require_same_roles(self) -> None:
         if (now := self.ask()) != self._roles:
             raise Disturbed("the primary has changed, or a member is being rebuilt")
         self._roles = now  # with the latest errant transactions
 
-    def _require_time(self) -> None:
+    def require_time(self) -> None:
         if self._end.has_passed:
             raise OutOfTime(f"the time limit of {self.limits.total_seconds:g} s is over", hint="raise --timeout")
 
     def _open_primary(self) -> Roles | str:
-        self._require_time()
+        self.require_time()
         roles = self.ask()
         if not roles.primary:
             return "the controllers name none"
@@ -231,10 +237,12 @@ class Members:
 
     def _open(self, name: str) -> None:
         with contextlib.ExitStack() as unless_ready:
-            conn = unless_ready.enter_context(self._log_in(name))
-            self._prepare(name, conn)
-            self._uuids[name] = variables.read(conn, "server_uuid")
-            self.sessions[name] = conn
+            server = unless_ready.enter_context(contextlib.closing(self._log_in(name)))
+            if isinstance(server, Connection):
+                self._prepare(name, server)
+                server = Local(server)
+            self.uuids[name] = server.ask(ServerUuid())
+            self.sessions[name] = server
             unless_ready.pop_all()
 
     def _prepare(self, _name: str, conn: Connection, /) -> None:

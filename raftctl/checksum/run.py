@@ -12,18 +12,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftctl.backoff import Backoff
-from raftctl.checksum.members import Disturbed, Limits, Members, OutOfTime, Roles
+from raftctl.checksum.limits import Limits
+from raftctl.checksum.members import Disturbed, Members, OutOfTime, Roles
+from raftctl.checksum.questions import Databases, Tables
+from raftctl.checksum.recording import Recording
 from raftctl.checksum.report import Gap, Reason, Report, Result, cure
 from raftctl.checksum.table import TableComparison
 from raftctl.client.cluster import Cluster
 from raftctl.client.lookup import require_administrator
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in
 from raftctl.client.wording import count
+from raftctl.cluster.comparisons import is_ignored
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import MemberRole
 from raftctl.errors import MySQLError, RaftctlError, UsageError
 from raftctl.mysql.connection.client import Connection
-from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, databases, quoted, tables
+from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, quoted
 from raftctl.reports.facts import MySQLState
 from raftctl.secret import Secret
 from raftctl.status.model import ClusterStatus
@@ -46,9 +50,21 @@ def compare_cluster(
     known = [row.name for row in now.members]
     names, skipped = choose_members(now, [inventory.full_name(name, known) for name in excluded])
     log_in_at = partial(log_in_as_dba, cluster, password)
-    report = compare(Members(names, log_in_at, lambda: roles(cluster.status()), limits), patterns, progress, skipped)
-    caution = "add --from-primary to each rebuild, or it may copy a replica of the same zone that differs too"
-    return replace(report, cure=(*report.cure, caution)) if report.cure and now.zones else report
+    members = Members(names, log_in_at, lambda: roles(cluster.status()), limits)
+    recording = Recording(cluster, members)
+    ignored = recording.state.settings.checksum_ignore
+
+    def choose(named: Sequence[str], schemas: Collection[str], tables: Collection[TableName]) -> list[TableName]:
+        return [one for one in choose_tables(named, schemas, tables) if named or not is_ignored(ignored, str(one))]
+
+    if ignored and not patterns:
+        skipped.append(Gap(Reason.EXCLUDED, f"checksum.ignore names {ignored}"))
+    report = compare(members, patterns, progress, skipped, choose, finished=recording.note)
+    try:
+        recording.send(report, is_whole=not (patterns or excluded))
+    except RaftctlError as error:
+        return replace(report, cure=(*report.cure, f"the cluster has not stored this result: {error}"))
+    return report
 
 
 def log_in_as_dba(cluster: Cluster, password: Secret, member: str) -> Connection:
@@ -102,6 +118,8 @@ def compare(
     progress: Progress,
     skipped: Sequence[Gap] = (),
     choose: Choose = choose_tables,
+    *,
+    finished: Callable[[TableComparison], None] = lambda _: None,
 ) -> Report:
     """Once the tables are known, every failure becomes a part of the report."""
     done: dict[TableName, TableComparison] = {}
@@ -110,6 +128,7 @@ def compare(
     def attempt() -> None:
         done[name] = TableComparison(members, name)
         done[name].run(lambda rows: progress(f"comparing {name} ({rows:,} rows)", at / len(chosen)))
+        finished(done[name])
 
     with contextlib.closing(members):
         progress("waiting for the replicas", 0.0)
@@ -144,8 +163,7 @@ def _despite_changes[T](members: Members, work: Callable[[], T]) -> T:
 
 
 def _list_tables(members: Members, patterns: Sequence[str], choose: Choose) -> list[TableName]:
-    schemas = members.each(lambda name: databases(members.sessions[name]))
-    known = members.each(lambda name: tables(members.sessions[name]))
+    schemas, known = members.read(Databases()), members.read(Tables())
     return choose(patterns, set().union(*schemas.values()), set().union(*known.values()))
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
 from raftctl.checksum.causes import with_causes
-from raftctl.checksum.members import Limits, Members, Roles
+from raftctl.checksum.limits import Limits
+from raftctl.checksum.members import Members, Roles
 from raftctl.checksum.report import Report
 from raftctl.checksum.run import choose_tables
 from raftctl.cluster.gtid import GTIDSet
@@ -19,7 +21,7 @@ from raftctl.errors import RaftctlError, UsageError
 from raftctl.mysql.checksum import set_up_session
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.stored_values import TO_READ_LABELS, labels, may_hide_labels
-from raftctl.mysql.table_definitions import Definition, TableName, shown
+from raftctl.mysql.table_definitions import Column, Definition, TableName, shown
 
 
 def side_of(source: OutsideSource) -> str:
@@ -27,10 +29,22 @@ def side_of(source: OutsideSource) -> str:
     return f"source {source.name}"
 
 
+@dataclasses.dataclass(frozen=True)
+class _Labels:
+    ANSWER: ClassVar[Any] = str
+
+    table: TableName
+    column: Column
+
+    def on(self, conn: Connection, /) -> str:
+        return repr(labels(conn, self.table, self.column))
+
+
 class WithSource(Members):
     """`databases`: the followed ones, each with the privileges of the source's account on it."""
 
     is_source = True
+    can_outvote = False
 
     def __init__(
         self,
@@ -42,6 +56,7 @@ class WithSource(Members):
     ) -> None:
         super().__init__(names, log_in, ask, limits)
         self._members = frozenset(names)
+        self._connect = log_in
         self._databases = databases
         self._followed: list[TableName] = []
         self._chosen: list[TableName] = []
@@ -65,13 +80,13 @@ class WithSource(Members):
         for column in filter(
             may_hide_labels, found.columns if found.has_durable_rows and TO_READ_LABELS in allowed else ()
         ):
-            rules.add((f"labels of {shown(column.name)}", repr(labels(self.sessions[member], table, column))))
+            rules.add((f"labels of {shown(column.name)}", self.sessions[member].ask(_Labels(table, column))))
         return dataclasses.replace(found, rules=frozenset(rules))
 
     def explained(self, report: Report) -> Report:
         """Add the likely causes, unless the source has stopped answering."""
         if report.differences:
-            with contextlib.suppress(RaftctlError), self._log_in(self.primary) as conn:
+            with contextlib.suppress(RaftctlError), self._connect(self.primary) as conn:
                 return replace(report, differences=with_causes(conn, report.differences, self._chosen))
         return report
 
@@ -91,4 +106,4 @@ class WithSource(Members):
 
     def _without_errant(self, _name: str, executed: GTIDSet, /) -> GTIDSet:
         """The source never gets what the cluster has written."""
-        return executed.restrict(self._uuids[self.primary])
+        return executed.restrict(self.uuids[self.primary])

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import collections
 import json
+import math
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftctl.backoff import Backoff
 from raftctl.checksum.members import Disturbed, Members, ReadFailed
+from raftctl.checksum.questions import CellsAt, Digest, KeyAfter, Question, Reading, RowsBetween
 from raftctl.checksum.report import Difference, Gap, KeyRange, Kind, Reason
 from raftctl.checksum.suspects import Mismatch, Suspects, Version
-from raftctl.mysql.checksum import Key, Order, Reader, RowId, Rows, TooLong, TooMuch
+from raftctl.mysql.checksum import Key, Order, RowId, Rows, TooLong, TooMuch
 from raftctl.mysql.table_definitions import Definition, TableName
 from raftctl.waiting import Deadline
 
@@ -28,6 +30,13 @@ _RETRY_SECONDS: Final = 5.0  # for the smallest read: a lock or a cold disk may 
 SUSPECTS_AT_ONCE = 10_000  # they share one wait for replication
 _SLOW_RANGES_MAX: Final = 10
 _KEYS_SHOWN: Final = 5
+
+
+class Place(NamedTuple):
+    """The rows up to the key `after` are compared. In another `order`, the key means nothing."""
+
+    order: Order
+    after: Key
 
 
 class _TooSlow(Exception):
@@ -68,35 +77,47 @@ class _Portion:
 
 
 class TableComparison:
-    """One attempt at one table. What it has found stays valid if `run` raises an error."""
+    """One attempt at one table. What it has found stays valid if `run` raises an error.
 
-    def __init__(self, members: Members, name: TableName) -> None:
+    `without`: members that take no part in it. `compared`: those whose rows were read, or that need no reading.
+    `place`: where it begins, and afterwards where it has paused. None is the table's start, and then its end."""
+
+    def __init__(
+        self, members: Members, name: TableName, *, without: Collection[str] = (), place: Place | None = None
+    ) -> None:
         self.members = members
         self.name = name
+        self.place = place
+        self.compared: tuple[str, ...] = ()
+        self._without = without
         self.rows = 0
         self.differences: list[Difference] = []
         self.unsettled: list[Gap] = []
         self.skipped: list[Gap] = []
 
-    def run(self, progress: Callable[[int], None]) -> None:
-        """`progress` gets the number of rows so far. Raises Disturbed or OutOfTime."""
+    def run(self, progress: Callable[[int], None], *, pause_seconds: float = math.inf) -> None:
+        """`progress` gets the number of rows so far. Raises Disturbed or OutOfTime.
+
+        After `pause_seconds`, it pauses at the end of the next range."""
+        start, self.place = self.place, None
         found = self.definitions()
         self._compare_definitions(found)
-        if (expected := found[self.members.primary]) is None:
-            return
-        alike = {member: one for member, one in found.items() if one and one.shape == expected.shape}
-        if not expected.has_durable_rows:
+        expected = found[self.members.primary]
+        alike = {member: one for member, one in found.items() if one and expected and one.shape == expected.shape}
+        if expected is not None and not expected.has_durable_rows:
             text = f"a {expected.engine} table has no durable rows of its own"
             self.skipped.append(Gap(Reason.ENGINE, text, table=str(self.name)))
         elif len(alike) > 1:
-            _Scan(self, alike).run(progress)
+            self.place = _Scan(self, alike).run(progress, start, Deadline(pause_seconds))
+        self.compared = tuple(alike or (member for member, one in found.items() if one is None))
 
     def definitions(self) -> dict[str, Definition | None]:
-        return self.members.each(lambda member: self.members.definition(member, self.name))
+        names = [name for name in self.members.names if name not in self._without]
+        return self.members.each(lambda member: self.members.definition(member, self.name), names)
 
     def judges(self, members: Collection[str]) -> Collection[str]:
         """Return those who can outvote the primary. A source is right even against all members."""
-        return () if self.members.is_source else members
+        return members if self.members.can_outvote else ()
 
     def require_unchanged(self, before: Mapping[str, Definition | None]) -> None:
         if not before.items() <= self.definitions().items():
@@ -143,12 +164,9 @@ class _Scan:
         self._definitions = definitions
         self._columns = columns = definitions[members.primary].columns
         self._order = order = Order.best(list(definitions.values()))
-        self._readers = {
-            name: Reader(
-                members.sessions[name], table.name, columns, order, members.limits.statement_seconds, members.is_source
-            )
-            for name in definitions
-        }
+        self._reading = Reading(table.name, columns, order, members.limits.statement_seconds, members.is_source)
+        self._readers = list(definitions)
+        self._busy_seconds = 0.0  # of the last read, on the slowest server
         overwritten = [column.kind != "json" for column in columns] if order.unique else [False]
         self._suspects = Suspects[RowId](members.primary, overwritten)
         self._found_in: dict[RowId, _Bounds] = {}
@@ -157,7 +175,9 @@ class _Scan:
         self._after: Key | None = None
         self._through: Key | None = None
 
-    def run(self, progress: Callable[[int], None]) -> None:
+    def run(self, progress: Callable[[int], None], start: Place | None, pause: Deadline) -> Place | None:
+        """Return where it has paused, None at the end."""
+        self._after = start.after if start and start.order == self._order else None
         slow_ranges = 0
         while len(self._readers) > 1:
             self._members.keep_pace()
@@ -171,47 +191,45 @@ class _Scan:
             progress(self._table.rows)
             if self._through is None:
                 self._settle()
-                return
+                return None
             self._after = self._through
-            if len(self._suspects) >= SUSPECTS_AT_ONCE:
+            if len(self._suspects) >= SUSPECTS_AT_ONCE or pause.has_passed:
                 self._settle()
                 self._leave_out_hopeless()
+                if pause.has_passed and len(self._readers) > 1:
+                    return Place(self._order, self._after)
+        return None
 
     def _compare_range(self) -> float:
         # The slowest member chooses the range's end: it may have many rows where the others have none.
         size, self._through = self._range_size, None
         guide = size.slowest if size.slowest in self._readers else self._members.primary
-        self._through = self._read(lambda one: one.key_after(self._after, size.rows), [guide])[guide]
-        where = self._order.between(self._after, self._through)
-        digests = self._read(lambda one: one.digest(where))
-        seconds = self._busy_seconds(list(digests))
+        self._through = self._read(KeyAfter(self._reading, self._after, size.rows), [guide])[guide]
+        bounds = self._after, self._through
+        digests = self._read(Digest(self._reading, *bounds))
+        seconds = self._busy_seconds
         if len(set(digests.values())) > 1:
-            new = self._suspects.add(self._read(lambda one: one.rows(where)))
-            self._found_in |= dict.fromkeys(new, (self._after, self._through))
+            new = self._suspects.add(self._read(RowsBetween(self._reading, *bounds)))
+            self._found_in |= dict.fromkeys(new, bounds)
         self._table.rows += digests[self._members.primary][0]
         return seconds
 
-    def _read[T](self, read: Callable[[Reader], T], names: Sequence[str] = ()) -> dict[str, T]:
+    def _read[T](self, question: Question[tuple[T, float]], names: Sequence[str] = ()) -> dict[str, T]:
         """Read on these members or on all."""
-        names = names or list(self._readers)
-        found = self._members.each(lambda name: read(self._readers[name]), names)
-        if self._members.limits.rests:
-            time.sleep(self._busy_seconds(names))
-        return found
-
-    def _busy_seconds(self, names: Sequence[str]) -> float:
-        return max(self._readers[name].busy_seconds for name in names)
+        answers = self._members.read(question, names or self._readers)
+        self._busy_seconds = max(seconds for _, seconds in answers.values())
+        self._members.rest(self._busy_seconds)
+        return {name: answer for name, (answer, _) in answers.items()}
 
     def _read_suspects(self) -> dict[str, Rows]:
         keys = sorted({key for key, _ in self._suspects.items})
         found: dict[str, Rows] = {name: {} for name in self._readers}
 
         def read_some() -> float:
-            where = self._order.among(keys[: self._lookup_size.rows])
-            for name, rows in self._read(lambda one: one.rows(where, by_column=True)).items():
+            for name, rows in self._read(CellsAt(self._reading, tuple(keys[: self._lookup_size.rows]))).items():
                 found[name] |= rows
             del keys[: self._lookup_size.rows]
-            return self._busy_seconds(list(found))
+            return self._busy_seconds
 
         while keys:
             self._lookup_size.fit(read_some)
@@ -241,7 +259,7 @@ class _Scan:
         for name in list(self._readers):
             if sum(one.rows for one in self._table.differences if one.member == name) >= DIFFERENT_ROWS_MAX:
                 self._add_gap(Reason.TOO_MANY, "too many rows differ before this range", name, (self._after, None))
-                del self._readers[name]
+                self._readers.remove(name)
         if self._members.primary not in self._readers:
             self._readers.clear()
 

@@ -9,7 +9,7 @@ from raftctl.planner.prediction.estimates import about, backlog_text
 from raftctl.reports.facts import MySQLState
 from raftctl.status.advice import problems
 from raftctl.status.issues import zone_text
-from raftctl.status.model import BackupRow, ClusterStatus, IssueCode, MemberRow, SourceRow
+from raftctl.status.model import BackupRow, ClusterStatus, ComparisonRow, IssueCode, MemberRow, SourceRow
 
 UNREACHABLE: Final = "unreachable"
 NOT_ASKED: Final = "not asked"
@@ -139,6 +139,21 @@ def backup_text(backup: BackupRow) -> str:
         f"archive lag {archive_lag(backup)}" + (f" ({backup.archiver} archives)" if backup.archiver else ""),
     ]
     return ", ".join(filter(None, parts))
+
+
+def comparison_text(row: ComparisonRow) -> str:
+    """Return "" before the first comparison of all tables, unless something keeps it from running."""
+    parts = []
+    if row.last_compared:
+        parts.append(f"all tables last found equal {row.last_equal}" if row.last_equal else "never found all equal")
+    if row.last_compared != row.last_equal:
+        parts.append(f"last compared {row.last_compared}")
+    if row.not_compared:
+        more = row.not_compared_count - 1
+        parts.append(f"could not compare {row.not_compared[0]}" + (f" (and {more} more)" if more else ""))
+    if row.error:
+        parts.append(f"the comparison pauses: {row.error}")
+    return f"rows: {'; '.join(parts)}" if parts else ""
 
 
 def verified_text(at: str | None, seconds: float | None) -> str:

@@ -19,6 +19,7 @@ from raftctl.cluster.rules import (
     access,
     bookmarks,
     changes,
+    comparisons,
     group,
     losses,
     maintenance,
@@ -76,6 +77,7 @@ def remember(state: ClusterState, command: c.AnyCommand, *, was_primary: str, in
     if isinstance(command, c.Record):
         return state
     state = bookmarks.remember(changes.remember(state, command, was_primary=was_primary), command)
+    state = comparisons.remember(state, command)
     return stops.remember(rebuilds.remember(losses.remember(state, command), command), command, index)
 
 
@@ -104,7 +106,7 @@ def assert_invariants(state: ClusterState, *, before: ClusterState | None = None
     if state.phase is not Phase.UNINITIALIZED:
         assert bool(state.primary) != changing, "there is a primary unless a switchover or failover runs"
         _ENGINES[state.engine].assert_invariants(state)
-    for part in (bookmarks, changes, defaults, losses, rebuilds, sources, stops):
+    for part in (bookmarks, changes, comparisons, defaults, losses, rebuilds, sources, stops):
         part.assert_invariants(state)
     if before is not None and state.incarnation == before.incarnation:
         assert state.epoch - before.epoch in (0, 1), "epochs grow by one"
@@ -274,6 +276,7 @@ _HANDLERS: Final[Mapping[type, Handler]] = {
     c.AdvanceTimers: timers.advance,
     **bookmarks.HANDLERS,
     **changes.HANDLERS,
+    **comparisons.HANDLERS,
     **losses.HANDLERS,
     **membership.HANDLERS,
     **rebuilds.HANDLERS,

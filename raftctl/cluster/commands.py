@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from raftctl.cluster.comparisons import Occasion, Round, TableResult, listed
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import (
@@ -515,6 +516,46 @@ class LearnFindings(Command, frozen=True, kw_only=True, tag="learn-findings"):
         return f"the source of the channel {self.channel}: {'; '.join(part for part in parts if part)}"
 
 
+class CompareSoon(Command, frozen=True, kw_only=True, tag="compare-soon"):
+    """`member` asks for a comparison of these tables (rule R27)."""
+
+    member: str
+    tables: tuple[str, ...]
+    occasion: Occasion
+
+    @property
+    def why(self) -> str:
+        because = {
+            Occasion.REWRITTEN: "a statement may have rewritten",
+            Occasion.VERIFICATION: "a verification of the backups needs a comparison of",
+            Occasion.OUTDATED: "a rebuild has outdated the comparison of",
+        }
+        return f"{because[self.occasion]} {listed(self.tables)}"
+
+
+class RecordComparison(Command, frozen=True, kw_only=True, tag="compared"):
+    """The results of a comparison with the primary of `epoch`. `server_uuids`: of the members that took part."""
+
+    epoch: int
+    server_uuids: dict[str, str]
+    tables: tuple[TableResult, ...] = ()
+    round: Round | None = None
+    member: str = ""
+
+    @property
+    def why(self) -> str:
+        odd = sorted({name for one in self.tables for name in one.differing})
+        parts = [
+            f"{name} differs in {listed(one.table for one in self.tables if name in one.differing)}" for name in odd
+        ]
+        if equal := [one.table for one in self.tables if one.equal and not one.differing]:
+            parts.append(f"no difference in {listed(equal)}")
+        if self.round is not None:
+            gaps = f", with {self.round.gap_count} gaps" if self.round.gap_count else ""
+            parts.append(f"all {self.round.tables} tables are compared{gaps}")
+        return "; ".join(parts) or f"{listed(one.table for one in self.tables)} could not be compared"
+
+
 class NoteDeliveries(Command, frozen=True, kw_only=True, tag="notified"):
     """The leader `member` stores what each of its receivers has been told. The marks of other receivers end."""
 
@@ -580,6 +621,8 @@ AnyCommand = (
     | RemoveSource
     | PinSource
     | LearnFindings
+    | CompareSoon
+    | RecordComparison
     | NoteDeliveries
     | Record
 )

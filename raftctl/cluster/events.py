@@ -75,6 +75,8 @@ class Event(enum.StrEnum):
     REMOVE_SOURCE = "remove-source", Severity.INFO
     PIN_SOURCE = "pin-source", Severity.INFO
     LEARN_FINDINGS = "learn-findings", Severity.INFO
+    COMPARE_SOON = "compare-soon", Severity.INFO
+    COMPARED = "compared", Severity.INFO
     NOTIFIED = "notified", Severity.INFO
     ZONE_PREFERRED = "zone-preferred", Severity.INFO
     PLANNED_STOP = "planned-stop", Severity.INFO

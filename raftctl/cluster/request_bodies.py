@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from raftctl.cluster.comparisons import Round, TableResult
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules.maintenance import SECONDS_MAX
 from raftctl.cluster.rules.membership import PRIORITY_MAX
@@ -163,6 +164,15 @@ class ComparedRequest(_Body, frozen=True):
 
     channel: str
     compared: Compared
+
+
+class ComparisonRequest(_Body, frozen=True):
+    """POST /v1/comparison. What `raftctl checksum` has found, with the fields of `RecordComparison`."""
+
+    epoch: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
+    server_uuids: dict[str, str]
+    tables: tuple[TableResult, ...] = ()
+    round: Round | None = None
 
 
 class SetSourceRequest(_Body, frozen=True):

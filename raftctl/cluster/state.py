@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftctl.cluster.comparisons import Comparisons
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.names import SOURCE_CHANNEL_PREFIX, join_address
 from raftctl.cluster.source_findings import SourceFindings
@@ -146,6 +147,8 @@ class Settings(msgspec.Struct, frozen=True):
     rebuild_max_bandwidth: int = 0  # MiB a second for a CLONE into a member; 0: MySQL's own settings hold
     when_slow: str = "switchover"  # switchover | warn, for a slow primary
     witness_max_log: int = 0  # bytes that a witness keeps at most (rule R26); 0: a share of its disk
+    checksum_schedule: str = "weekly"  # when all tables are compared (rule R27), as in the inventory; or "never"
+    checksum_ignore: str = ""  # patterns of tables, with commas between them
     mysqld: dict[str, str] = {}  # MySQL variables for all members (`raftctl.cluster.settings.variables`)
 
     @property
@@ -464,6 +467,7 @@ class ClusterState(msgspec.Struct, frozen=True):
     stops: dict[str, PlannedStop] = {}  # by member, until it works again (`raftctl.cluster.rules.stops`)
     notified: dict[str, Bookmark] = {}  # by receiver (`raftctl.cluster.rules.bookmarks`)
     stand_in: StandIn | None = None  # see `raftctl.cluster.rules.stand_in`
+    comparisons: Comparisons = Comparisons()  # see `raftctl.cluster.rules.comparisons`
 
     @property
     def accounts(self) -> int:

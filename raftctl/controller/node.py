@@ -50,6 +50,7 @@ from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.data.comparisons import ComparisonWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
@@ -189,9 +190,16 @@ class Node:
             on_app_message=lambda peer, body: self._dispatcher.received(peer, body),  # noqa: PLW0108 (it is made later)
             on_role_change=self._role_changed,
             on_superseded=self._superseded,
-            on_side=self.keeper.accepted if self.keeper else AcceptedSide.close,
+            on_side=self._accepted_side,
             clock=clock.now,
         )
+
+    def _accepted_side(self, side: AcceptedSide) -> None:
+        if self.keeper is not None:
+            self.keeper.accepted(side)
+        else:
+            assert self.reconciler is not None
+            self.reconciler.watcher(ComparisonWatch).accepted(side)
 
     def _make_keeper(self) -> LogKeeper:
         return LogKeeper(

@@ -14,6 +14,7 @@ from raftctl.reports.backups import Schedule
 from raftctl.secret import Secret, masked_url, url_password
 
 HINT: Final = "see docs/operate/backups.md"
+NEVER: Final = "never"
 _DAY: Final = 86400.0
 _WEEKDAYS: Final = ("thursday", "friday", "saturday", "sunday", "monday", "tuesday", "wednesday")  # as 1970 began
 _WORDS: Final = {"hourly": "1h", "daily": "02:00", "weekly": "sun 02:00"}
@@ -34,7 +35,7 @@ def backup_settings(top: Fields) -> Backup | None:
         password_file=secret_file(section, "password_file"),
         env_file=secret_file(section, "env_file"),
         schedule=_schedule(section, "schedule", "daily"),
-        verify_schedule=_verify_schedule(section),
+        verify_schedule=optional_schedule(section, "verify_schedule"),
         keep_seconds=section.duration("keep", usual.keep_seconds, low=1.0, examples="36h or 14d"),
         keep_in_minutes=_in_minutes(section.text("keep", "")),
         archive_interval_seconds=section.duration("archive_interval", usual.archive_interval_seconds, low=1.0),
@@ -74,15 +75,24 @@ def _repository(section: Fields) -> Secret:
     return Secret(name)
 
 
-def _verify_schedule(section: Fields) -> Schedule | None:
-    written = section.raw("verify_schedule")
-    if written is not None and (is_unset(written) or str(written).strip().lower() == "never"):
+def optional_schedule(section: Fields, key: str) -> Schedule | None:
+    """Read a schedule that is weekly by default. Return None for `never`."""
+    written = section.raw(key)
+    if written is not None and (is_unset(written) or str(written).strip().lower() == NEVER):
         return None
-    return _schedule(section, "verify_schedule", "weekly", also="never, ")
+    return _schedule(section, key, "weekly", also=f"{NEVER}, ")
 
 
 def _schedule(section: Fields, key: str, usual: str, *, also: str = "") -> Schedule:
     written = section.text(key, usual)
+    if (schedule := parse_schedule(written)) is None:
+        forms = 'hourly, daily, weekly, a duration such as 6h, or a time in UTC in quotes: "02:30", "Sun 02:30"'
+        section.fault(key, f"{written!r} is not a schedule", hint=f"write {also}{forms}")
+    return schedule
+
+
+def parse_schedule(written: str) -> Schedule | None:
+    """Return None for a text that is no schedule, such as `never`."""
     text = " ".join(written.lower().split())
     text = _WORDS.get(text, text)
     time = _TIME.fullmatch(text)
@@ -92,10 +102,7 @@ def _schedule(section: Fields, key: str, usual: str, *, also: str = "") -> Sched
     period = 0.0
     with contextlib.suppress(ValueError):
         period = parse_duration(text)
-    if period < 1:
-        forms = 'hourly, daily, weekly, a duration such as 6h, or a time in UTC in quotes: "02:30", "Sun 02:30"'
-        section.fault(key, f"{written!r} is not a schedule", hint=f"write {also}{forms}")
-    return Schedule(period, Schedule().offset_seconds % period)
+    return Schedule(period, Schedule().offset_seconds % period) if period >= 1 else None
 
 
 def format_schedule(schedule: Schedule) -> str:
@@ -120,7 +127,7 @@ def written_backup(backup: Backup) -> dict[str, str]:
         "password_file": backup.password_file,
         "env_file": backup.env_file,
         "schedule": format_schedule(backup.schedule),
-        "verify_schedule": format_schedule(backup.verify_schedule) if backup.verify_schedule else "never",
+        "verify_schedule": format_schedule(backup.verify_schedule) if backup.verify_schedule else NEVER,
         "keep": backup.keep_in_minutes or _without_minutes(backup.keep_seconds),
         "archive_interval": format_duration(backup.archive_interval_seconds),
         "work_dir": backup.work_dir,

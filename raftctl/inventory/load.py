@@ -29,6 +29,7 @@ from raftctl.errors import UsageError
 from raftctl.inventory import mistakes, model, relations
 from raftctl.inventory.ansible import is_safe
 from raftctl.inventory.backup_settings import backup_settings, written_backup
+from raftctl.inventory.checksum_settings import checksum_settings
 from raftctl.inventory.fields import (
     SETTINGS_HINT,
     Fields,
@@ -72,6 +73,8 @@ SETTINGS = {
     "switchover.grace": "switchover_grace",
     "rebuild.max_bandwidth": "rebuild_max_bandwidth",
     "witness.max_log": "witness_max_log",
+    "checksum.schedule": "checksum_schedule",
+    "checksum.ignore": "checksum_ignore",
     "raft.election_timeout": "election_timeout",
     "raft.heartbeat_interval": "heartbeat_interval",
     "vip.address": "vip_address",
@@ -422,6 +425,7 @@ def _settings(top: Fields, raft: Fields, failover: Fields, engine: Engine) -> tu
         mysqld=mysqld_settings(top),
         **group,
         **_vip_settings(top),
+        **checksum_settings(top),
     )
     named = {field: getattr(settings, field) for name, field in changeable(engine).items() if _is_named(top, name)}
     return settings, named | group

@@ -43,7 +43,7 @@ URGENT: Final = frozenset(code for code in IssueCode if code.entry.message_after
 _ROUTINE: Final = frozenset(
     {
         *(Event.INIT_CLUSTER, Event.LEARN_CERTIFICATE, Event.CHANGE_TIMERS, Event.NOTIFIED),
-        *(Event.PLANNED_STOP, Event.PLANNED_STOP_ENDED),
+        *(Event.PLANNED_STOP, Event.PLANNED_STOP_ENDED, Event.COMPARE_SOON, Event.COMPARED),
     }
 )
 # An issue of `status` tells these, and also when they end.

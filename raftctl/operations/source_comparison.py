@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from raftctl.checksum.members import Limits, Roles
+from raftctl.checksum.limits import Limits
+from raftctl.checksum.members import Roles
 from raftctl.checksum.report import Report
 from raftctl.checksum.run import Progress, choose_members, compare, roles
 from raftctl.checksum.source import WithSource, side_of

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftctl.backup.scratch_server import Progress as Checking
 from raftctl.checksum.causes import findings
-from raftctl.checksum.members import Limits
+from raftctl.checksum.limits import Limits
 from raftctl.client.api import in_parallel
 from raftctl.client.cluster import Cluster, requester
 from raftctl.client.wording import count

@@ -195,14 +195,14 @@ def _with_backups(names: list[str], reports: Reports) -> dict[str, BackupReport]
     return {name: told for name in names if name in reports and (told := reports[name].backup)}
 
 
-def whole_replicas(state: ClusterState, reports: Reports) -> list[str]:
+def whole_replicas(state: ClusterState, reports: Reports, use: Use = Use.BACKUP) -> list[str]:
     """Return the replicas whose rows are the primary's. Those that are least likely to be promoted come first."""
 
     def is_whole(report: MemberReport) -> bool:
         mysql, seen = report.mysql, report.observation
         if mysql is None or seen is None or mysql.state not in (MySQLState.REPLICA, MySQLState.PRIMARY):
             return False
-        return report.epoch == state.epoch and distrust(report, Use.COPY) is None
+        return report.epoch == state.epoch and distrust(report, use) is None
 
     others = [member for name, member in state.members.items() if name in reports and name != state.primary]
     others = [member for member in others if member.name not in state.drains and not state.is_to_go(member.name)]

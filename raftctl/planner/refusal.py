@@ -29,6 +29,7 @@ class Reason(enum.StrEnum):
     LAGGING = "lagging"
     ERRANT_TRANSACTIONS = "errant-transactions"
     DAMAGED_DATA = "damaged-data"
+    DATA_DIFFERS = "data-differs"
     CANNOT_CLONE = "cannot-clone"
     LACKS_REQUIRED = "lacks-required"
     MISSING_TRANSACTIONS = "missing-transactions"

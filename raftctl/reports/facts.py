@@ -11,6 +11,7 @@ from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
 from raftctl.reports.backups import BackupReport
 from raftctl.reports.clocks import ClockFacts, ClockStamp
+from raftctl.reports.differences import Differs
 from raftctl.reports.hook_facts import HookFacts
 from raftctl.reports.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
 from raftctl.reports.publishing import Publication
@@ -341,6 +342,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     has_given_up: bool = False  # outside the sync set, it has writes whose loss a person has accepted (rule R16)
     log_key: str = ""  # names its newest key for a witness's log
     log_trouble: str = ""  # why it cannot send its binary log to the witness, or get that log from there
+    differs: Differs | None = None  # its rows or tables are not the primary's (rule R27)
+    comparison_note: str = ""  # why this primary does not compare, although that is due
 
     @property
     def frozen_seconds(self) -> float:

@@ -19,6 +19,7 @@ from raftctl.reports.observation import MySQLObservation, ReceiverState, outside
 from raftctl.status.advice import with_next_steps
 from raftctl.status.backups import judge_backups
 from raftctl.status.clocks import clock_issues
+from raftctl.status.comparisons import comparison_row, difference_issues
 from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
 from raftctl.status.issues import find_issues, needed_zones, single_points, slow_failover, vip_reports
 from raftctl.status.model import (
@@ -84,7 +85,7 @@ def build_status(
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
     issues += slow_failover(state, tolerance.forecast) + tuple(variable_issues(evidence)) + of_sources
-    issues += tuple(clock_issues(evidence))
+    issues += (*difference_issues(evidence), *clock_issues(evidence))
     status = ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,
@@ -115,6 +116,7 @@ def build_status(
         failover_forecast_seconds=tolerance.forecast.seconds if tolerance.forecast else None,
         recent_failover=evidence.newest.recent_failover if evidence.newest else None,
         witness_log=witness_log,
+        comparison=comparison_row(evidence),
     )
     leader = evidence.facts.get(evidence.leader or "")
     return with_next_steps(status, leader.refused if leader else {})

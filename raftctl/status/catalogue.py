@@ -498,6 +498,31 @@ class IssueCode(enum.StrEnum):
         manual="run `raftctl member rebuild NAME`; on the primary, first switch over to the member that has the rows",
         urgency=Urgency.URGENT,
     )
+    DATA_DIFFERS = Entry(
+        "data-differs",
+        meaning="a comparison has found other rows on this replica than on the primary, although the GTIDs agree. A "
+        "failover promotes it last. Unless all replicas have old differences, it gets no reads and makes no backups",
+        topics=(Topic.REPLICATION,),
+        is_advisory=True,
+        advice="run `raftctl checksum{detail}` to see the rows. If the primary is right, run `raftctl member rebuild "
+        "{member}`. If {member} is right, first switch over to it",
+        manual="Name tables that may differ in `checksum.ignore`",
+        cases={
+            Case.REBUILDS: Form(
+                "it is certain that the replica is wrong",
+                "raftctl rebuilds it as soon as the cluster can do without it, and keeps a copy of its data. If that "
+                "does not begin, run `raftctl member rebuild {member}` at a quiet time",
+            ),
+            Case.DEFINED: Form(
+                "only a definition differs",
+                "make the same change on all members, or name the table in checksum.ignore. Then run `raftctl "
+                "checksum{detail}`",
+            ),
+        },
+        urgency=Urgency.URGENT,
+        begun="{member} differs from the primary",
+        ended="{member} no longer differs from the primary",
+    )
     DATA_DAMAGED = Entry(
         "data-damaged",
         meaning="InnoDB reports damaged data",

@@ -109,6 +109,8 @@ class Case(enum.StrEnum):
     NOT_SET_UP = "not-set-up"
     FULL = "full"
     REFILLS = "refills"
+    REBUILDS = "rebuilds"
+    DEFINED = "defined"
 
 
 @dataclasses.dataclass(frozen=True)

@@ -10,6 +10,7 @@ from raftctl.cluster.settings.durability import can_commit, stand_ins, wanted_ac
 from raftctl.cluster.settings.zones import commits_leave_zone, is_zoned
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, MemberRole, Phase
 from raftctl.planner.evidence.rehearsal import describe_path
+from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.members.rebuilds import fullest
 from raftctl.planner.prediction.estimates import about
 from raftctl.reports.facts import (
@@ -269,7 +270,10 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
         yield from _mysqld_issues(row, mysql)
         if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
             yield from _replica_issues(evidence, state, row, mysql)
-    if state and state.phase is not Phase.UNINITIALIZED and row.role == MemberRole.DATA and not row.in_sync_set:
+    facts = evidence.peers.get(row.name)
+    stands_by = facts is not None and is_wrong(facts.report) and mysql is not None and mysql.state == MySQLState.REPLICA
+    is_left_out = row.role == MemberRole.DATA and not row.in_sync_set and not stands_by
+    if state and state.phase is not Phase.UNINITIALIZED and is_left_out:
         text = "not in the sync set: it cannot acknowledge writes" + (
             "" if state.stand_in else " or become the primary"
         )

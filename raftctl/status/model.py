@@ -287,6 +287,23 @@ class VipRow(msgspec.Struct, frozen=True):
     holder: str | None
 
 
+class ComparisonRow(msgspec.Struct, frozen=True):
+    """The comparisons of the members' rows. Points in time are in RFC 3339, and say when a comparison began.
+
+    `last_equal`: the last comparison of all tables that found no difference and left nothing out.
+    `last_compared`: the last comparison of all tables. `not_compared`: the first of what that one left out.
+    `due`: the tables that are compared next. `differing`: each member's tables that are not the primary's. In both, `*`
+    stands for all tables, or for further ones. `error`: why the primary does not compare now."""
+
+    last_equal: str | None = None
+    last_compared: str | None = None
+    not_compared: tuple[str, ...] = ()
+    not_compared_count: int = 0
+    due: tuple[str, ...] = ()
+    differing: dict[str, tuple[str, ...]] = {}
+    error: str | None = None
+
+
 class BackupRow(msgspec.Struct, frozen=True):
     """The backups, as the archiver has last seen the repository. Points in time are in RFC 3339.
 
@@ -372,6 +389,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     recent_failover: RecentFailover | None = None
     refused: dict[str, str] = {}
     witness_log: WitnessLogRow | None = None  # None if no witness may stand in
+    comparison: ComparisonRow | None = None  # None without a replica
 
     @property
     def acknowledging_witness(self) -> str:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
+import pymysql
 import pytest
 
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import codes, roles, sql
 from tests.support.programs.recovery_page import in_shell, recipe
+from tests.support.waiting import wait_until
 
 
 def test_a_replica_whose_gtids_were_reset_is_rebuilt_and_applies_nothing_twice(stage, distribution):
@@ -64,6 +67,17 @@ def test_deleted_relay_logs_are_replaced_and_stop_no_failover(stage, files, has_
     stage.verify(writer)
 
 
+def resets_its_relay_log(stage, name):
+    """The controller may start the receiver again between the two statements."""
+    try:
+        sql(stage, name, "STOP REPLICA", "RESET REPLICA")
+    except pymysql.OperationalError as error:
+        if error.args[0] != 3081:  # ER_REPLICA_CHANNEL_MUST_STOP
+            raise
+        return False
+    return True
+
+
 def test_a_failover_after_a_reset_of_the_relay_logs_needs_the_flag(stage):
     primary, replicas = roles(stage)
     with stage.writing() as writer:
@@ -73,7 +87,7 @@ def test_a_failover_after_a_reset_of_the_relay_logs_needs_the_flag(stage):
         assert writer.wait_for(100, 60)
         stage.sandbox.kill(primary, Target.HOST)
     for name in replicas:
-        sql(stage, name, "STOP REPLICA", "RESET REPLICA")
+        wait_until(partial(resets_its_relay_log, stage, name), what=f"{name} has reset its relay log")
     stage.wait(lambda s: s.quorum.ok and {"acknowledgements-forgotten", "held-back"} <= codes(s), "the loss is shown")
 
     refused = stage.raftctl("failover", "--yes")

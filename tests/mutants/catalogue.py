@@ -1,4 +1,4 @@
-"""The mutants: each rule of Raft, rules R13 to R26 and the claims of `status`, broken by one replacement."""
+"""The mutants: each rule of Raft, rules R13 to R27 and the claims of `status`, broken by one replacement."""
 
 from __future__ import annotations
 
@@ -432,7 +432,7 @@ MUTANTS += [
     Mutant(
         "R19: archive an unacknowledged tail", DUTIES, "return executed & GTIDSet", "return executed or GTIDSet", KEPT
     ),
-    Mutant("R19: copy a replica with errant writes", DUTIES, " and distrust(report, Use.COPY) is None", "", KEPT),
+    Mutant("R19: copy a replica with errant writes", DUTIES, " and distrust(report, use) is None", "", KEPT),
     Mutant("R19: replay what a restore gave up", CATALOG, "part.gtids & start.gtids", "part.gtids", RESTORES),
     Mutant("R19: begin with a backup that was given up", CATALOG, " if base.gtids <= start.gtids]", "]", RESTORES),
     Mutant("R19: replay across a gap", CATALOG, "None if missing else Route", "Route", RESTORES),
@@ -639,7 +639,7 @@ FETCH, FOLLOWER = "planner/semi_sync/last_writes.py", "planner/semi_sync/replica
 MUTANTS += [
     Mutant("R25: promote a member that lacks rows", TRUST, '"rows-missing", _ALL', '"rows-missing", _CHOICES', TRUSTED),
     Mutant("R25: no failover after a filter", TRUST, '"rows-filtered", _CHOICES', '"rows-filtered", _ALL', TRUSTED),
-    Mutant("R25: no reads beside a delay", TRUST, '"delayed", Use.COPY', '"delayed", _CHOICES', TRUSTED),
+    Mutant("R25: no reads beside a delay", TRUST, '"delayed", _COPY', '"delayed", _CHOICES', TRUSTED),
     Mutant("R25: serve wrong rows", "controller/api/role.py", "None or distrust(report, Use.READS)", "None", TRUSTED),
     Mutant("R25: serve without a majority", IN_GROUP, "not view_of(seen).has_majority or ", "", ISOLATED),
     Mutant(
@@ -2049,4 +2049,32 @@ MUTANTS += [
         "state.acting_witness",
         STAND_IN,
     ),
+]
+FINDINGS, FOUND = "cluster/rules/comparisons.py", "tests/unit/cluster/test_comparison_rules.py"
+DIFFERS, ACTS = "reports/differences.py", "tests/unit/planner/test_differing_members.py"
+REPAIR = "planner/members/comparisons.py"
+MUTANTS += [
+    Mutant("R27: take a result of an earlier epoch", FINDINGS, "command.epoch != state.epoch or ", "", FOUND),
+    Mutant(
+        "R27: let the primary confirm itself",
+        FINDINGS,
+        "=bool(replicas.keys() & result.equal)",
+        "=bool(result.equal)",
+        FOUND,
+    ),
+    Mutant("R27: blame a rewrite for old drift", FINDINGS, "Unlike.VALUES and before is None", "Unlike.VALUES", FOUND),
+    Mutant("R27: outvote an earlier primary", FINDINGS, "(Drift.SERVED, Drift.RECURS)", "(Drift.RECURS,)", FOUND),
+    Mutant("R27: rebuild again and again", FINDINGS, "(Drift.SERVED, Drift.RECURS)", "(Drift.SERVED,)", FOUND),
+    Mutant("R27: settle a later request", FINDINGS, " or due.serial != result.serial", "", FOUND),
+    Mutant(
+        "R27: call a round with gaps equal", FINDINGS, "has_differences or done.gap_count", "has_differences", FOUND
+    ),
+    Mutant(
+        "R27: no readers beside old drift", DIFFERS, "(self.has_rival and self.drifts != {Drift.UNSURE})", "True", ACTS
+    ),
+    Mutant("R27: serve renumbered rows", DIFFERS, "bool(self.drifts & _FRESH) or ", "", ACTS),
+    Mutant("R27: rebuild without certainty", REPAIR, " or not differs.is_certain", "", ACTS),
+    Mutant("R27: rebuild a needed replica", REPAIR, " and can_spare(state, view, name)", "", ACTS),
+    Mutant("R27: promote it like any other", TRUST, "int(report.differs is not None)", "0", ACTS),
+    Mutant("R27: let it acknowledge", "planner/semi_sync/sync_set.py", " or _set_aside(state, view, member)", "", ACTS),
 ]

@@ -11,7 +11,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftctl.checksum.members import Limits, Roles
+from raftctl.checksum.limits import Limits
+from raftctl.checksum.members import Roles
 from raftctl.checksum.report import Report
 from raftctl.checksum.run import compare
 from raftctl.checksum.source import WithSource

@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
+from raftctl.checksum.limits import LAG_SECONDS, STATEMENT_SECONDS, Limits
 from raftctl.cli.app import Output
 from raftctl.cli.options import Options, members, seconds, with_options
 from raftctl.cli.views import render
-lazy from raftctl.checksum.members import Limits
 lazy from raftctl.checksum.report import Difference, Report, Result
 lazy from raftctl.checksum.run import compare_cluster
 lazy from raftctl.cli.views.progress import shown
@@ -19,9 +19,6 @@ lazy from raftctl.client.lookup import require_administrator
 lazy from raftctl.client.wording import count
 lazy from raftctl.operations.source_comparison import compare_source
 lazy from raftctl.operations.sources import SourceChange
-
-STATEMENT_SECONDS = 0.07  # leaves mysqld time to end the statement within 100 ms
-LAG_SECONDS = 60.0
 
 Patterns = Annotated[
     list[str] | None,
@@ -90,6 +87,9 @@ def checksum(
 
     Runs beside your applications: it writes nothing, locks no row, and throttles itself. Exits with 0 if all members
     are equal, and with 1 if they differ or something could not be compared. Logs in to MySQL as bootstrap does.
+
+    The cluster also compares by itself, and acts on this command's result as on its own: it rebuilds a replica that
+    differs while another one agrees with the primary.
 
     Example: raftctl checksum shop.orders
     """

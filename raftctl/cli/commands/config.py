@@ -58,6 +58,7 @@ _REMOVABLE = (
     "failover.prefer_zone=",
     "failover.max_outage=",
     "rebuild.max_bandwidth=",
+    "checksum.ignore=",
 )
 UNCHANGED = "nothing to do: the cluster already uses these settings"
 
@@ -143,7 +144,8 @@ def set_(options: Options, changes: Changes, dry_run: DryRun = False, yes: Yes =
 
     Possible settings: durability, durability_policy, acknowledge_from, failover.automatic, failover.cooldown,
     failover.prefer_zone, failover.max_outage, failover.fast_catch_up, failover.when_slow, switchover.grace,
-    rebuild.max_bandwidth, witness.max_log, raft.election_timeout, raft.heartbeat_interval, vip.address, vip.interface.
+    rebuild.max_bandwidth, witness.max_log, checksum.schedule, checksum.ignore, raft.election_timeout,
+    raft.heartbeat_interval, vip.address, vip.interface.
     With `engine: group` also: group.single_primary_mode, group.member_expel_timeout,
     group.unreachable_majority_timeout, group.exit_state_action, group.consistency. The inventory file does not change:
     write the new values into it yourself. A value that you have set stays when an upgrade brings a new default, even if

@@ -157,6 +157,7 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
         _summary(status),
         *zones,
         *backup,
+        *([Text(compared)] if status.comparison and (compared := wording.comparison_text(status.comparison)) else []),
         *(Text(wording.source_text(row)) for row in status.sources),
         *forecast,
         note,

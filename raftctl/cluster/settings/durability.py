@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.cluster.comparisons import PATTERNS_LENGTH_MAX
 from raftctl.cluster.rules.membership import ZONE_LENGTH_MAX
 from raftctl.cluster.settings import vip
 from raftctl.cluster.settings.zones import by_zone, is_zoned, zones_of
@@ -86,7 +87,8 @@ def are_valid_settings(settings: Settings, data_members: Collection[str], engine
     if not re.fullmatch(rf"[^\x00-\x1f\x7f]{{0,{ZONE_LENGTH_MAX}}}", settings.failover_prefer_zone):
         return False
     words = (settings.durability, settings.group_name, settings.group_exit_state_action, settings.group_consistency)
-    if max(map(len, words)) > _WORD_LENGTH_MAX:
+    is_long = max(map(len, (*words, settings.checksum_schedule))) > _WORD_LENGTH_MAX
+    if is_long or len(settings.checksum_ignore) > PATTERNS_LENGTH_MAX:
         return False
     times = (settings.failover_cooldown, settings.heartbeat_interval, settings.election_timeout)
     if not all(map(math.isfinite, times)) or settings.failover_cooldown < 0:

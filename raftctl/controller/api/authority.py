@@ -76,6 +76,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "POST /v1/access/grant": ADMINISTRATOR_ONLY,
     "POST /v1/access/revoke": ADMINISTRATOR_ONLY,
     "POST /v1/access/recovered": ADMINISTRATOR_ONLY,
+    "POST /v1/comparison": ADMINISTRATOR_ONLY,
     "POST /v1/sources/try": ADMINISTRATOR_ONLY,
     "POST /v1/sources/record": ADMINISTRATOR_ONLY,
     "POST /v1/sources/compared": ADMINISTRATOR_ONLY,

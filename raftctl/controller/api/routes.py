@@ -23,6 +23,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import (
     AddRequest,
     ComparedRequest,
+    ComparisonRequest,
     DrainRequest,
     FailoverRequest,
     GrantRequest,
@@ -146,6 +147,7 @@ class Api:
                 web.post("/v1/access/grant", self._commits(GrantRequest, _grant)),
                 web.post("/v1/access/revoke", self._commits(RevokeRequest, _revoke)),
                 web.post("/v1/access/recovered", self._commits(RecoveredRequest, self._recovered)),
+                web.post("/v1/comparison", self._commits(ComparisonRequest, lambda r: c.RecordComparison(**asdict(r)))),
                 web.post("/v1/sources/try", self.try_source),
                 web.post("/v1/sources/record", self.source_record),
                 web.post("/v1/sources/compared", self.source_compared),

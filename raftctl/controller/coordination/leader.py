@@ -433,9 +433,10 @@ def _is_open(report: MemberReport | None) -> bool:
 
 
 def _has_failed(state: ClusterState, member: str) -> bool:
-    """Whether a lockout of this replica counts as flapping: it is not a step of a rebuild, or of becoming passive."""
+    """Whether a lockout of this replica counts as flapping: raftctl has no reason of its own for it."""
     becomes_passive = member in state.acknowledgers and is_too_near(state, member, state.primary)
-    return state.engine.traits.counts_acks and member not in state.rebuilds and not becomes_passive
+    is_planned = member in state.rebuilds or member in state.comparisons.differing or becomes_passive
+    return state.engine.traits.counts_acks and not is_planned
 
 
 def _rests(member: str, lockouts: int) -> Refusal:

@@ -7,7 +7,15 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import pack, unpack
-from raftctl.cluster.commands import CancelRebuild, LearnFindings, PinSource, Record, Rejection
+from raftctl.cluster.commands import (
+    CancelRebuild,
+    CompareSoon,
+    LearnFindings,
+    PinSource,
+    Record,
+    RecordComparison,
+    Rejection,
+)
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Member, ServerCertificate
 from raftctl.cluster.versions import NEEDS_RISE, RAISE_IT
@@ -111,7 +119,7 @@ class WriteHistory(msgspec.Struct, frozen=True, tag="write-history"):
 class Propose(msgspec.Struct, frozen=True, tag="propose"):
     """Commit a command in this member's name. For a CancelRebuild, send `request_for(state, command)`."""
 
-    command: CancelRebuild | LearnFindings | PinSource
+    command: CancelRebuild | CompareSoon | LearnFindings | PinSource | RecordComparison
 
 
 class PreStop(msgspec.Struct, frozen=True, tag="pre-stop"):

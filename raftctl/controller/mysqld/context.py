@@ -12,7 +12,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import Member
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.history import History
-from raftctl.controller.coordination.messages import MemberRequest
+from raftctl.controller.coordination.messages import MemberRequest, OperationResult
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import ServiceManager
 from raftctl.mysql.connection.client import Endpoint
@@ -48,7 +48,7 @@ class MysqldContext:
     password: Callable[[str, str], Secret]
     held_by: Callable[..., Awaitable[GTIDSet]]
     events_of: Callable[[str], Awaitable[EventList | None]]  # asks the primary for its scheduled events
-    ask_leader: Callable[[MemberRequest], Awaitable[object]]
+    ask_leader: Callable[[MemberRequest], Awaitable[OperationResult]]
     password_of: Callable[[str, str], Awaitable[Secret]] = _no_password  # asks a member for that of a source's channel
     table_files_of: Callable[[str, Question], Coroutine[None, None, Answer]] = _no_files  # asks the primary
     report_now: Callable[[], None] = lambda: None

@@ -491,9 +491,14 @@ class Rebuilder:
         return None  # the pre-start check tells the history when the copy is complete
 
     def _surplus(self) -> str:
-        """Name the tables outside InnoDB of which this member has rows that the primary lacks."""
+        """Name the tables of which this member has rows that the primary lacks, and applications may have seen."""
         report = self.context.reports().get(self.context.me)
-        return ", ".join(report.fitness.surplus) if report else ""
+        if report is None:
+            return ""
+        differs = report.differs
+        was_primary = self.context.log.state.previous_primary == self.context.me
+        is_wanted = differs is not None and (was_primary or not differs.is_certain)
+        return ", ".join((*report.fitness.surplus, *([differs.tables] if differs and is_wanted else ())))
 
     def _do_without(self, what: str, error: Exception, epoch: int, *, must_wait: bool) -> None:
         """A copy of `what` has failed. Raise OnlyCopy if the rebuild `must_wait` for it, else tell the history."""
@@ -508,7 +513,8 @@ class Rebuilder:
         state = self.context.log.state
         was_primary = state.engine.traits.uses_channel and state.previous_primary == self.context.me
         errant = alone & self.errant() if was_primary else self._written_here(alone)
-        return bool(errant) or await self._act(self.keeper.was_written)
+        report = self.context.reports().get(self.context.me)
+        return bool(errant or (report and report.differs)) or await self._act(self.keeper.was_written)
 
     def _written_here(self, alone: GTIDSet) -> GTIDSet:
         """Return those of `alone` that did not come by replication. In a MySQL group, only their UUID tells."""

@@ -40,10 +40,12 @@ from raftctl.controller.watchers.binlogs.backups import BackupWatch
 from raftctl.controller.watchers.binlogs.expiry import BinlogExpiryWatch
 from raftctl.controller.watchers.binlogs.rotation import BinlogRotationWatch
 from raftctl.controller.watchers.data import high_water
+from raftctl.controller.watchers.data.comparisons import ComparisonWatch
 from raftctl.controller.watchers.data.emptied import EmptiedWatch
 from raftctl.controller.watchers.data.errant import ErrantRepairWatch, ErrantWatch
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.controller.watchers.data.relaxed import RelaxedWatch
+from raftctl.controller.watchers.data.rewrites import RewriteWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.data.unsynced import RelayLogWatch
 from raftctl.controller.watchers.health import pulse
@@ -116,6 +118,8 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     CertificateWatch,
     EmptiedWatch,
     TableDonorWatch,
+    RewriteWatch,
+    ComparisonWatch,
     FitnessWatch,
     ProgressWatch,
     BlockedApplierWatch,
@@ -255,6 +259,7 @@ class MysqldReconciler:
             stopped_epoch=self.memory.proofs.stopped_epoch,
             log_key=self.watcher(WitnessLogWatch).newest_key,
             log_trouble=self.watcher(WitnessLogWatch).trouble,
+            comparison_note=self.watcher(ComparisonWatch).note,
         )
 
     @property

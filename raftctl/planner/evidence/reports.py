@@ -271,6 +271,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         report.unfit,
         report.fitness.missing_rows,
         report.fitness.emptied,
+        report.differs,
         report.unsynced,
         report.relaxed,
         report.forgot,

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from raftctl.cluster.rules.losses import FLAG
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.refusal import Reason, Refusal
+from raftctl.reports.differences import Differs
 from raftctl.reports.facts import Fitness, MemberReport
 
 READERS_LAG_SECONDS: Final = 10.0  # beyond a configured delay. With more, `status` warns, and `/replica` says no
@@ -21,14 +22,17 @@ class Use(enum.Flag):
     """What the rows are needed for."""
 
     READS = enum.auto()
-    COPY = enum.auto()  # as a donor, for a base backup, or for the archive
+    BACKUP = enum.auto()  # for a base backup, or for the archive
+    DONOR = enum.auto()
     SWITCHOVER = enum.auto()
     FAILOVER = enum.auto()
     FOUNDING = enum.auto()  # to start a lost MySQL group again, or to go on as its last member
 
 
-_CHOICES: Final = Use.READS | Use.COPY | Use.SWITCHOVER  # the primary can do these instead
+_COPY: Final = Use.BACKUP | Use.DONOR
+_CHOICES: Final = Use.READS | _COPY | Use.SWITCHOVER  # the primary can do these instead
 _ALL: Final = _CHOICES | Use.FAILOVER | Use.FOUNDING
+_DIFFERS: Final = "differs from the primary in {}"
 
 
 class Distrust(NamedTuple):
@@ -47,6 +51,7 @@ def _doubts(report: MemberReport) -> list[Distrust]:
     """Return all that speaks against the member's rows, the gravest first."""
     fitness, seen, name = report.fitness, report.observation, report.member
     filters, delay = (seen.by_hand.filters, seen.by_hand.delay_seconds) if seen else ((), 0)
+    differs = report.differs
     lacks, no_target = _lacks(fitness), Reason.NO_TARGET
     is_filtered = fitness.only_filtered and not fitness.emptied
     # A group's founder may have errant transactions: those of a second group can be the newest writes.
@@ -64,16 +69,26 @@ def _doubts(report: MemberReport) -> list[Distrust]:
         (is_filtered and lacks, "rows-filtered", _CHOICES, no_target, "{}"),
         # A failover compares the transactions themselves (rule R16).
         (report.lost, "lost", _CHOICES, Reason.MISSING_TRANSACTIONS, "has lost transactions that it had: {}"),
+        (differs and differs.tables, "data-differs", _barred_by(differs), Reason.DATA_DIFFERS, _DIFFERS),
         # Readers may want such a replica, but a copy of it is not a copy of the primary.
-        (fitness.unfit_as_data, "unfit-as-data", Use.COPY, no_target, "would be unfit as a data member: {}"),
-        (", ".join(filters), "filtered", Use.COPY, no_target, "has {}"),
-        (delay, "delayed", Use.COPY, no_target, "has a delay of {} s"),
+        (fitness.unfit_as_data, "unfit-as-data", _COPY, no_target, "would be unfit as a data member: {}"),
+        (", ".join(filters), "filtered", _COPY, no_target, "has {}"),
+        (delay, "delayed", _COPY, no_target, "has a delay of {} s"),
     )
     return [
         Distrust(code, bars, reason, f"{name} {text.format(found)}", can_be_accepted=code == "rows-missing")
         for found, code, bars, reason, text in table
         if found
     ]
+
+
+def _barred_by(differs: Differs | None) -> Use:
+    """A failover may promote such a member, as the last resort (rule R27)."""
+    if differs is None or not differs.is_avoided:
+        return Use.DONOR
+    if differs.is_wrong:
+        return _CHOICES
+    return _COPY | Use.READS if differs.has_other_rows else _COPY
 
 
 def _lacks(fitness: Fitness) -> str:
@@ -107,9 +122,21 @@ def refuse_promotion(state: ClusterState, report: MemberReport, use: Use, *, acc
 
 
 def drawback(report: MemberReport) -> int:
-    """Rank the candidates of a failover: 0 if a switchover would take the member too, more for a graver doubt."""
-    found = distrust(report, Use.SWITCHOVER)
-    return 0 if found is None else 1 + found.can_be_accepted + 2 * (found.reason is Reason.DAMAGED_DATA)
+    """Rank the candidates of a failover: 0 if nothing speaks against the member, more for a graver doubt."""
+    if (found := distrust(report, Use.SWITCHOVER)) is None:
+        return int(report.differs is not None)
+    return 2 + found.can_be_accepted + 2 * (found.reason is Reason.DAMAGED_DATA)
+
+
+def is_wrong(report: MemberReport | None) -> bool:
+    """Whether the member differs so that it acknowledges only while no other replica can."""
+    return report is not None and report.differs is not None and report.differs.is_wrong
+
+
+def changed_rows(state: ClusterState, report: MemberReport) -> str:
+    """Say which rows applications would miss, or find changed, after the promotion of this member. "" if none."""
+    differs = f"{report.member} {_DIFFERS.format(report.differs.tables)}" if report.differs else ""
+    return "; ".join(filter(None, (lacking_rows(state, report), differs)))
 
 
 def lacking_rows(state: ClusterState, report: MemberReport) -> str:

@@ -31,7 +31,7 @@ from raftctl.planner.disaster.forced import choose_data
 from raftctl.planner.evidence.high_water import would_lose
 from raftctl.planner.evidence.rehearsal import failures_in
 from raftctl.planner.evidence.reports import awaits_drain
-from raftctl.planner.evidence.trust import Use, lacking_rows, refuse_promotion
+from raftctl.planner.evidence.trust import Use, changed_rows, lacking_rows, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, judge
 from raftctl.planner.group.forced import explain_damaged, explain_diverged, explain_missing, founders
 from raftctl.planner.group.local import view_of
@@ -125,7 +125,8 @@ def _elected(state: ClusterState, view: ClusterView, group: GroupView) -> str:
 
 def _follow(state: ClusterState, view: ClusterView, elected: str) -> Verdict:
     lacks = lacking_rows(state, view.members[elected].report) if elected in view.members else ""
-    why = f"the group has elected {elected}" + (f"; {lacks}" if lacks else "")
+    changed = changed_rows(state, view.members[elected].report) if elected in view.members else ""
+    why = f"the group has elected {elected}" + (f"; {changed}" if changed else "")
     return Verdict(FollowGroup(based_on=state.version, primary=elected, why=why, lacks_rows=bool(lacks)))
 
 
@@ -286,7 +287,7 @@ def _promote_founder(
             return _wait(Reason.WOULD_LOSE_WRITES, _explain_choice(state, left[lacking[0].member]))
         return Verdict(refusals=lacking) if lacking else _wait(Reason.DAMAGED_DATA, explain_damaged(state, up))
     founder = _best_founder(state, view, left, able)
-    lacks = lacking_rows(state, left[founder])
+    lacks, changed = lacking_rows(state, left[founder]), changed_rows(state, left[founder])
     return Verdict(
         Promote(
             based_on=state.version,
@@ -298,7 +299,7 @@ def _promote_founder(
             proof=Proof.PRIMARY_FENCED,
             reporters=tuple(left),
             lacks_rows=bool(lacks),
-            why=f"has all transactions of {', '.join(left)}" + (f"; {lacks}" if lacks else ""),
+            why=f"has all transactions of {', '.join(left)}" + (f"; {changed}" if changed else ""),
         )
     )
 
@@ -318,10 +319,8 @@ def _best_founder(state: ClusterState, view: ClusterView, left: Mapping[str, Mem
     able = [m for m in able if _foreign_gtids(left[m]).count() == most]
     # A group may refuse every member whose MySQL is older than its founder's.
     first = {m: (m != state.target, m == failed, len(failures_in(state, view, m)), view.mysql_version(m)) for m in able}
-    return min(
-        able,
-        key=lambda m: (bool(lacking_rows(state, left[m])), first[m], m in state.drains, m in behind, rank(state, m), m),
-    )
+    doubts = {m: (bool(lacking_rows(state, left[m])), bool(changed_rows(state, left[m]))) for m in able}
+    return min(able, key=lambda m: (doubts[m], first[m], m in state.drains, m in behind, rank(state, m), m))
 
 
 def _foreign_gtids(report: MemberReport) -> GTIDSet:

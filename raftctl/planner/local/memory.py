@@ -17,7 +17,7 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence import rehearsal
 from raftctl.planner.evidence.high_water import Held, HighWater, needs_purged, unreplicated
-from raftctl.planner.evidence.trust import refuse_switchover
+from raftctl.planner.evidence.trust import drawback
 from raftctl.planner.evidence.verdict import has_successor, is_slow
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.local import actions as do
@@ -62,6 +62,7 @@ from raftctl.planner.plans import (
 from raftctl.planner.semi_sync import last_writes, recovery
 from raftctl.planner.semi_sync.catch_up import Limits, Relaxation
 from raftctl.planner.view import ClusterView, receives, version_of
+from raftctl.reports.differences import differs
 from raftctl.reports.facts import (
     BROKEN_RELAY_LOG,
     STALLED_SECONDS,
@@ -489,7 +490,7 @@ class Memory:
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),
             primary_awaits_members=any(map(backlog_awaits_members, known.heard.values())),
-            has_rows_in_doubt=group is not None and refuse_switchover(self.report) is not None,
+            has_rows_in_doubt=group is not None and drawback(self.report) > 0,
             is_poor_successor=group is not None
             and (
                 self.is_slow
@@ -517,11 +518,13 @@ class Memory:
         seen = probe.observation
         rules = self._rules(state.engine)
         fenced = rules.promised_epoch(state, self._me, seen, context) if seen else 0
+        last = seen or self.report.observation
         return MemberReport(
             member=self._me,
             seq=0,
             version=state.version,
             epoch=state.epoch,
+            differs=differs(state, self._me, last.server_uuid) if last else None,
             fenced_epoch=fenced,
             holds=seen.holds if seen and fenced and not known.incomplete else GTIDSet(),
             locked=(context.proofs.locked or ()) if seen and state.primary == self._me else (),  # R6 needs later GTIDs

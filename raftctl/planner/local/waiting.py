@@ -36,7 +36,7 @@ def fills_its_role(state: ClusterState, me: str, mysql: MySQLFacts) -> bool:
     """Whether nothing is left to wait for, neither from mysqld nor from the log."""
     works = mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA) and not (mysql.error or mysql.damage)
     is_changing = me in (state.leaving, *state.rebuilds, *state.joining, *state.retiring)
-    is_left_out = me in state.data_members and me not in state.sync_set
+    is_left_out = me in state.data_members and me not in (*state.sync_set, *state.comparisons.differing)
     return works and state.phase is Phase.STEADY and _is_set_up(state, me, mysql) and not (is_changing or is_left_out)
 
 

@@ -91,6 +91,12 @@ def refuse_absence(
     return Refusal(Reason.ANOTHER_ABSENCE, text, first.member, hint)
 
 
+def can_spare(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether no write would wait, or have fewer copies, without this member."""
+    left = [m for m in state.data_members if m != name and _works(state, view, m)]
+    return _suffice(state, with_witnesses(state, view, left)) and refuse_absence(state, view, name) is None
+
+
 def _suffice(state: ClusterState, members: list[str]) -> bool:
     """The policy `available` gives up copies after a failure. Planned work must not count on that."""
     if not state.engine.traits.counts_acks:

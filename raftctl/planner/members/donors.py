@@ -11,6 +11,7 @@ from __future__ import annotations
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.backup_duties import Reports, whole_replicas
+from raftctl.planner.evidence.trust import Use
 from raftctl.planner.view import version_of
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import CLIENT_ERRORS
@@ -39,7 +40,8 @@ def near_donor(state: ClusterState, me: str, reports: Reports, held: GTIDSet) ->
     near = [m for m in neighbours(state, me) if not (m in failed and failed[m].code in CLIENT_ERRORS)]
     if own := version_of(reports[me].observation if me in reports else None)[:2]:  # CLONE needs the same series
         near = [m for m in near if m in reports and version_of(reports[m].observation)[:2] == own]
-    return next((m for m in whole_replicas(state, reports) if m in near and _can_give(reports[m], me, held)), "")
+    whole = whole_replicas(state, reports, Use.DONOR)
+    return next((m for m in whole if m in near and _can_give(reports[m], me, held)), "")
 
 
 def _can_give(report: MemberReport, me: str, held: GTIDSet) -> bool:

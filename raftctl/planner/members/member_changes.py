@@ -14,7 +14,9 @@ from raftctl.cluster.commands import BeginRebuild, BeginSwitchover
 from raftctl.cluster.settings.zones import rank
 from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.trust import drawback
 from raftctl.planner.evidence.verdict import FROZEN_SECONDS_MIN, is_slow
+from raftctl.planner.members.comparisons import rebuild_differing
 from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Reshape, Verdict
 from raftctl.planner.primary.handover import hand_over
@@ -82,7 +84,7 @@ def _repair(
         if isinstance(decided, BeginRebuild):
             return msgspec.structs.replace(decided, why=f"InnoDB reports damaged data: {said}")
         refusals += decided if isinstance(decided, list) else []
-    return refusals or None
+    return refusals or rebuild_differing(state, view, rules)
 
 
 def replace_primary(
@@ -134,4 +136,5 @@ def switchover_target(
     if not fit:
         return [r for r in refusals.values() if r] or [Refusal(Reason.NO_TARGET, "no other data member can take over")]
     drawbacks = {m: (len(failures_in(state, view, m)), view.series(m), is_slow(state, view, m)) for m in fit}
-    return min(fit, key=lambda m: (m in state.stops, drawbacks[m], rank(state, m), m))
+    doubts = {m: drawback(report) if (report := view.report(state, m)) else 0 for m in fit}
+    return min(fit, key=lambda m: (doubts[m], m in state.stops, drawbacks[m], rank(state, m), m))

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftctl.cluster.commands import CancelRebuild, CompleteRebuild
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
-from raftctl.reports.facts import MemberReport
+from raftctl.reports.facts import MemberReport, MySQLState
 
 
 def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
@@ -93,3 +93,16 @@ def end_cancelled(state: ClusterState, view: ClusterView, member: str) -> Comple
     if member not in state.cancelled_rebuilds or report is None or report.incomplete:
         return None
     return CompleteRebuild(based_on=state.version, member=member, is_cancelled=True)
+
+
+def may_request(state: ClusterState, view: ClusterView) -> bool:
+    """Whether the leader may ask for a rebuild that can wait: none is under way, and the primary is a sound donor."""
+    primary = view.up(state, state.primary)
+    if state.phase is not Phase.STEADY or state.rebuilds or primary is None:
+        return False
+    is_writable = view.mysql_state(state, state.primary) is MySQLState.PRIMARY
+    return is_writable and not (primary.damage or primary.unfit or primary.stall)
+
+
+def is_left_to_a_person(state: ClusterState, name: str) -> bool:
+    return state.paused is not None or name in state.drains or name in state.cancelled_rebuilds

@@ -91,6 +91,8 @@ def _why_doubtful(state: ClusterState, view: ClusterView, name: str, wait: float
         observed.donates for m in state.members if (observed := view.observation(state, m))
     ):  # a new epoch would end it
         return "a CLONE is running"
+    if report.differs:
+        return f"{name} differs from {state.primary}"
     refusal = refuse_switchover(report)
     return next(iter(failures_in(state, view, name).values()), "") or (refusal.text if refusal else "")
 

@@ -11,34 +11,28 @@ from __future__ import annotations
 import msgspec
 
 from raftctl.cluster.commands import BeginRebuild
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import ClusterState
 from raftctl.planner.evidence import witness
 from raftctl.planner.members.absences import refuse_absence
 from raftctl.planner.members.membership import Membership
+from raftctl.planner.members.rebuilds import is_left_to_a_person, may_request
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import ClusterView
-from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import DIVERGED
 
 
 def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) -> BeginRebuild | None:
     """Return the request for one member at a time."""
-    if state.phase is not Phase.STEADY or state.rebuilds or not _has_sound_donor(state, view):
+    if not may_request(state, view):
         return None
     for name in state.data_members:
-        if not _is_stopped_by_conflict(state, view, name) or _is_left_to_a_person(state, name):
+        if not _is_stopped_by_conflict(state, view, name) or is_left_to_a_person(state, name):
             continue
         decided = rules.request_rebuild(state, view, name, by="raftctl")
         if isinstance(decided, BeginRebuild) and _can_do_without(state, view, name):
             why = "it has errant transactions, and a conflict stops its applier"
             return msgspec.structs.replace(decided, why=why)
     return None
-
-
-def _has_sound_donor(state: ClusterState, view: ClusterView) -> bool:
-    primary = view.up(state, state.primary)
-    is_writable = view.mysql_state(state, state.primary) is MySQLState.PRIMARY
-    return primary is not None and is_writable and not (primary.damage or primary.unfit or primary.stall)
 
 
 def _is_stopped_by_conflict(state: ClusterState, view: ClusterView, name: str) -> bool:
@@ -48,10 +42,6 @@ def _is_stopped_by_conflict(state: ClusterState, view: ClusterView, name: str) -
         return False
     channel = report.observation.channel
     return bool(report.errant) and channel is not None and channel.applier_error_code in DIVERGED
-
-
-def _is_left_to_a_person(state: ClusterState, name: str) -> bool:
-    return state.paused is not None or name in state.drains or name in state.cancelled_rebuilds
 
 
 def _can_do_without(state: ClusterState, view: ClusterView, name: str) -> bool:

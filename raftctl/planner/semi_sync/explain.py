@@ -37,6 +37,7 @@ from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_fa
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.last_writes import source_for, writes
 from raftctl.planner.semi_sync.recovery import log_to_fetch
+from raftctl.planner.semi_sync.sync_set import stands_by
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import MySQLObservation, ReceiverState
@@ -365,6 +366,8 @@ def _first_write(
 
 def _cannot_follow(state: ClusterState, view: ClusterView, chosen: Promote, replica: Candidate) -> str | None:
     """Return why this member would not acknowledge the new primary's writes soon, None if it would."""
+    if stands_by(state, view, replica.name):
+        return None
     # It gets missing transactions from the new primary, and one that lacks rows still acknowledges.
     if not replica.eligible and replica.reason not in (Reason.MISSING_TRANSACTIONS, Reason.WOULD_LOSE_WRITES):
         return replica.text
@@ -416,7 +419,7 @@ def _cannot_acknowledge(state: ClusterState, view: ClusterView, member: str) -> 
     if member in state.locked:
         return f"{member} is locked out"
     if member not in state.sync_set:
-        return f"{member} is not in the sync set"
+        return None if stands_by(state, view, member) else f"{member} is not in the sync set"
     if not receives(state, report):
         channel = report.observation.channel if report.observation else None
         error = f": {channel.receiver_error}" if channel and channel.receiver_error else ""

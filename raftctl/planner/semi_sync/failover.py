@@ -17,7 +17,7 @@ from raftctl.planner.disaster.forced import choose_data
 from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.high_water import accepting_loss, committed, would_lose
 from raftctl.planner.evidence.rehearsal import failures, failures_in
-from raftctl.planner.evidence.trust import Use, distrust, drawback, lacking_rows, refuse_promotion
+from raftctl.planner.evidence.trust import Use, changed_rows, distrust, drawback, lacking_rows, refuse_promotion
 from raftctl.planner.evidence.verdict import Lost, hearing, is_slow
 from raftctl.planner.local.errant_repair import dispensable
 from raftctl.planner.local.stalls import HANGING_SECONDS
@@ -334,8 +334,8 @@ def promotion(state: ClusterState, *, target: str, pool: dict[str, MemberReport]
     sync_set = tuple(m for m, report in pool.items() if report.holds - report.harmless <= holds and not report.unfit)
     reporters = (*pool, state.stand_in.witness) if state.stand_in and proof is Proof.WITNESS_FENCED else tuple(pool)
     others = ", ".join(m for m in reporters if m != target)
-    lacks = lacking_rows(state, pool[target])
-    flaw = f"; {lacks}" if lacks else ""
+    lacks, changed = lacking_rows(state, pool[target]), changed_rows(state, pool[target])
+    flaw = f"; {changed}" if changed else ""
     passive = passive_under(state, target, sync_set)
     if in_one_zone := is_zoned(state) and len(zones_of(state, sync_set)) == 1:
         flaw += "; no replica in another zone is left to acknowledge"

@@ -21,6 +21,7 @@ from raftctl.cluster.settings.durability import acknowledges_ahead, may_lower_ac
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, zones_of
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.evidence import witness
+from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
 from raftctl.planner.view import ClusterView, receives
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -108,7 +109,29 @@ def _works(state: ClusterState, view: ClusterView, member: str) -> bool:
 
 def _leaves(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
     leaves = _let_go if state.is_to_go(member) else _lockout
-    return _shut_out(state, view, member) or leaves(state, view, member)
+    return _shut_out(state, view, member) or leaves(state, view, member) or _set_aside(state, view, member)
+
+
+def _set_aside(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
+    """Lock out a replica whose rows are wrong, so that it is never alone with the last writes (rule R27)."""
+    if member in state.passive or view.waited_seconds < GRACE_SECONDS or not _is_spared(state, view, member):
+        return None
+    return Lockout(based_on=state.version, member=member, why=f"{member} differs from {state.primary}")
+
+
+def stands_by(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether only its wrong rows keep the member out of the sync set. It joins as soon as commits need it."""
+    report = view.up(state, member)
+    is_out = member not in (*state.sync_set, *state.locked) and not state.is_to_go(member)
+    return is_out and is_wrong(report) and has_nearly_caught_up(state, view, member)
+
+
+def _is_spared(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether the member's rows are wrong, and enough other replicas acknowledge."""
+    if not is_wrong(view.report(state, member)):
+        return False
+    others = [m for m in acknowledging(state, view) if not is_wrong(view.report(state, m)) and not state.is_to_go(m)]
+    return len(others) >= max(1, state.source_acks, wanted_acks(state, state.data_members))
 
 
 def _shut_out(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
@@ -437,7 +460,7 @@ def _may_acknowledge_again(
     state: ClusterState, view: ClusterView, member: str, report: MemberReport, observation: MySQLObservation
 ) -> bool:
     """Whether a locked-out member may keep its place in the sync set."""
-    if report.errant or report.needs_rebuild or report.unfit:
+    if report.errant or report.needs_rebuild or report.unfit or _is_spared(state, view, member):
         return False  # it must leave the sync set first; after that, it needs its account for the rebuild
     if not _has_locked(state, view, member):
         return False  # wait for the lock: only then can `_shrink` tell whether writes can go on without this member
@@ -479,7 +502,7 @@ def _grow(state: ClusterState, view: ClusterView, member: str) -> GrowSyncSet | 
     observation = _observation(report)
     if report is None or report.mysql is None or observation is None or report.unfit:
         return None
-    if report.errant and not _may_help_out(state, view, report):
+    if (report.errant and not _may_help_out(state, view, report)) or _is_spared(state, view, member):
         return None
     if state.is_to_go(member) and (member in state.rebuilds or not _is_needed_after_all(state, view, member)):
         return None

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raftctl.checksum.members import Limits
+from raftctl.checksum.limits import Limits
 from raftctl.checksum.report import Report
 from raftctl.checksum.run import compare_cluster
 from raftctl.client.mysql_login import admin_endpoint, admin_secret, log_in

@@ -12,10 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raftctl.checksum import table
-from raftctl.checksum.members import Limits, Members, Roles
+from raftctl.checksum.limits import STATEMENT_SECONDS, Limits
+from raftctl.checksum.members import Members, Roles
 from raftctl.checksum.report import KeyRange, Report
 from raftctl.checksum.run import compare
-from raftctl.cli.commands.checksum import STATEMENT_SECONDS
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError
 from raftctl.mysql.checksum import Order, Reader, TooMuch, prepare

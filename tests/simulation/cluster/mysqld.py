@@ -500,7 +500,7 @@ class Mysqld:
             read_only=self.read_only,
             super_read_only=self.super_read_only,
             offline_mode=self.offline,
-            gtid_owned=gtids_of(c.transaction for c in self.waiting),
+            gtid_owned=gtids_of([*(c.transaction for c in self.waiting), *self._being_applied()]),
             gtid_executed=self.executed_set,
             gtid_purged=self.purged,
             gtid_received=self.received_set,
@@ -519,6 +519,11 @@ class Mysqld:
             changed_settings=RELAXED if self.skips_fsyncs else (),
             relay_log_synced=self.syncs_each_event,
         )
+
+    def _being_applied(self) -> list[Transaction]:
+        """After a start, only this tells a slow applier from one whose relay log lacks what its header names."""
+        applies = self.applier_running and self.heard_at is None and self.tear != 0 and not self.source_enabled
+        return [one for one in self.relay[:1] if applies and one.gtid not in self.executed]
 
     def _channel(self, now: float) -> Channel | None:
         if self.channel is None:

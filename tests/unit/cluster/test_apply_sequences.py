@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply, assert_invariants
+from raftctl.cluster.comparisons import Occasion, TableResult, Unlike
 from raftctl.cluster.settings.timers import with_times
 from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import (
@@ -26,6 +27,7 @@ from tests.support.builders.apply_builders import a_forced_membership
 from tests.support.builders.planner_builders import a_member, an_init, applied, gtids
 from tests.support.builders.settings import some_settings
 
+TABLES = st.sampled_from(("shop.a", "shop.b"))
 NAMES = st.sampled_from(("db1", "db2", "db3", "db4", "w1", "db9"))
 NAME_SETS = st.lists(NAMES, unique=True, max_size=5).map(tuple)
 SETS = st.sampled_from(("", "A:1-50", "A:1-60", "A:1-100", "A:1-100,B:1-5", "B:1-5")).map(gtids)
@@ -66,6 +68,12 @@ def command_on(draw: st.DrawFn, version: int) -> c.AnyCommand:
         case c.LearnFindings:
             channel = OutsideSource(draw(NAMES), "0123abcd", SourceLogin(name, 3306, "move")).channel
             return c.LearnFindings(member=name, channel=channel, found=SourceFindings(changed="it was reset"))
+        case c.CompareSoon:
+            return c.CompareSoon(member=name, tables=(draw(TABLES),), occasion=draw(st.sampled_from(Occasion)))
+        case c.RecordComparison:
+            result = TableResult(draw(TABLES), draw(NAME_SETS), {name: draw(st.sampled_from(Unlike))}, serial=1)
+            uuids = dict.fromkeys((name, *draw(NAME_SETS)), draw(st.sampled_from("uv")))
+            return c.RecordComparison(epoch=draw(st.integers(1, 3)), server_uuids=uuids, tables=(result,))
         case c.NoteDeliveries:
             return c.NoteDeliveries(
                 member=name, marks={"hook": Bookmark(index=0, serial=draw(st.integers(0, 2)), at_ms=0)}

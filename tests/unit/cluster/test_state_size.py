@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.codec import pack
+from raftctl.cluster.comparisons import NAMES_MAX, Occasion, Round, TableResult, Unlike
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.history import ENTRY_BYTES_MAX, HISTORY_LIMIT
 from raftctl.cluster.rules.access import CREDENTIALS_MAX
@@ -87,6 +88,12 @@ class Log:
         for number in range(CREDENTIALS_MAX):
             credential = Credential(f"user{number}", f"{number:032x}", AccessRole.VIEWER, 10**12, "01")
             self.commit(c.GrantAccess(credential=credential, by=LONG))
+        names = tuple(f"{'x' * 396}.{number}" for number in range(2 * NAMES_MAX))
+        for name in self.state.members:
+            self.commit(c.CompareSoon(member=name, tables=names, occasion=Occasion.REWRITTEN))
+        results = tuple(TableResult(name, (), dict.fromkeys(self.state.data_members, Unlike.VALUES)) for name in names)
+        uuids, done = dict.fromkeys(self.state.data_members, WIDE * 99), Round(began_ms=1, gaps=(WIDE * 999,) * 99)
+        self.commit(c.RecordComparison(epoch=self.state.epoch, server_uuids=uuids, tables=results, round=done))
         tables = tuple(f"{WIDE * 60}.{number}" for number in range(1000))
         found = SourceFindings(LONG, Stamp(WIDE * 100, 1), Compared(1, tables, tables))
         for number in range(SOURCES_MAX):

@@ -75,7 +75,7 @@ def test_wrong_rows_get_no_reads_no_copy_and_no_switchover(code: str) -> None:
 @pytest.mark.parametrize("code", DELIBERATE)
 def test_a_deliberate_filter_or_delay_only_rules_out_copies(code: str) -> None:
     report = DELIBERATE[code]
-    assert [use for use in Use if distrust(report, use)] == [Use.COPY]
+    assert [use for use in Use if distrust(report, use)] == [Use.BACKUP, Use.DONOR]
     assert is_healthy_replica(report)
     assert whole_replicas(STEADY, {"db2": report}) == []
 

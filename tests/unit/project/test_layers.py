@@ -39,12 +39,12 @@ MAY_IMPORT = {
     "publish": {*_FACTS, "inventory", "client"},
     "web": {*_DECISIONS, "client", "inventory"},
     "controller": {*_DECISIONS, *_REACH, "monitoring", "notifications", "raftnode", "consensus"}
-    | {"backup", "publish", "tls", "listener", "timed_waits", "untrusted_files", "durable_file"},
+    | {"backup", "checksum", "publish", "tls", "listener", "timed_waits", "untrusted_files", "durable_file"},
     "backup": {*_FACTS, "planner", "mysql", "hosts", "member_files", "untrusted_files"},
     "runner": {"client", "hosts", "inventory"},
     "bootstrap": {*_DECISIONS, *_REACH, "backup", "publish", "runner", "controller", "tls", "socket_owner"},
     "operations": {*_DECISIONS, *_REACH, "backup", "runner", "bootstrap", "checksum", "controller", "tls"},
-    "checksum": {*_FACTS, "client", "inventory", "mysql", "status"},
+    "checksum": {*_FACTS, "planner", "client", "inventory", "mysql", "status"},
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }

@@ -110,6 +110,7 @@ ROUTES = {
     "POST /v1/access/revoke": {"administrator"},
     "POST /v1/sources/record": {"administrator"},
     "POST /v1/sources/compared": {"administrator"},
+    "POST /v1/comparison": {"administrator"},
     "POST /v1/sources/try": {"administrator"},
     "POST /v1/sources/set": {"administrator"},
     "POST /v1/sources/remove": {"administrator"},

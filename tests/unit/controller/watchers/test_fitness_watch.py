@@ -99,7 +99,7 @@ def test_no_member_of_a_group_would_be_unfit(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("record", "own", "others", "uses"),
     [
-        (DataRecord(), (), (), [Use.READS, Use.COPY]),
+        (DataRecord(), (), (), [Use.READS, Use.BACKUP]),
         (DataRecord(skipped="A:5"), (), (), []),
         (DataRecord(skipped="A:5"), FILTER, (), []),
         (DataRecord(applied_under_common=FILTER), (), (), []),
@@ -118,4 +118,4 @@ def test_an_async_member_may_lack_only_what_its_filters_drop(
     watch = watch_of_db2(tmp_path, asyncio.Event(), db1=others, db3=others)
     found = watch.observed(ProbeResult(1, seen), state, confirmed=True)
     report = a_report("db2", state=state, seen=seen, fitness=found)
-    assert [use for use in (Use.READS, Use.COPY) if distrust(report, use) is None] == uses
+    assert [use for use in (Use.READS, Use.BACKUP) if distrust(report, use) is None] == uses

@@ -1,0 +1,67 @@
+"""Ask for a comparison of each table that this mysqld has rewritten (rule R27).
+
+Every member asks for itself: a replica may apply the statement hours after the primary."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from raftctl.cluster.commands import CompareSoon, Rejection
+from raftctl.cluster.comparisons import ALL_TABLES, NAMES_MAX, Occasion
+from raftctl.cluster.gtid import GTIDSet
+from raftctl.controller.coordination.messages import Propose
+from raftctl.controller.watchers.base import Session, Watcher
+from raftctl.errors import MySQLError
+from raftctl.member_files.state_file import StateFile
+from raftctl.migrations.log.edge import has_risen
+from raftctl.mysql.rewrites import Listing, list_tables
+from raftctl.reports.facts import MySQLState
+
+FILE: Final = StateFile("table-times.json", Listing)
+LOOK_SECONDS: Final = 4.0
+_SHARE: Final = 0.005  # of its time, mysqld may list tables
+
+
+class RewriteWatch(Watcher):
+    what = "looking for rewritten tables"
+    pause_seconds = LOOK_SECONDS
+    checks_at_start = True
+    expected = (MySQLError,)
+    log_level = logging.INFO
+
+    def set_up(self) -> None:
+        self._session = Session(self._context)
+        self._listing = FILE.load(self._context.directory)
+        self._listed: GTIDSet | None = None  # mysqld had these transactions before the last listing
+
+    async def check(self) -> None:
+        mysql, seen, state = self._report.mysql, self._report.observation, self._context.log.state
+        if mysql is None or seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA):
+            return
+        earlier = self._listing
+        if not (has_risen(state) and self._is_calm) or (
+            earlier and earlier.is_settled and seen.gtid_executed == self._listed
+        ):
+            return
+        began = self._context.clock()
+        listing = await self._in_thread(self._list, earlier)
+        self.pause_seconds = max(LOOK_SECONDS, min(self._context.clock() - began, 1.0) / _SHARE)
+        if earlier and not await self._ask(listing.rewritten_since(earlier)):
+            return
+        self._listing, self._listed = listing, seen.gtid_executed
+        if earlier is None or (listing.server_uuid, listing.made) != (earlier.server_uuid, earlier.made):
+            await self._save(FILE, listing)
+
+    def _list(self, earlier: Listing | None) -> Listing:
+        with self._session.another() as conn:
+            return list_tables(conn, earlier)
+
+    async def _ask(self, tables: list[str]) -> bool:
+        """Return whether the cluster has taken note."""
+        if not tables or sum(member.mysql is not None for member in self._context.log.state.members.values()) < 2:
+            return True
+        named = tuple(tables) if len(tables) <= NAMES_MAX else (ALL_TABLES,)
+        command = CompareSoon(member=self._context.me, tables=named, occasion=Occasion.REWRITTEN)
+        result = await self._context.ask_leader(Propose(command))
+        return result.applied or result.reason == Rejection.NOTHING_TO_DO

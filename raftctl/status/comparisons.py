@@ -1,0 +1,67 @@
+"""What `status` says about the comparisons of the members' rows (rule R27)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from raftctl.cluster.comparisons import ALL_TABLES, Drift
+from raftctl.cluster.rules.maintenance import utc
+from raftctl.cluster.state import ClusterState
+from raftctl.planner.members.rebuilds import is_left_to_a_person
+from raftctl.reports.differences import Differs, differs
+from raftctl.status.catalogue import without_commands
+from raftctl.status.entry import Case
+from raftctl.status.evidence import Evidence
+from raftctl.status.model import ComparisonRow, Issue, IssueCode
+
+_WHY: Final = {  # the first that applies is shown
+    Drift.SERVED: "it has the rows of an earlier primary, and the present one was promoted with others",
+    Drift.RECURS: "the difference is back after a rebuild",
+    Drift.UNSURE: "no replica agrees with the primary",
+    Drift.UNLOGGED: "its rows have changed without the binary log",
+    Drift.DEFINED: "a table is defined differently, or exists only here",
+    Drift.REWRITTEN: "a statement that rewrote the table gave other rows here",
+    Drift.OUTVOTED: "another replica agrees with the primary",
+}
+
+
+def comparison_row(evidence: Evidence) -> ComparisonRow | None:
+    state = evidence.state
+    if state is None or sum(member.mysql is not None for member in state.members.values()) < 2:
+        return None
+    known, last, primary = state.comparisons, state.comparisons.last_round, evidence.peers.get(state.primary)
+    return ComparisonRow(
+        last_equal=utc(known.equal_ms) if known.equal_ms else None,
+        last_compared=utc(last.began_ms) if last else None,
+        not_compared=tuple(map(without_commands, last.gaps)) if last else (),
+        not_compared_count=last.gap_count if last else 0,
+        due=tuple(sorted(known.due)),
+        differing={name: tuple(sorted(known.differing[name].tables)) for name, _ in _findings(evidence, state)},
+        error=(primary and without_commands(primary.report.comparison_note)) or None,
+    )
+
+
+def _findings(evidence: Evidence, state: ClusterState) -> Iterator[tuple[str, Differs]]:
+    for name, known in sorted(state.comparisons.differing.items()):
+        seen = evidence.observation(name)
+        if found := differs(state, name, seen.server_uuid if seen else known.server_uuid):
+            yield name, found
+
+
+def difference_issues(evidence: Evidence) -> Iterator[Issue]:
+    if (state := evidence.state) is None:
+        return
+    for name, found in _findings(evidence, state):
+        why = next(text for drift, text in _WHY.items() if drift in found.drifts)
+        text = without_commands(f"differs from {state.last_primary} in {found.tables}: {why}")
+        is_repaired = name in state.rebuilds or (found.is_certain and not is_left_to_a_person(state, name))
+        case = Case.REBUILDS if is_repaired else None if found.has_other_rows else Case.DEFINED
+        tables = state.comparisons.differing[name].tables
+        table = min(tables) if len(tables) == 1 and _is_plain(min(tables)) else ""
+        yield Issue(IssueCode.DATA_DIFFERS, name, text, case, f" {table}".rstrip())
+
+
+def _is_plain(table: str) -> bool:
+    """Whether a shell passes the name on as it is."""
+    return table != ALL_TABLES and not {"`", "$"} & set(table) and not table.startswith("-")
