@@ -6,8 +6,9 @@ Raft log: every data member stores it, and the next primary goes on from there."
 from __future__ import annotations
 
 import bisect
+import math
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from typing import Final, Protocol
 
 import msgspec
@@ -21,16 +22,17 @@ from raftctl.checksum.report import Gap, Reason
 from raftctl.checksum.results import gap_text, result_of
 from raftctl.checksum.table import Place, TableComparison
 from raftctl.cluster.commands import RecordComparison
-from raftctl.cluster.comparisons import ALL_TABLES, GAPS_MAX, Due, Round, TableResult, Unlike, is_ignored, listed
+from raftctl.cluster.comparisons import ALL_TABLES, GAPS_MAX, Drift, Round, TableResult, Unlike, is_ignored
 from raftctl.cluster.state import ClusterState
 from raftctl.errors import MySQLError, NoQuorumError, RaftctlError
 from raftctl.mysql.table_definitions import TableName
-from raftctl.planner.members.comparisons import Participants
+from raftctl.planner.members.comparisons import Participants, possible
 from raftctl.waiting import Deadline
 
 STEP_SECONDS: Final = 10.0  # a restart or a change of primary repeats about this much work
 ABSENCE_SECONDS: Final = 600.0  # a round waits so long for a member, and then goes on without it
 RETRY_SECONDS: Final = 2.0
+LAGGING_SECONDS: Final = 300.0
 _ATTEMPTS: Final = 5
 
 
@@ -41,10 +43,12 @@ class Interrupted(RaftctlError):
 class Position(msgspec.Struct, frozen=True):
     """A table's comparison so far. `equal`: the members, the primary among them, that have had the same rows.
 
-    `serial`: of the `Due` that has caused it."""
+    `uuids`: of their data at its start. `findings`: the cluster's after its last step. `serial`: of its `Due`."""
 
     table: TableName
-    equal: tuple[str, ...]
+    equal: tuple[str, ...] = ()
+    uuids: dict[str, str] = {}
+    findings: dict[str, Drift] = {}
     place: Place | None = None
     differing: dict[str, Unlike] = {}
     serial: int = 0
@@ -53,14 +57,14 @@ class Position(msgspec.Struct, frozen=True):
 class Progress(msgspec.Struct, frozen=True):
     """`since_ms`: the schedule counts from here. `round`: the one under way, as far as it has come.
 
-    `done`: its last finished table. `in_round`, `due`: the unfinished table of the round, and the one out of turn."""
+    `done`: its last finished table. `in_round`, `due`: the round's unfinished table, and those out of turn."""
 
     incarnation: int
     since_ms: int
     round: Round | None = None
     done: TableName | None = None
     in_round: Position | None = None
-    due: Position | None = None
+    due: dict[str, Position] = {}
 
 
 class Host(Protocol):
@@ -98,14 +102,15 @@ class _Members(Members):
 
 
 class Job:
-    """`run` works until nothing is left to do."""
+    """`run` works until nothing is left to do. The tables that are due and the round take their steps in turn."""
 
     def __init__(self, host: Host, progress: Progress) -> None:
         self.progress = progress
         self._host = host
         self._members: _Members | None = None
-        self._tables: list[TableName] = []
-        self._listed_serial = -1  # of the last `Due` when the tables were listed
+        self._reconnect = Deadline(0.0)  # for the members that lagged, or did not answer
+        self._listing: tuple[int, list[TableName]] | None = None  # with the serial of the last `Due` at that time
+        self._turns: dict[str, float] = {}  # when each has had its last step; the round as ALL_TABLES
         self._failures = 0
         self._patience: Deadline | None = None  # for members that the round misses
         self._stored = Deadline(STEP_SECONDS)
@@ -113,8 +118,9 @@ class Job:
     def run(self, *, begins_round: bool) -> None:
         """Raises Interrupted."""
         try:
-            while self._step(begins_round=begins_round):
-                begins_round &= self.progress.round is None
+            if begins_round:
+                self._begin_round()
+            while self._step():
                 if self._stored.has_passed:
                     self._store()
         finally:
@@ -130,21 +136,30 @@ class Job:
             self._members.close()
         self._members = None
 
-    def _step(self, *, begins_round: bool) -> bool:
+    def _step(self) -> bool:
         """Return False if there is nothing to do."""
-        due = self._host.state().comparisons.due
-        if not (due or begins_round or self.progress.round):
+        state, able = self._host.state(), self._host.participants().filters.keys()
+        self._forget_outdated(state)
+        if self.progress.round is None and ALL_TABLES in possible(state, able):
+            self._begin_round()
+        if self.progress.round is None and not possible(state, able):
             return False
         try:
-            members = self._connected()
-            if named := _possible(due, members):
-                self._compare_due(members, named)
-            elif self.progress.round is None and (begins_round or ALL_TABLES in due):
-                self._begin_round()
-            elif self.progress.round is None:
-                raise Interrupted(f"{listed(due)} must wait for a member that cannot be compared now")
-            elif not self._waits_for_absent(members, self.progress.round):
-                self._go_on_with_round(members, self.progress.round)
+            members = self._connected(able)
+            due = {table: one for table, one in possible(state, members.names).items() if table != ALL_TABLES}
+            has_round = self.progress.round is not None and not self._waits_for_absent(members, self.progress.round)
+            waiting = [*due, *[ALL_TABLES] * has_round]
+            if not waiting:
+                self._host.sleep(RETRY_SECONDS)
+                return True
+            turn = min(waiting, key=lambda table: self._turns.get(table, -math.inf))
+            if turn in due:
+                self._compare_due(members, turn, due[turn].serial)
+            else:
+                self._go_on_with_round(members)
+            self._turns = {table: at for table, at in self._turns.items() if table in waiting} | {
+                turn: time.monotonic()
+            }
         except (Disturbed, MySQLError, NoQuorumError) as error:
             self._close()
             self._failures += 1
@@ -153,38 +168,51 @@ class Job:
             self._host.sleep(RETRY_SECONDS)
         return True
 
-    def _connected(self) -> _Members:
+    def _forget_outdated(self, state: ClusterState) -> None:
+        """Another primary, or `raftctl checksum`, may have finished the work."""
+        known, begun = state.comparisons, self.progress.round
+        due = {t: one for t, one in self.progress.due.items() if t in known.due and known.due[t].serial == one.serial}
+        self.progress = replace(self.progress, due=due)
+        if begun and known.last_round and begun.began_ms <= known.last_round.began_ms:
+            self.progress = replace(self.progress, round=None, done=None, in_round=None)
+
+    def _connected(self, able: Set[str]) -> _Members:
         """Return sessions on all members that can take part, once these have caught up."""
-        able, serial = self._host.participants().filters.keys(), self._host.state().comparisons.serial
-        members = self._members
-        is_same = members is not None and {*members.names, *(gap.member for gap in members.lost)} == able
-        if members is None or not (is_same and members.sessions and serial == self._listed_serial):
-            self._close()
-            members = self._members = _Members(self._host, able)
-            try:
-                members.connect()
-            except Disturbed:
-                if not members.lost:
-                    raise
-                members.connect()  # without the replicas that lag
-            self._tables = sorted(set[TableName]().union(*members.read(Tables()).values()))
-            self._listed_serial = serial
+        if (members := self._members) is not None and members.sessions:
+            lost = {gap.member for gap in members.lost}
+            if able == {*members.names, *lost} and not (lost and self._reconnect.has_passed):
+                return members
+        self._close()
+        members = self._members = _Members(self._host, able)
+        try:
+            members.connect()
+        except Disturbed:
+            if not members.lost:
+                raise
+            members.connect()  # without the replicas that lag
+        is_lagging = any(gap.reason is Reason.LAGGING for gap in members.lost)  # each attempt then waits for a minute
+        self._reconnect.restart(LAGGING_SECONDS if is_lagging else STEP_SECONDS)
         return members
+
+    def _tables(self, members: Members, serial: int = 0) -> list[TableName]:
+        """Return all members' tables, sorted. They are listed again if the `Due` with this serial is newer."""
+        if self._listing is None or self._listing[0] < serial:
+            now = self._host.state().comparisons.serial
+            self._listing = now, sorted(set[TableName]().union(*members.read(Tables()).values()))
+        return self._listing[1]
 
     # --- tables out of turn ----------------------------------------------------------------------------
 
-    def _compare_due(self, members: _Members, due: Mapping[str, Due]) -> None:
-        position = self.progress.due
-        if position is None or (known := due.get(str(position.table))) is None or known.serial != position.serial:
-            name = min(due, key=lambda one: (due[one].serial, one))
-            table = next((one for one in self._tables if str(one) == name), None)
-            if table is None:
-                self._record(members, self._dropped(members, name, due[name].serial))
+    def _compare_due(self, members: _Members, name: str, serial: int) -> None:
+        if (position := self.progress.due.get(name)) is None:
+            if (table := next((one for one in self._tables(members, serial) if str(one) == name), None)) is None:
+                self._record(members, self._dropped(members, name, serial))
                 return
-            position = Position(table, tuple(members.names), serial=due[name].serial)
-        members.is_urgent = True
+            position = Position(table, serial=serial)
+        members.is_urgent = position.place is None  # a large table is then throttled like any other
         after, _ = self._compare(members, position)
-        self.progress = replace(self.progress, due=after if after.place else None)
+        others = {table: one for table, one in self.progress.due.items() if table != name}
+        self.progress = replace(self.progress, due=others | {name: after} if after.place else others)
 
     def _dropped(self, members: Members, table: str, serial: int = 0) -> TableResult:
         return TableResult(table, tuple(name for name in members.names if name != members.primary), serial=serial)
@@ -198,7 +226,7 @@ class Job:
             began_ms=now_ms, equal=tuple(sorted({*who.filters, *who.absent})), serial=asked.serial if asked else 0
         )
         self.progress = replace(self.progress, since_ms=now_ms, round=began, done=None, in_round=None)
-        self._listed_serial = -1
+        self._listing = None
         self._store()
 
     def _waits_for_absent(self, members: Members, begun: Round) -> bool:
@@ -209,21 +237,20 @@ class Job:
             self._patience = None
             return False
         self._patience = self._patience or Deadline(ABSENCE_SECONDS)
-        if why.keys() & absent and not self._patience.has_passed:
-            self._close()
-            self._host.sleep(RETRY_SECONDS)
+        if (why.keys() | who.filters.keys()) & set(absent) and not self._patience.has_passed:
             return True
         gaps = [f"{name}: {why[name]}" for name in absent if name in why]
         self.progress = replace(self.progress, round=_with_gaps(begun, gaps, without=absent))
-        return True
+        return False
 
-    def _go_on_with_round(self, members: _Members, begun: Round) -> None:
-        position = self.progress.in_round
+    def _go_on_with_round(self, members: _Members) -> None:
+        begun, position = self.progress.round, self.progress.in_round
+        assert begun is not None
         if position is None:
-            if len(members.names) < 2 or (table := self._next_table()) is None:
+            if len(members.names) < 2 or (table := self._next_table(members)) is None:
                 self._end_round(members, begun)
                 return
-            position = Position(table, tuple(members.names))
+            position = Position(table)
         members.is_urgent = False
         after, gaps = self._compare(members, position)
         begun = _with_gaps(begun, [gap_text(gap) for gap in gaps], without=after.differing)
@@ -234,15 +261,16 @@ class Job:
             begun = replace(begun, tables=begun.tables + 1)
             self.progress = replace(self.progress, round=begun, done=after.table, in_round=None)
 
-    def _next_table(self) -> TableName | None:
-        patterns = self._host.state().settings.checksum_ignore
-        first = 0 if self.progress.done is None else bisect.bisect_right(self._tables, self.progress.done)
-        rest = (self._tables[at] for at in range(first, len(self._tables)))
+    def _next_table(self, members: Members) -> TableName | None:
+        patterns, tables = self._host.state().settings.checksum_ignore, self._tables(members)
+        first = 0 if self.progress.done is None else bisect.bisect_right(tables, self.progress.done)
+        rest = (tables[at] for at in range(first, len(tables)))
         return next((table for table in rest if not is_ignored(patterns, str(table))), None)
 
     def _end_round(self, members: Members, done: Round) -> None:
-        differing = self._host.state().comparisons.differing.values()
-        gone = {name for one in differing for name in one.tables} - {ALL_TABLES, *map(str, self._tables)}
+        differing, self._listing = self._host.state().comparisons.differing.values(), None
+        gone = {name for one in differing for name in one.tables} - {ALL_TABLES}
+        gone -= set(map(str, self._tables(members) if gone else ()))
         if members.primary not in done.equal or len(members.names) < 2:
             done = replace(done, equal=(members.primary,))  # the others were not compared with this one
         if len(members.names) < 2 and not done.gap_count:
@@ -254,8 +282,7 @@ class Job:
 
     def _compare(self, members: Members, before: Position) -> tuple[Position, list[Gap]]:
         """Compare the next part of a table, and record what is new. The result has no `place` at the table's end."""
-        if members.primary not in before.equal:
-            before = Position(before.table, tuple(members.names), serial=before.serial)
+        before = self._still_valid(members, before)
         filters, primary = self._host.participants().filters, members.primary
         dropping = [
             name
@@ -263,44 +290,54 @@ class Job:
             if name != primary and any(may_drop(filters.get(one, ()), before.table) for one in (name, primary))
         ]
         done = TableComparison(members, before.table, without=dropping, place=before.place)
-        began = time.monotonic()
+        began, lost = time.monotonic(), len(members.lost)
         try:
             done.run(lambda _rows: None, pause_seconds=STEP_SECONDS)
         except (Disturbed, MySQLError) as error:
-            if self._failures + 1 < _ATTEMPTS or members.lost:
+            if self._failures + 1 < _ATTEMPTS or len(members.lost) > lost:
                 raise
             done.unsettled.append(Gap(Reason.FAILED, str(error), primary, str(before.table)))
             members.close()
         self._failures = 0
         found = result_of(done)
         equal = {primary, *found.equal, *dropping} & set(before.equal)
-        differing = before.differing | {m: how for m, how in found.differing.items() if m not in before.differing}
-        after = Position(before.table, tuple(sorted(equal)), done.place, differing, before.serial)
+        after = replace(
+            before, equal=tuple(sorted(equal)), place=done.place, differing=found.differing | before.differing
+        )
         self._record_news(members, before, after, agreeing=sorted(equal - {primary, *dropping}))
+        after = replace(after, findings=self._findings(after.table))
         if done.rows == 0:  # else each read has had its rest
             members.rest((time.monotonic() - began) / 2)
         return after, [gap for gap in done.unsettled if gap.reason is not Reason.TOO_MANY]
 
+    def _still_valid(self, members: Members, position: Position) -> Position:
+        """Return the table's start if what was found so far may no longer hold."""
+        uuids, findings = {name: members.uuids[name] for name in members.names}, self._findings(position.table)
+        if position.place is None or members.primary not in position.equal or position.findings != findings:
+            return Position(position.table, tuple(uuids), uuids, findings, serial=position.serial)
+        same = {name for name, uuid in position.uuids.items() if uuids.get(name, uuid) == uuid}
+        differing = {name: how for name, how in position.differing.items() if name in same}
+        return replace(position, equal=tuple(name for name in position.equal if name in same), differing=differing)
+
+    def _findings(self, table: TableName) -> dict[str, Drift]:
+        name, differing = str(table), self._host.state().comparisons.differing
+        return {member: one.tables[name] for member, one in differing.items() if name in one.tables}
+
     def _record_news(self, members: Members, before: Position, after: Position, *, agreeing: list[str]) -> None:
         name = str(after.table)
+        if self._findings(after.table) != before.findings:
+            raise Disturbed("another comparison of the table has ended meanwhile")
         if after.place:
             if after.differing != before.differing:
                 self._record(members, TableResult(name, (), after.differing, after.serial, is_partial=True))
             return
-        has_differed = any(name in one.tables for one in self._host.state().comparisons.differing.values())
-        if after.differing or after.serial or has_differed:
+        if after.differing or after.serial or before.findings:
             self._record(members, TableResult(name, tuple(agreeing), after.differing, after.serial))
 
     def _record(self, members: Members, *tables: TableResult, done: Round | None = None) -> None:
         assert members.epoch is not None
         uuids = {name: members.uuids[name] for name in members.names}
         self._host.record(RecordComparison(epoch=members.epoch, server_uuids=uuids, tables=tables, round=done))
-
-
-def _possible(due: Mapping[str, Due], members: Members) -> dict[str, Due]:
-    """Return the single tables that a member has asked for which takes part now."""
-    names = set(members.names) if len(members.names) > 1 else set()
-    return {table: one for table, one in due.items() if table != ALL_TABLES and names.intersection(one.askers)}
 
 
 def _with_gaps(begun: Round, gaps: Collection[str], *, without: Collection[str] = ()) -> Round:

@@ -25,12 +25,11 @@ def result_of(done: TableComparison) -> TableResult:
                 kinds[name].add(_OPPOSITE.get(one.kind, one.kind))
         else:
             kinds[one.member].add(one.kind)
-    is_cut_short = {gap.member for gap in done.unsettled if gap.reason is Reason.TOO_MANY}
     # A range that one member could not read was compared on none.
     is_whole = all(gap.reason is not Reason.TOO_SLOW and gap.member != primary for gap in done.unsettled)
     in_doubt = {*kinds, *(gap.member for gap in done.unsettled)}
     equal = tuple(name for name in replicas if is_whole and name in done.compared and name not in in_doubt)
-    differing = {name: _unlike(found, is_cut_short=name in is_cut_short) for name, found in kinds.items()}
+    differing = {name: _unlike(found) for name, found in kinds.items()}
     return TableResult(str(done.name), equal, differing)
 
 
@@ -42,10 +41,10 @@ _OPPOSITE = {
 }
 
 
-def _unlike(kinds: set[Kind], *, is_cut_short: bool) -> Unlike:
+def _unlike(kinds: set[Kind]) -> Unlike:
     if kinds & {Kind.DEFINITION_DIFFERS, Kind.TABLE_EXTRA}:
         return Unlike.DEFINITION
-    is_balanced = (Kind.ROWS_MISSING in kinds) == (Kind.ROWS_EXTRA in kinds) or is_cut_short
+    is_balanced = (Kind.ROWS_MISSING in kinds) == (Kind.ROWS_EXTRA in kinds)
     return Unlike.VALUES if is_balanced and Kind.TABLE_MISSING not in kinds else Unlike.COUNT
 
 

@@ -132,6 +132,7 @@ def _init_cluster(state: ClusterState, command: c.InitCluster) -> ClusterState |
     created = replace(state, cluster=command.cluster, engine=command.engine, members=members, settings=command.settings)
     chosen = defaults.with_chosen(ChosenSettings(is_complete=True), command.chosen)
     created = replace(created, chosen=chosen, cluster_version=CLUSTER_VERSION, raised_by=command.program)
+    created = replace(created, comparisons=comparisons.at_founding(command))
     initialize: Handler = _ENGINES[command.engine].HANDLERS[c.InitCluster]
     return initialize(created, command)
 

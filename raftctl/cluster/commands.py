@@ -523,15 +523,6 @@ class CompareSoon(Command, frozen=True, kw_only=True, tag="compare-soon"):
     tables: tuple[str, ...]
     occasion: Occasion
 
-    @property
-    def why(self) -> str:
-        because = {
-            Occasion.REWRITTEN: "a statement may have rewritten",
-            Occasion.VERIFICATION: "a verification of the backups needs a comparison of",
-            Occasion.OUTDATED: "a rebuild has outdated the comparison of",
-        }
-        return f"{because[self.occasion]} {listed(self.tables)}"
-
 
 class RecordComparison(Command, frozen=True, kw_only=True, tag="compared"):
     """The results of a comparison with the primary of `epoch`. `server_uuids`: of the members that took part."""
@@ -553,7 +544,7 @@ class RecordComparison(Command, frozen=True, kw_only=True, tag="compared"):
         if self.round is not None:
             gaps = f", with {self.round.gap_count} gaps" if self.round.gap_count else ""
             parts.append(f"all {self.round.tables} tables are compared{gaps}")
-        return "; ".join(parts) or f"{listed(one.table for one in self.tables)} could not be compared"
+        return "; ".join(parts)
 
 
 class NoteDeliveries(Command, frozen=True, kw_only=True, tag="notified"):

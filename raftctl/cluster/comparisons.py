@@ -41,9 +41,14 @@ class Drift(enum.StrEnum):
     REWRITTEN = "rewritten"  # it came with a statement that rewrote the table
     UNLOGGED = "unlogged"  # no replica agrees with the primary, but the backups show that this one has changed
     UNSURE = "unsure"  # no replica agrees with the primary
+    PENDING = "pending"  # the table's comparison goes on
+    OUTNUMBERED = "outnumbered"  # a replica agrees with the primary by now, perhaps only because it is a copy of it
     RECURS = "recurs"  # it is back after a rebuild
     SERVED = "served"  # it has the rows of an earlier primary, and the present one was promoted with others
     DEFINED = "defined"  # by hand, as in a rolling schema change
+
+
+CERTAIN: Final = frozenset({Drift.OUTVOTED, Drift.REWRITTEN})  # raftctl rebuilds such a member
 
 
 class Differing(msgspec.Struct, frozen=True):
@@ -57,6 +62,19 @@ class Differing(msgspec.Struct, frozen=True):
 
     def holds_for(self, server_uuid: str) -> bool:
         return not self.is_rebuilt and self.server_uuid in ("", server_uuid)
+
+
+class WrongData(msgspec.Struct, frozen=True):
+    """The last data of a member that were known to be the wrong ones. This outlasts their rebuild.
+
+    They went wrong after `since_ms`, and were found at `at_ms`. `until_ms`: when they were equal again, or 0."""
+
+    server_uuid: str
+    tables: tuple[str, ...]
+    since_ms: int
+    at_ms: int
+    is_rewritten: bool
+    until_ms: int = 0
 
 
 class Due(msgspec.Struct, frozen=True):
@@ -99,7 +117,7 @@ class Comparisons(msgspec.Struct, frozen=True, kw_only=True):
     """`against`: the primary to which `differing` refers. `serial`: of the last `Due`.
 
     `equal_ms`: when the last round began that found no difference and left no gap. 0 for never.
-    `proven_ms`: for each member, when the last round began in which it was `equal`."""
+    `proven_ms`: for each member, when the last round began in which it was `equal`, or the cluster without any data."""
 
     against: str = ""
     differing: dict[str, Differing] = {}
@@ -108,6 +126,7 @@ class Comparisons(msgspec.Struct, frozen=True, kw_only=True):
     last_round: Round | None = None
     equal_ms: int = 0
     proven_ms: dict[str, int] = {}
+    wrong: dict[str, WrongData] = {}
 
 
 def is_ignored(patterns: str, table: str) -> bool:

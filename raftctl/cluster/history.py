@@ -28,6 +28,8 @@ _GTIDS: Final = "certificate"
 
 def extended(before: ClusterState, after: ClusterState, command: c.AnyCommand, index: int) -> tuple[HistoryEntry, ...]:
     """Return the history after `command`, which has changed the state from `before` to `after`."""
+    if _is_routine(before, after, command):
+        return before.history
     new = [entry_of(before, after, command, index)]
     if isinstance(command, c.BeginFailover) and command.accepts_loss:
         new.append(entry_of(after, after, command.acceptance(after.epoch), index))
@@ -35,6 +37,13 @@ def extended(before: ClusterState, after: ClusterState, command: c.AnyCommand, i
     if isinstance(command, c.RaiseVersion):  # the lower version may have had other limits
         return _with_few_gtids(tuple(map(_bounded, entries)))
     return _with_few_gtids(entries) if _GTIDS in new[0].detail else entries
+
+
+def _is_routine(before: ClusterState, after: ClusterState, command: c.AnyCommand) -> bool:
+    """Frequent DDL must not push the failovers out."""
+    has_no_news = before.comparisons.differing == after.comparisons.differing
+    is_one_table = isinstance(command, c.RecordComparison) and command.round is None
+    return has_no_news and (is_one_table or isinstance(command, c.CompareSoon))
 
 
 def with_short_texts(command: c.AnyCommand) -> c.AnyCommand:

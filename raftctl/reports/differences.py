@@ -6,12 +6,11 @@ from typing import Final
 
 import msgspec
 
-from raftctl.cluster.comparisons import Drift, listed
+from raftctl.cluster.comparisons import CERTAIN, Drift, listed
 from raftctl.cluster.state import ClusterState
 
-_CERTAIN: Final = frozenset({Drift.OUTVOTED, Drift.REWRITTEN})
 _FRESH: Final = frozenset({Drift.REWRITTEN, Drift.UNLOGGED})
-_MAY_BE_WANTED: Final = frozenset({Drift.SERVED, Drift.DEFINED})
+_UNOPPOSED: Final = frozenset({Drift.UNSURE, Drift.PENDING})
 
 
 class Differs(msgspec.Struct, frozen=True):
@@ -24,17 +23,17 @@ class Differs(msgspec.Struct, frozen=True):
     @property
     def is_certain(self) -> bool:
         """Whether this member is the odd one in each of its tables."""
-        return self.drifts <= _CERTAIN
+        return self.drifts <= CERTAIN
 
     @property
     def is_avoided(self) -> bool:
         """Whether others do its work. Old drift on every replica must cost a cluster no readers and no backups."""
-        return bool(self.drifts & _FRESH) or (self.has_rival and self.drifts != {Drift.UNSURE})
+        return bool(self.drifts & _FRESH) or (self.has_rival and not self.drifts <= _UNOPPOSED)
 
     @property
     def is_wrong(self) -> bool:
         """Whether it is avoided, and no person can have a reason to make it the primary."""
-        return self.is_avoided and not self.drifts & _MAY_BE_WANTED
+        return self.is_avoided and self.is_certain
 
     @property
     def has_other_rows(self) -> bool:

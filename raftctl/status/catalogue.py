@@ -513,6 +513,11 @@ class IssueCode(enum.StrEnum):
                 "raftctl rebuilds it as soon as the cluster can do without it, and keeps a copy of its data. If that "
                 "does not begin, run `raftctl member rebuild {member}` at a quiet time",
             ),
+            Case.LEFT_TO_YOU: Form(
+                "that is certain, but a pause, a drain, a cancelled rebuild or its own filter holds raftctl back",
+                "run `raftctl checksum{detail}` to see the rows. Save any that you need, then run `raftctl member "
+                "rebuild {member}`",
+            ),
             Case.DEFINED: Form(
                 "only a definition differs",
                 "make the same change on all members, or name the table in checksum.ignore. Then run `raftctl "

@@ -8,6 +8,7 @@ from typing import Final
 from raftctl.cluster.comparisons import ALL_TABLES, Drift
 from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.members.comparisons import has_own_filters
 from raftctl.planner.members.rebuilds import is_left_to_a_person
 from raftctl.reports.differences import Differs, differs
 from raftctl.status.catalogue import without_commands
@@ -19,6 +20,8 @@ _WHY: Final = {  # the first that applies is shown
     Drift.SERVED: "it has the rows of an earlier primary, and the present one was promoted with others",
     Drift.RECURS: "the difference is back after a rebuild",
     Drift.UNSURE: "no replica agrees with the primary",
+    Drift.OUTNUMBERED: "at first, no replica agreed with the primary",
+    Drift.PENDING: "the comparison goes on",
     Drift.UNLOGGED: "its rows have changed without the binary log",
     Drift.DEFINED: "a table is defined differently, or exists only here",
     Drift.REWRITTEN: "a statement that rewrote the table gave other rows here",
@@ -55,11 +58,18 @@ def difference_issues(evidence: Evidence) -> Iterator[Issue]:
     for name, found in _findings(evidence, state):
         why = next(text for drift, text in _WHY.items() if drift in found.drifts)
         text = without_commands(f"differs from {state.last_primary} in {found.tables}: {why}")
-        is_repaired = name in state.rebuilds or (found.is_certain and not is_left_to_a_person(state, name))
-        case = Case.REBUILDS if is_repaired else None if found.has_other_rows else Case.DEFINED
+        is_repaired = name in state.rebuilds or (
+            found.is_certain and not (is_left_to_a_person(state, name) or _filters(evidence, name))
+        )
+        other = Case.LEFT_TO_YOU if found.is_certain else None if found.has_other_rows else Case.DEFINED
+        case = Case.REBUILDS if is_repaired else other
         tables = state.comparisons.differing[name].tables
         table = min(tables) if len(tables) == 1 and _is_plain(min(tables)) else ""
         yield Issue(IssueCode.DATA_DIFFERS, name, text, case, f" {table}".rstrip())
+
+
+def _filters(evidence: Evidence, name: str) -> bool:
+    return name in evidence.peers and has_own_filters(evidence.peers[name].report)
 
 
 def _is_plain(table: str) -> bool:

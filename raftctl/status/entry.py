@@ -110,6 +110,7 @@ class Case(enum.StrEnum):
     FULL = "full"
     REFILLS = "refills"
     REBUILDS = "rebuilds"
+    LEFT_TO_YOU = "left-to-you"
     DEFINED = "defined"
 
 

@@ -2058,22 +2058,31 @@ MUTANTS += [
     Mutant(
         "R27: let the primary confirm itself",
         FINDINGS,
-        "=bool(replicas.keys() & result.equal)",
-        "=bool(result.equal)",
+        "= bool(replicas.keys() & result.equal)",
+        "= bool(result.equal)",
         FOUND,
     ),
-    Mutant("R27: blame a rewrite for old drift", FINDINGS, "Unlike.VALUES and before is None", "Unlike.VALUES", FOUND),
-    Mutant("R27: outvote an earlier primary", FINDINGS, "(Drift.SERVED, Drift.RECURS)", "(Drift.RECURS,)", FOUND),
-    Mutant("R27: rebuild again and again", FINDINGS, "(Drift.SERVED, Drift.RECURS)", "(Drift.SERVED,)", FOUND),
+    Mutant("R27: blame a rewrite for old drift", FINDINGS, " and name in known.proven_ms", "", FOUND),
+    Mutant(
+        "R27: let a copy of the primary vote",
+        FINDINGS,
+        "return Drift.OUTNUMBERED if",
+        "return Drift.OUTVOTED if",
+        FOUND,
+    ),
+    Mutant("R27: rebuild again and again", FINDINGS, " or was_repaired)", ")", FOUND),
+    Mutant(
+        "R27: forget an earlier primary", FINDINGS, "DEFINED else Drift.SERVED", "DEFINED else Drift.OUTVOTED", FOUND
+    ),
     Mutant("R27: settle a later request", FINDINGS, " or due.serial != result.serial", "", FOUND),
     Mutant(
         "R27: call a round with gaps equal", FINDINGS, "has_differences or done.gap_count", "has_differences", FOUND
     ),
     Mutant(
-        "R27: no readers beside old drift", DIFFERS, "(self.has_rival and self.drifts != {Drift.UNSURE})", "True", ACTS
+        "R27: no readers beside old drift", DIFFERS, "(self.has_rival and not self.drifts <= _UNOPPOSED)", "True", ACTS
     ),
     Mutant("R27: serve renumbered rows", DIFFERS, "bool(self.drifts & _FRESH) or ", "", ACTS),
-    Mutant("R27: rebuild without certainty", REPAIR, " or not differs.is_certain", "", ACTS),
+    Mutant("R27: rebuild without certainty", REPAIR, "not differs.is_certain or ", "", ACTS),
     Mutant("R27: rebuild a needed replica", REPAIR, " and can_spare(state, view, name)", "", ACTS),
     Mutant("R27: promote it like any other", TRUST, "int(report.differs is not None)", "0", ACTS),
     Mutant("R27: let it acknowledge", "planner/semi_sync/sync_set.py", " or _set_aside(state, view, member)", "", ACTS),

@@ -14,6 +14,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.commands import Rejection
 from raftctl.cluster.comparisons import (
     ALL_TABLES,
+    CERTAIN,
     GAPS_MAX,
     NAMES_MAX,
     Comparisons,
@@ -24,6 +25,7 @@ from raftctl.cluster.comparisons import (
     Round,
     TableResult,
     Unlike,
+    WrongData,
     is_ignored,
 )
 from raftctl.cluster.state import ClusterState
@@ -31,6 +33,8 @@ from raftctl.cluster.state import ClusterState
 _NAME_BYTES_MAX: Final = 400  # twice 64 characters of three bytes, with backticks
 _GAP_LENGTH_MAX: Final = 250
 _UUID_LENGTH: Final = 36
+_WRONG_TABLES_MAX: Final = 10
+_RECURS_MS: Final = 10 * 86_400_000  # longer than from one weekly round to the next
 _LASTING: Final = (Drift.SERVED, Drift.RECURS)  # no later comparison makes these certain
 
 
@@ -67,50 +71,75 @@ def _record(state: ClusterState, command: c.RecordComparison) -> ClusterState | 
     known = replace(state.comparisons, against=state.primary)
     for result in command.tables:
         if _counts(state, result.table):
-            known = _with_result(known, result, replicas)
+            known = _with_result(known, result, replicas, command.at_ms)
     if command.round is not None:
         known = _with_round(known, command.round)
     return replace(state, comparisons=known)
 
 
-def _with_result(known: Comparisons, result: TableResult, replicas: Mapping[str, str]) -> Comparisons:
-    table, differing = result.table, dict(known.differing)
-    due = known.due.get(table)
-    for name in replicas.keys() & result.equal & differing.keys():
-        differing[name] = _without(differing[name], {table})
+def _with_result(known: Comparisons, result: TableResult, replicas: Mapping[str, str], at_ms: int) -> Comparisons:
+    for name in sorted(replicas.keys() & result.equal & known.differing.keys()):
+        known = replace(known, differing=known.differing | {name: _without(known.differing[name], {result.table})})
+        if not known.differing[name].tables and (wrong := known.wrong.get(name)) and not wrong.until_ms:
+            known = replace(known, wrong=known.wrong | {name: replace(wrong, until_ms=at_ms)})
+    is_outvoted = bool(replicas.keys() & result.equal)
     for name in sorted(replicas.keys() & result.differing.keys()):
-        earlier = differing.get(name, Differing(replicas[name], {}))
-        if earlier.is_rebuilt and earlier.server_uuid == replicas[name]:
-            continue  # these data are gone
-        holds = earlier.holds_for(replicas[name])
-        before = earlier.tables.get(table)
-        drift = _drift(
-            result.differing[name],
-            before if holds or before is None else Drift.RECURS,
-            due.occasion if due else None,
-            is_outvoted=bool(replicas.keys() & result.equal),
-        )
-        differing[name] = Differing(replicas[name], _with(earlier.tables if holds else {}, table, drift))
-    known = replace(known, differing=differing)
+        known = _with_finding(known, result, name, replicas[name], at_ms, is_outvoted=is_outvoted)
+    due = known.due.get(result.table)
     if due is None or due.serial != result.serial or result.is_partial:
         return known
     left = tuple(name for name in due.askers if name not in (*replicas, known.against))
-    return replace(known, due=known.due | {table: replace(due, askers=left)})
+    return replace(known, due=known.due | {result.table: replace(due, askers=left)})
 
 
-def _drift(unlike: Unlike, before: Drift | None, occasion: Occasion | None, *, is_outvoted: bool) -> Drift:
+def _with_finding(
+    known: Comparisons, result: TableResult, name: str, uuid: str, at_ms: int, *, is_outvoted: bool
+) -> Comparisons:
+    table, earlier = result.table, known.differing.get(name, Differing(uuid, {}))
+    if earlier.is_rebuilt and earlier.server_uuid == uuid:
+        return known  # these data are gone
+    tables, wrong = earlier.tables if earlier.holds_for(uuid) else {}, known.wrong.get(name)
+    was_repaired = wrong and wrong.server_uuid != uuid and table in wrong.tables and at_ms < wrong.at_ms + _RECURS_MS
+    if table not in tables and (table in earlier.tables or was_repaired):
+        drift = Drift.RECURS
+    elif (before := tables.get(table, tables.get(ALL_TABLES))) in (None, Drift.PENDING):
+        drift = _new_drift(known, result, name, is_outvoted=is_outvoted)
+    else:
+        drift = _later_drift(before, result.differing[name], is_outvoted=is_outvoted)
+    known = replace(known, differing=known.differing | {name: Differing(uuid, _with(tables, table, drift))})
+    if drift not in (*CERTAIN, Drift.UNLOGGED):
+        return known
+    if wrong is None or wrong.server_uuid != uuid or wrong.until_ms:
+        wrong = WrongData(uuid, (), known.proven_ms.get(name, 0), at_ms, is_rewritten=True)
+    named = tuple(dict.fromkeys((*wrong.tables, table)))[:_WRONG_TABLES_MAX]
+    wrong = replace(wrong, tables=named, is_rewritten=wrong.is_rewritten and drift is Drift.REWRITTEN)
+    return replace(known, wrong=known.wrong | {name: wrong})
+
+
+def _new_drift(known: Comparisons, result: TableResult, name: str, *, is_outvoted: bool) -> Drift:
+    unlike, due = result.differing[name], known.due.get(result.table)
+    occasion = due.occasion if due and {name, known.against} & set(due.askers) else None
+    if unlike is Unlike.DEFINITION:
+        return Drift.DEFINED
+    # A rewrite neither adds nor removes rows. And on a member that was never found equal, the difference may be old.
+    if occasion is Occasion.REWRITTEN and unlike is Unlike.VALUES and name in known.proven_ms:
+        return Drift.REWRITTEN
+    if is_outvoted:
+        return Drift.OUTVOTED
+    if occasion is Occasion.VERIFICATION:
+        return Drift.UNLOGGED
+    return Drift.PENDING if result.is_partial else Drift.UNSURE
+
+
+def _later_drift(before: Drift, unlike: Unlike, *, is_outvoted: bool) -> Drift:
+    """A replica that agrees only now may be a copy of the primary, so that makes nothing certain."""
     if before in _LASTING:
         return before
     if unlike is Unlike.DEFINITION:
         return Drift.DEFINED
-    # A statement that rewrites a table neither adds nor removes rows.
-    came_with_rewrite = occasion is Occasion.REWRITTEN and unlike is Unlike.VALUES and before is None
-    if came_with_rewrite or before is Drift.REWRITTEN:
-        return Drift.REWRITTEN
-    if is_outvoted or before is Drift.OUTVOTED:
-        return Drift.OUTVOTED
-    is_unlogged = before is Drift.UNLOGGED or (occasion is Occasion.VERIFICATION and before is None)
-    return Drift.UNLOGGED if is_unlogged else Drift.UNSURE
+    if before in (Drift.UNSURE, Drift.DEFINED):
+        return Drift.OUTNUMBERED if is_outvoted else Drift.UNSURE
+    return Drift.OUTVOTED if before is Drift.UNLOGGED and is_outvoted else before
 
 
 def _with(tables: Mapping[str, Drift], table: str, drift: Drift) -> dict[str, Drift]:
@@ -118,7 +147,7 @@ def _with(tables: Mapping[str, Drift], table: str, drift: Drift) -> dict[str, Dr
     if table in tables or len(tables) < NAMES_MAX:
         return {**tables, table: drift}
     rest = tables.get(ALL_TABLES, drift)
-    return {**tables, ALL_TABLES: drift if rest in (Drift.OUTVOTED, Drift.REWRITTEN) else rest}
+    return {**tables, ALL_TABLES: drift if rest in CERTAIN else rest}
 
 
 def _without(differing: Differing, tables: Iterable[str]) -> Differing:
@@ -142,9 +171,15 @@ def _with_round(known: Comparisons, done: Round) -> Comparisons:
     )
 
 
+def at_founding(command: c.InitCluster) -> Comparisons:
+    """Members that begin without a transaction have no old drift."""
+    empty = () if command.required_gtids else (member.name for member in command.members if member.mysql)
+    return Comparisons(proven_ms=dict.fromkeys(empty, command.at_ms))
+
+
 def remember(state: ClusterState, command: c.AnyCommand) -> ClusterState:
     known = state.comparisons
-    if not (known.differing or known.due or known.proven_ms):
+    if not (known.differing or known.due or known.proven_ms or known.wrong):
         return state
     if isinstance(command, c.CompleteRebuild) and not command.is_cancelled and command.member in known.differing:
         rebuilt = replace(known.differing[command.member], is_rebuilt=True)
@@ -161,7 +196,8 @@ def remember(state: ClusterState, command: c.AnyCommand) -> ClusterState:
     due = {table: one for table, one in known.due.items() if _counts(state, table) and members & one.askers}
     differing = {name: one for name, one in known.differing.items() if name in state.members and one.tables}
     proven = {name: at_ms for name, at_ms in known.proven_ms.items() if name in state.members}
-    return replace(state, comparisons=replace(known, differing=differing, due=due, proven_ms=proven))
+    wrong = {name: one for name, one in known.wrong.items() if name in state.members}
+    return replace(state, comparisons=replace(known, differing=differing, due=due, proven_ms=proven, wrong=wrong))
 
 
 def _turned_around(state: ClusterState, known: Comparisons) -> Comparisons:
@@ -176,7 +212,8 @@ def _turned_around(state: ClusterState, known: Comparisons) -> Comparisons:
         for table, drift in own.tables.items():
             tables = _with(tables, table, _opposite(drift, theirs.tables.get(table)))
         differing[name] = replace(theirs, tables=tables)
-    turned = replace(known, against=state.primary, differing=differing)
+    wrong = {name: one for name, one in known.wrong.items() if name != state.primary}  # its rows are the cluster's now
+    turned = replace(known, against=state.primary, differing=differing, wrong=wrong)
     return _with_due(turned, own.tables, Occasion.OUTDATED, state.primary)
 
 

@@ -226,7 +226,8 @@ def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | R
         return Rejection.WRONG_PHASE
     if (k, waits) == (state.required_acks, state.source_acks):
         return Rejection.NOTHING_TO_DO
-    if not 0 <= k <= waits or not (is_lower or waits <= len(state.acknowledgers) + bool(state.acting_witness)):
+    has_witness = bool(state.acting_witness) and state.settings.durability_policy == "strict"
+    if not 0 <= k <= waits or not (is_lower or waits <= len(state.acknowledgers) + has_witness):
         return Rejection.INVALID_ACKS
     if k > state.required_acks and not k <= waits == state.source_acks:
         return Rejection.INVALID_ACKS  # `source_acks` must be raised first, in an earlier command

@@ -9,7 +9,6 @@ from typing import Final
 
 SPARE_PROCESSORS: Final = 0.75
 BUSY_FACTOR: Final = 60.0  # without them, it works for one part of the time, and rests for this many
-URGENT_SECONDS: Final = 5.0  # so much work on tables that are due is not slowed down
 _MEASURE_SECONDS: Final = 0.5
 
 
@@ -19,17 +18,13 @@ class Throttle:
     def __init__(self) -> None:
         self._at, self._idle = time.monotonic(), _idle_seconds()
         self._has_spare = False
-        self._urgent_left = URGENT_SECONDS
 
     def rest_seconds(self, busy_seconds: float, *, is_urgent: bool) -> float:
         if (now := time.monotonic()) - self._at >= _MEASURE_SECONDS:
             idle = _idle_seconds()
             self._has_spare = idle - self._idle >= SPARE_PROCESSORS * (now - self._at)
             self._at, self._idle = now, idle
-        if is_urgent and self._urgent_left > 0:
-            self._urgent_left -= busy_seconds
-            return busy_seconds
-        return busy_seconds * (1.0 if self._has_spare else BUSY_FACTOR)
+        return busy_seconds * (1.0 if is_urgent or self._has_spare else BUSY_FACTOR)
 
 
 def _idle_seconds() -> float:

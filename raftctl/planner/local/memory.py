@@ -17,7 +17,7 @@ from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence import rehearsal
 from raftctl.planner.evidence.high_water import Held, HighWater, needs_purged, unreplicated
-from raftctl.planner.evidence.trust import drawback
+from raftctl.planner.evidence.trust import drawback, refuse_switchover
 from raftctl.planner.evidence.verdict import has_successor, is_slow
 from raftctl.planner.group.memory import GroupMemory
 from raftctl.planner.local import actions as do
@@ -490,10 +490,11 @@ class Memory:
                 seen and group and not group.members and needs_purged(state, self._me, seen, known.reports)
             ),
             primary_awaits_members=any(map(backlog_awaits_members, known.heard.values())),
-            has_rows_in_doubt=group is not None and drawback(self.report) > 0,
+            has_rows_in_doubt=group is not None and refuse_switchover(self.report) is not None,
             is_poor_successor=group is not None
             and (
                 self.is_slow
+                or drawback(self.report) > 0
                 or any(m not in state.locked for m in rehearsal.lasting_failures(state, known.reports, self._me))
             ),
         )

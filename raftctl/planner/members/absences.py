@@ -18,6 +18,7 @@ from raftctl.cluster.commands import AnnounceStop, EndStop
 from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.evidence.witness import with_witnesses
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
@@ -130,7 +131,15 @@ def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
 
 def _works(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether commits can count on the member. During a change of primary, nobody has a role to fill."""
-    return _is_in_service(state, view, name) and (state.phase is not Phase.STEADY or _fills_its_role(state, view, name))
+    is_there = _is_in_service(state, view, name) or stands_by(state, view, name)
+    return is_there and (state.phase is not Phase.STEADY or _fills_its_role(state, view, name))
+
+
+def stands_by(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether only its wrong rows keep the member out of the sync set. It joins as soon as commits need it (R27)."""
+    report = view.up(state, name)
+    is_out = name not in (*state.sync_set, *state.locked) and not state.is_to_go(name)
+    return state.engine.traits.counts_acks and is_out and is_wrong(report) and receives(state, report)
 
 
 def _fills_its_role(state: ClusterState, view: ClusterView, name: str) -> bool:

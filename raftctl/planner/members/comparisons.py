@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from raftctl.cluster.commands import BeginRebuild
+from raftctl.cluster.comparisons import Due
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.planner.members.absences import can_spare
@@ -38,6 +39,8 @@ def participants(state: ClusterState, reports: Mapping[str, MemberReport]) -> Pa
             found.absent[name] = "it does not replicate"
         elif name in (*state.rebuilds, *state.joining) or shared is None or shared.filters is None:
             found.absent[name] = "it is being set up"
+        elif report.damage:  # a read of the damaged page may end mysqld
+            found.absent[name] = "its data are damaged"
         elif name != state.primary and (doubt := distrust(report, Use.FAILOVER)):
             found.absent[name] = f"its rows are in doubt already ({doubt.code})"
         else:
@@ -57,14 +60,26 @@ def outdated(state: ClusterState, reports: Mapping[str, MemberReport]) -> dict[s
     return tables
 
 
+def possible(state: ClusterState, members: Collection[str]) -> dict[str, Due]:
+    """Return the tables that are due, and that one of these `members` has asked for."""
+    names = set(members) if len(members) > 1 else set()
+    return {table: due for table, due in state.comparisons.due.items() if names.intersection(due.askers)}
+
+
+def has_own_filters(report: MemberReport) -> bool:
+    """A CLONE would bring such an `async` member the tables that it is meant to lack."""
+    return bool(report.fitness.unfit_as_data)
+
+
 def rebuild_differing(state: ClusterState, view: ClusterView, rules: Membership) -> BeginRebuild | None:
     """Return the request for one member at a time. It accepts no loss, so the member first keeps its data (R15)."""
     if not state.comparisons.differing or not may_request(state, view):
         return None
     for name in sorted(state.comparisons.differing):
         report = view.up(state, name)
-        differs = report.differs if report and report.version == state.version else None
-        if differs is None or not differs.is_certain or is_left_to_a_person(state, name):
+        if report is None or report.version != state.version or (differs := report.differs) is None:
+            continue
+        if not differs.is_certain or is_left_to_a_person(state, name) or has_own_filters(report):
             continue
         decided = rules.request_rebuild(state, view, name, by="raftctl", from_primary=True)
         if isinstance(decided, BeginRebuild) and can_spare(state, view, name):

@@ -17,6 +17,7 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.rehearsal import failures_in
 from raftctl.planner.evidence.trust import Use, refuse_promotion
+from raftctl.planner.members.absences import stands_by
 from raftctl.planner.prediction.estimates import about
 from raftctl.planner.prediction.explanation import (
     Candidate,
@@ -37,7 +38,6 @@ from raftctl.planner.semi_sync.failover import LEASE_MARGIN, choose, consider_fa
 from raftctl.planner.semi_sync.forgetting import why_forgotten
 from raftctl.planner.semi_sync.last_writes import source_for, writes
 from raftctl.planner.semi_sync.recovery import log_to_fetch
-from raftctl.planner.semi_sync.sync_set import stands_by
 from raftctl.planner.view import BEHIND_SECONDS, LAG_SECONDS_MAX, ClusterView, receives
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.observation import MySQLObservation, ReceiverState

@@ -285,11 +285,13 @@ def _wait_for_more(
 
 
 def _is_worth_a_wait(state: ClusterState, view: ClusterView, member: str, target: str) -> bool:
-    """Whether `durability: zone` may need this replica, or its zone, series of MySQL or backlog is better."""
+    """Whether `durability: zone` may need this replica, or its rows, zone, series of MySQL or backlog are better."""
     is_better = len(zones_of(state, (member, target))) > 1 and rank(state, member) < rank(state, target)
     is_older = () < view.series(member) < view.series(target)
     is_quicker = _behind(view, member) < _behind(view, target) or is_slow(state, view, target)
-    return (is_better or is_older or is_quicker or is_zoned(state)) and not _has_just_left(state, view, member)
+    is_sounder = drawback(view.members[member].report) < drawback(view.members[target].report)
+    is_worth = is_better or is_older or is_quicker or is_sounder or is_zoned(state)
+    return is_worth and not _has_just_left(state, view, member)
 
 
 def _has_just_left(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -17,9 +17,9 @@ from __future__ import annotations
 
 from raftctl.cluster.commands import Admit, ChangeAcks, GrowSyncSet, Lockout, ShrinkSyncSet
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.settings.durability import acknowledges_ahead, may_lower_acks, wanted_acks
+from raftctl.cluster.settings.durability import acknowledges_ahead, may_lower_acks, stand_ins, wanted_acks
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, zones_of
-from raftctl.cluster.state import ClusterState, Phase
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Phase
 from raftctl.planner.evidence import witness
 from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
@@ -77,6 +77,7 @@ def _is_due_early(state: ClusterState, change: Change) -> bool:
     True only if the new primary has too few replicas to acknowledge writes, and `change` adds one or asks for fewer.
     Any other change would interrupt the new primary while it is becoming writable."""
     asks_for_fewer = isinstance(change, ChangeAcks) and change.source_acks < state.source_acks
+    asks_for_fewer &= state.cluster_version >= CLUSTER_VERSION  # the previous version's rule rejects that
     return (asks_for_fewer or isinstance(change, Admit | GrowSyncSet)) and state.is_short_of_acks()
 
 
@@ -119,18 +120,12 @@ def _set_aside(state: ClusterState, view: ClusterView, member: str) -> Lockout |
     return Lockout(based_on=state.version, member=member, why=f"{member} differs from {state.primary}")
 
 
-def stands_by(state: ClusterState, view: ClusterView, member: str) -> bool:
-    """Whether only its wrong rows keep the member out of the sync set. It joins as soon as commits need it."""
-    report = view.up(state, member)
-    is_out = member not in (*state.sync_set, *state.locked) and not state.is_to_go(member)
-    return is_out and is_wrong(report) and has_nearly_caught_up(state, view, member)
-
-
 def _is_spared(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the member's rows are wrong, and enough other replicas acknowledge."""
     if not is_wrong(view.report(state, member)):
         return False
     others = [m for m in acknowledging(state, view) if not is_wrong(view.report(state, m)) and not state.is_to_go(m)]
+    others = [m for m in others if not is_too_near(state, m, state.primary)]
     return len(others) >= max(1, state.source_acks, wanted_acks(state, state.data_members))
 
 
@@ -379,7 +374,11 @@ def _change_acks(state: ClusterState, view: ClusterView) -> ChangeAcks | None:
         ready = [m for m in replicas if has_nearly_caught_up(state, view, m)]
         if not waits:  # its controller must turn semi-sync on next, so it must not be in the middle of a long action
             ready = [m for m in ready if view.members[m].report.version == state.version]
-        if (recent := _recently_executed(state, view)) is not None and witness.acknowledges(state, view):
+        if (
+            (recent := _recently_executed(state, view)) is not None
+            and stand_ins(state)
+            and witness.acknowledges(state, view)
+        ):
             ready += [state.acting_witness] * witness.vouches_for(state, view, recent)
         is_alone = not k and state.settings.durability_policy == "available"  # then one replica is better than none
         step = max(1, min(wanted, len(ready))) if is_alone and not waits else wanted

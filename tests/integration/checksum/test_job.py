@@ -16,7 +16,7 @@ from raftctl.checksum.members import Roles
 from raftctl.checksum.questions import AnyQuestion, Digest, Local, Question
 from raftctl.cluster.codec import from_json, pack, to_json, unpack
 from raftctl.cluster.commands import CompareSoon, RecordComparison
-from raftctl.cluster.comparisons import Drift, Occasion
+from raftctl.cluster.comparisons import Drift, Occasion, Unlike
 from raftctl.cluster.state import ClusterState
 from raftctl.mysql.checksum import prepare
 from raftctl.mysql.observe.server_facts import _replication_filters, filter_texts
@@ -24,7 +24,7 @@ from raftctl.mysql.rewrites import list_tables
 from raftctl.mysql.table_definitions import TableName
 from raftctl.planner.members.comparisons import Participants
 from tests.integration.checksum.test_comparison import Servers, filled, servers, started  # noqa: F401 (fixtures)
-from tests.support.builders.differences import failed_over
+from tests.support.builders.differences import failed_over, found, proven
 from tests.support.builders.planner_builders import a_state, applied
 from tests.support.waiting import wait_until
 
@@ -44,7 +44,7 @@ class Encoded(Local):
 @dataclasses.dataclass
 class Controllers:
     servers: Servers
-    log: ClusterState = dataclasses.field(default_factory=a_state)
+    log: ClusterState = dataclasses.field(default_factory=lambda: proven(a_state()))
     who: Participants = dataclasses.field(default_factory=lambda: Participants(dict.fromkeys(NAMES, ()), {}))
     stored: bytes = to_json(Progress(1, 0))
     ranges: list[Digest] = dataclasses.field(default_factory=list)
@@ -54,7 +54,7 @@ class Controllers:
         return self.log
 
     def now_ms(self) -> int:
-        return 1000
+        return 1000 + self.log.comparisons.last_round.began_ms
 
     def roles(self) -> Roles:
         if len(self.ranges) >= self.ranges_max:
@@ -110,7 +110,7 @@ def test_a_round_goes_on_in_the_middle_of_a_table(cluster: Controllers, next_pri
     cluster.ranges_max = 10
     with pytest.raises(Interrupted):
         cluster.run(begins_round=True)
-    assert (cluster.drifts, cluster.log.comparisons.last_round) == ({"db3": {"t.a": Drift.UNSURE}}, None)
+    assert (cluster.drifts, cluster.log.comparisons.last_round.began_ms) == ({"db3": {"t.a": Drift.PENDING}}, 1)
 
     cluster.ranges, cluster.ranges_max = [], float("inf")
     cluster.log = cluster.log if next_primary == "db1" else failed_over(cluster.log, next_primary)
@@ -118,7 +118,7 @@ def test_a_round_goes_on_in_the_middle_of_a_table(cluster: Controllers, next_pri
     assert cluster.ranges[0].after == ("100",)
     known = cluster.log.comparisons
     assert cluster.drifts == {"db3": {"t.a": Drift.OUTVOTED}}
-    assert (known.last_round.tables, known.equal_ms, list(known.proven_ms)) == (2, 0, ["db1", "db2"])
+    assert (known.last_round.tables, known.equal_ms, known.proven_ms) == (2, 1, {"db1": 1001, "db2": 1001, "db3": 1})
 
 
 def test_a_difference_before_a_pause_is_not_forgotten_at_the_end(cluster: Controllers) -> None:
@@ -127,7 +127,30 @@ def test_a_difference_before_a_pause_is_not_forgotten_at_the_end(cluster: Contro
     assert cluster.drifts == {"db2": {"t.a": Drift.OUTVOTED}}
     cluster.servers.only_on("db2", "INSERT INTO a (id) VALUES (5)")
     cluster.run(begins_round=True)
-    assert (cluster.drifts, cluster.log.comparisons.equal_ms) == ({}, 1000)
+    assert (cluster.drifts, cluster.log.comparisons.equal_ms) == ({}, 2001)
+
+
+@pytest.mark.parametrize("is_mended", [False, True])
+def test_a_paused_table_does_not_overrule_what_was_found_meanwhile(cluster: Controllers, is_mended: bool) -> None:
+    spoil, mend = "UPDATE a SET v = 1 WHERE id = 5", "UPDATE a SET v = 0 WHERE id = 5"
+    cluster.servers.only_on("db2", spoil if is_mended else mend)
+    cluster.ranges_max = 10
+    with pytest.raises(Interrupted):
+        cluster.run(begins_round=True)
+    cluster.servers.only_on("db2", mend if is_mended else spoil)
+    cluster.log = found(cluster.log, table="t.a", **({"equal": ("db2",)} if is_mended else {"db2": Unlike.VALUES}))
+    cluster.ranges_max = float("inf")
+    cluster.run()
+    assert list(cluster.drifts) == ([] if is_mended else ["db2"])
+
+
+def test_a_large_table_holds_up_neither_a_small_one_nor_the_round(cluster: Controllers) -> None:
+    cluster.ask("t.a", "t.b")
+    cluster.ranges_max = 10
+    with pytest.raises(Interrupted):
+        cluster.run(begins_round=True)
+    assert list(cluster.log.comparisons.due) == ["t.a"]
+    assert from_json(cluster.stored, Progress).in_round.place is not None
 
 
 def test_the_finding_of_a_dropped_table_ends(cluster: Controllers) -> None:
@@ -144,8 +167,8 @@ def test_a_table_waits_for_the_member_that_has_asked(cluster: Controllers) -> No
     everybody, cluster.who = cluster.who, Participants(dict.fromkeys(("db1", "db3"), ()), {"db2": "away"})
     cluster.servers.only_on("db2", "UPDATE a SET v = 1")
     cluster.ask("t.a")
-    with pytest.raises(Interrupted):
-        cluster.run()
+    cluster.run()
+    assert (cluster.drifts, list(cluster.log.comparisons.due)) == ({}, ["t.a"])
     cluster.who = everybody
     cluster.run()
     assert (cluster.drifts, cluster.log.comparisons.due) == ({"db2": {"t.a": Drift.REWRITTEN}}, {})
@@ -156,7 +179,7 @@ def test_a_round_without_a_member_names_it_and_proves_nothing_about_it(cluster: 
     cluster.who = Participants(dict.fromkeys(("db1", "db3"), ()), {"db2": "away"})
     cluster.run(begins_round=True)
     known = cluster.log.comparisons
-    assert (known.last_round.gaps, known.equal_ms, list(known.proven_ms)) == (("db2: away",), 0, ["db1", "db3"])
+    assert (known.last_round.gaps, known.equal_ms, known.proven_ms["db2"]) == (("db2: away",), 1, 1)
 
 
 def test_what_a_filter_drops_or_the_setting_ignores_is_no_difference(cluster: Controllers) -> None:
@@ -165,7 +188,7 @@ def test_what_a_filter_drops_or_the_setting_ignores_is_no_difference(cluster: Co
     cluster.who.filters["db2"] = ("replicate_wild_ignore_table = t.a%",)
     cluster.log = replace(cluster.log, settings=replace(cluster.log.settings, checksum_ignore="t.b"))
     cluster.run(begins_round=True)
-    assert (cluster.drifts, cluster.log.comparisons.equal_ms) == ({}, 1000)
+    assert (cluster.drifts, cluster.log.comparisons.equal_ms) == ({}, 1001)
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.comparisons import Occasion, TableResult, Unlike
+from raftctl.cluster.comparisons import Occasion, Round, TableResult, Unlike
 from raftctl.cluster.state import ClusterState
 from tests.support.builders.planner_builders import a_promote, applied
 
@@ -21,6 +21,10 @@ def compared(state: ClusterState, *tables: TableResult, **more: Any) -> c.Record
 def found(state: ClusterState, *, equal: tuple[str, ...] = (), table: str = TABLE, **differing: Unlike) -> ClusterState:
     due = state.comparisons.due.get(table)
     return applied(state, compared(state, TableResult(table, equal, differing, due.serial if due else 0)))
+
+
+def proven(state: ClusterState) -> ClusterState:
+    return applied(state, compared(state, round=Round(began_ms=1, equal=state.data_members)))
 
 
 def soon(state: ClusterState, occasion: Occasion, by: str = "db1") -> ClusterState:

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.apply import apply
 from raftctl.cluster.comparisons import ALL_TABLES, NAMES_MAX, Drift, Occasion, Round, TableResult, Unlike
+from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState
-from tests.support.builders.differences import TABLE, UUIDS, compared, failed_over, found, soon
-from tests.support.builders.planner_builders import a_state, applied
+from tests.support.builders.differences import TABLE, UUIDS, compared, failed_over, found, proven, soon
+from tests.support.builders.planner_builders import a_state, an_init, applied
 
-STEADY = a_state()
+STEADY = proven(a_state())
 
 
 def drifts(state: ClusterState) -> dict[str, dict[str, Drift]]:
@@ -42,6 +43,40 @@ def test_what_a_difference_is_taken_for(occasion, unlike, equal, drift) -> None:
 def test_old_drift_does_not_become_new_by_a_later_occasion(occasion: Occasion) -> None:
     state = found(soon(found(STEADY, db2=Unlike.VALUES), occasion), db2=Unlike.VALUES)
     assert drifts(state) == {"db2": {TABLE: Drift.UNSURE}}
+
+
+def test_a_rewrite_is_not_blamed_on_a_member_that_was_never_found_equal() -> None:
+    assert drifts(found(soon(a_state(), Occasion.REWRITTEN), db2=Unlike.VALUES)) == {"db2": {TABLE: Drift.UNSURE}}
+    for gtids, members in (
+        (GTIDSet(), 3),
+        (STEADY.required_gtids | GTIDSet.parse(f"{'a' * 8}-0000-0000-0000-{'0' * 12}:1"), 0),
+    ):
+        assert len(applied(ClusterState(), an_init(required_gtids=gtids)).comparisons.proven_ms) == members
+
+
+def test_a_request_that_waits_for_another_member_explains_nothing() -> None:
+    state = soon(STEADY, Occasion.REWRITTEN, by="db3")
+    assert drifts(found(state, db2=Unlike.VALUES)) == {"db2": {TABLE: Drift.UNSURE}}
+
+
+def test_a_replica_that_agrees_only_later_makes_nothing_certain() -> None:
+    assert drifts(found(found(STEADY, db2=Unlike.VALUES), db2=Unlike.VALUES, equal=("db3",))) == {
+        "db2": {TABLE: Drift.OUTNUMBERED}
+    }
+    begun = applied(STEADY, compared(STEADY, TableResult(TABLE, (), {"db2": Unlike.VALUES}, is_partial=True)))
+    assert drifts(found(begun, db2=Unlike.VALUES, equal=("db3",))) == {"db2": {TABLE: Drift.OUTVOTED}}
+
+
+def test_a_member_is_not_rebuilt_twice_for_one_table_within_days() -> None:
+    state = rebuilt(found(STEADY, db2=Unlike.VALUES, equal=("db3",)), "db2")
+    for result in (TableResult(TABLE, ("db2", "db3")), TableResult(TABLE, ("db3",), {"db2": Unlike.VALUES})):
+        state = applied(state, replace(compared(state, result), server_uuids=UUIDS | {"db2": "new"}))
+    assert drifts(state) == {"db2": {TABLE: Drift.RECURS}}
+
+
+def test_comparisons_without_news_leave_no_entry_in_the_history() -> None:
+    assert found(soon(STEADY, Occasion.REWRITTEN), equal=("db2", "db3")).history == STEADY.history
+    assert found(STEADY, db2=Unlike.VALUES).history[-1].kind == "compared"
 
 
 def test_only_an_equal_comparison_ends_a_finding() -> None:
@@ -112,5 +147,5 @@ def test_too_many_tables_still_count_until_a_round_finds_the_member_equal() -> N
 
 @pytest.mark.parametrize(("flaw", "equal_ms"), [({}, 5), ({"gap_count": 1}, 0), ({"has_differences": True}, 0)])
 def test_all_tables_count_as_equal_only_after_a_round_without_a_gap(flaw, equal_ms) -> None:
-    state = applied(STEADY, compared(STEADY, round=Round(began_ms=5, equal=("db1", "db2"), **flaw)))
+    state = applied(a_state(), compared(STEADY, round=Round(began_ms=5, equal=("db1", "db2"), **flaw)))
     assert (state.comparisons.equal_ms, state.comparisons.proven_ms) == (equal_ms, {"db1": 5, "db2": 5})

@@ -9,6 +9,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.comparisons import Occasion, Unlike
 from raftctl.cluster.state import ClusterState, Drain, Pause, Phase
 from raftctl.planner.evidence.trust import Use, distrust
+from raftctl.planner.members.absences import refuse_absence
 from raftctl.planner.members.comparisons import outdated, participants
 from raftctl.planner.semi_sync.explain import explain_losses
 from raftctl.planner.semi_sync.failover import choose
@@ -17,10 +18,10 @@ from raftctl.planner.view import ClusterView
 from raftctl.reports.differences import differs
 from raftctl.reports.facts import Fitness, MemberReport, MySQLState, Shared
 from raftctl.reports.observation import Reader, ReplicationOptions
-from tests.support.builders.differences import TABLE, UUIDS, failed_over, found, soon
+from tests.support.builders.differences import TABLE, UUIDS, failed_over, found, proven, soon
 from tests.support.builders.planner_builders import a_replica, a_report, a_source, a_state, a_view, applied
 
-STEADY = a_state()
+STEADY = proven(a_state())
 OUTVOTED = found(STEADY, db2=Unlike.VALUES, equal=("db3",))
 OLD_DRIFT = found(STEADY, db2=Unlike.VALUES, db3=Unlike.VALUES)
 RENUMBERED = found(soon(STEADY, Occasion.REWRITTEN), db2=Unlike.VALUES, db3=Unlike.VALUES)
@@ -49,7 +50,7 @@ def view_of(state: ClusterState, missing: tuple[str, ...] = (), **more) -> Clust
         (OLD_DRIFT, "db2", {Use.DONOR}),
         (EACH_ITS_OWN, "db2", {Use.DONOR}),
         (found(STEADY, db2=Unlike.VALUES), "db2", {Use.DONOR}),
-        (found(soon(a_state(data=2), Occasion.VERIFICATION), db2=Unlike.COUNT), "db2", ALL_CHOICES),
+        (found(soon(a_state(data=2), Occasion.VERIFICATION), db2=Unlike.COUNT), "db2", ALL_CHOICES - {Use.SWITCHOVER}),
         (DEFINED, "db2", {Use.BACKUP, Use.DONOR}),
         (found(failed_over(OLD_DRIFT, "db2"), equal=("db3",)), "db1", {Use.READS, Use.BACKUP, Use.DONOR}),
     ],
@@ -76,6 +77,13 @@ def failing(state: ClusterState) -> ClusterState:
 def test_a_failover_promotes_it_last(state: ClusterState) -> None:
     assert choose(failing(STEADY), view_of(failing(STEADY), ("db1",), fenced=True)).target == "db2"
     assert choose(failing(state), view_of(failing(state), ("db1",), fenced=True)).target == "db3"
+
+
+def test_a_failover_waits_a_moment_for_a_trusted_replica() -> None:
+    state = failing(replace(OUTVOTED, required_acks=2, source_acks=2))
+    reports = [report_of(state, "db2", fenced=True), report_of(state, "db3")]
+    assert isinstance(choose(state, a_view(state, reports=reports, missing=["db1"], version_seconds=0.01)), list)
+    assert choose(state, a_view(state, reports=reports, missing=["db1"])).target == "db2"
 
 
 @pytest.mark.parametrize("state", [OLD_DRIFT, RENUMBERED, EACH_ITS_OWN])
@@ -120,6 +128,7 @@ def test_it_acknowledges_only_while_no_trusted_replica_can() -> None:
     outside = replace(state, sync_set=("db1", "db3"), held={})
     assert decide(outside, view_of(outside)).command is None
     assert [explain_losses(outside, view_of(outside), (lost,)).serving for lost in ("db1", "db3")] == [True, True]
+    assert [refuse_absence(outside, view_of(outside), name) for name in ("db1", "db3")] == [None, None]
     command = decide(outside, view_of(outside, ("db3",))).command
     assert (type(command), command.member) == (c.GrowSyncSet, "db2")
 

@@ -29,7 +29,7 @@ from raftctl.member_files.state_file import StateFile
 from raftctl.migrations.log.edge import has_risen
 from raftctl.mysql.checksum import prepare
 from raftctl.mysql.connection.client import Connection
-from raftctl.planner.members.comparisons import Participants, outdated, participants
+from raftctl.planner.members.comparisons import Participants, outdated, participants, possible
 from raftctl.raftnode.side_connection import AcceptedSide, SideRoute
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.waiting import POLL_SECONDS, in_background
@@ -83,7 +83,8 @@ class ComparisonWatch(Watcher):
         if not self._may_compare(state := context.log.state):
             return
         begins_round = self._is_scheduled(state, self._progress)
-        if state.comparisons.due or begins_round or self._progress.round:
+        is_due = state.comparisons.due and possible(state, participants(state, _heard(context)).filters)
+        if is_due or begins_round or self._progress.round:
             self._host = _Host(context, self)
             start_task(self._work(Job(self._host, self._progress), self._host, begins_round=begins_round))
         else:

@@ -39,6 +39,8 @@ class RewriteWatch(Watcher):
         mysql, seen, state = self._report.mysql, self._report.observation, self._context.log.state
         if mysql is None or seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA):
             return
+        if seen.by_hand.delay_seconds:  # it is never compared
+            return
         earlier = self._listing
         if not (has_risen(state) and self._is_calm) or (
             earlier and earlier.is_settled and seen.gtid_executed == self._listed
