@@ -149,7 +149,7 @@ def test_another_users_socket_in_tmp_gets_no_login(hosts: ContainerHosts) -> Non
     hosts.sh("db2", "cat > /srv/impostor.py && chmod 644 /srv/impostor.py", data=IMPOSTOR.encode())
     held = "printf '[Unit]\\nConditionPathExists=/none\\n' > /etc/systemd/system/mysqld.service.d/held.conf"
     hosts.sh("db2", f"{held} && systemctl daemon-reload && systemctl stop mysqld")
-    hosts.sh("db2", "systemd-run -u app --uid dba $(ls /usr/bin/python3.*[0-9]) /srv/impostor.py")
+    hosts.sh("db2", "systemd-run -u app --uid dba /usr/bin/python3.15 /srv/impostor.py")
     wait_until(lambda: len(hosts.sh("db2", "cat /tmp/heard || true").split()) > 5, what="raftctl's attempts")
     assert ("db2", "mysql") in failures(hosts)
     assert set(hosts.sh("db2", "cat /tmp/heard").split()) == {"0"}
