@@ -15,6 +15,7 @@ from raftctl.mysql import full_texts
 from raftctl.mysql.accounts import NO_EXPIRY_OR_HISTORY, stored_form
 from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.client import Connection
+from raftctl.mysql.connection.errors import AccessDenied
 from raftctl.mysql.connection.sessions import end_sessions
 from raftctl.mysql.erasing import NOTHING, clear, erase
 from raftctl.mysql.replication.clone import xid_of
@@ -45,6 +46,11 @@ WITHOUT_LIMITS: Final = (
     *("--loose-restrict-fk-on-non-standard-key=OFF", "--replica-type-conversions=ALL_NON_LOSSY"),
     *("--max-heap-table-size=16G", "--max-points-in-geometry=1048576", "--max-sp-recursion-depth=255"),
     *("--cte-max-recursion-depth=4294967295", "--regexp-time-limit=0", "--thread-stack=8M"),
+    *(  # of the component and of the plugin. An applier checks the empty password of a new account
+        f"--loose-validate_password{joint}{name}=0"
+        for joint in "._"
+        for name in ("number_count", "special_char_count", "mixed_case_count", "length", "policy")
+    ),
 )
 _OF_THE_HOST: Final = (
     *("basedir", "plugin_dir", "lc_messages_dir", "character_sets_dir", "innodb_use_native_aio", "mecab_rc_file"),
@@ -136,6 +142,15 @@ def zone_offsets(conn: Connection) -> str:
     return str(conn.scalar(f"SELECT CRC32(CONCAT_WS(',', {converted}))"))
 
 
+def components(conn: Connection) -> list[str]:
+    """Return their URNs in the order of installation; none if this account may not read them."""
+    try:
+        rows = conn.query("SELECT component_urn AS urn FROM mysql.component ORDER BY component_id")
+    except AccessDenied:
+        return []
+    return [row["urn"] for row in rows]
+
+
 def encrypts_logs(conn: Connection) -> bool:
     """Ask the member: a copy needs the keys of its redo and undo logs, but does not show that."""
     return bool(conn.scalar("SELECT @@innodb_redo_log_encrypt OR @@innodb_undo_log_encrypt"))
@@ -174,6 +189,19 @@ def forget_source(conn: Connection) -> None:
 
 def tables(conn: Connection) -> list[Table]:
     return [Table(**row) for row in conn.query(_TABLES, timeout=LONG_SECONDS)]
+
+
+def add_components(conn: Connection, urns: Iterable[str]) -> list[str]:
+    """Install those that the copy lacks, because MySQL does not log that. Return those that it cannot load."""
+    installed, failed = components(conn), []
+    for urn in (urn for urn in urns if urn not in installed):
+        try:
+            conn.execute("INSTALL COMPONENT %s", (urn,))
+        except MySQLError:
+            if not conn.is_open:
+                raise
+            failed.append(urn)
+    return failed
 
 
 def folds_names(conn: Connection) -> bool:

@@ -61,6 +61,38 @@ class Outcome(enum.StrEnum):
         return self in (Outcome.DAMAGED, Outcome.IRREPARABLE)
 
 
+class Hazard(enum.StrEnum):
+    """Why a replay cannot repeat a transaction, or may give other rows. The repository stores these values."""
+
+    IMPORT = "import"
+    INCIDENT = "incident"
+    TABLESPACE_FILE = "tablespace-file"
+    ENGINE = "engine"
+    NUMBERING = "numbering"
+    EXPRESSION = "expression"
+    STATEMENT = "statement"
+
+    @property
+    def stops_replay(self) -> bool:
+        """Whether the log lacks the rows, so that no option of a restore helps."""
+        return self in (Hazard.IMPORT, Hazard.INCIDENT)
+
+    @property
+    def text(self) -> str:
+        return _HAZARDS[self]
+
+
+_HAZARDS: Final = {
+    Hazard.IMPORT: "an IMPORT TABLESPACE, whose rows are not in the binary log",
+    Hazard.INCIDENT: "an incident, which stands for changes that MySQL could not log",
+    Hazard.TABLESPACE_FILE: "a CREATE TABLESPACE in a directory that a restored copy does not have",
+    Hazard.ENGINE: "DDL for a storage engine that a restored copy may not have",
+    Hazard.NUMBERING: "an ALTER TABLE with AUTO_INCREMENT, which a replay may number in another order",
+    Hazard.EXPRESSION: "an ALTER TABLE that fills a column from an expression, which may give other values in a replay",
+    Hazard.STATEMENT: "a change of rows that is logged as a statement, which may give other rows in a replay",
+}
+
+
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
     """What the verifications have shown so far. `serial` is the number of the last one.
 
@@ -106,7 +138,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     `needs_base`: a base backup is due whatever the schedule says.
     `is_expiry_overdue`: it still has what should have been removed days ago.
     `history`: the one that the cluster continues. `rebuilt`: that of the newest base backup, None if unknown.
-    `origin`: likewise. `missed`: the first tables whose rows it has failed to get. `retry_at`: when to try again."""
+    `origin`: likewise. `missed`: the first tables whose rows it has failed to get.
+    `hazard`: the first one in the archive after it. `retry_at`: when a base backup is due for either reason."""
 
     archived: GTIDSet
     complete_to: float
@@ -121,6 +154,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     origin: BaseOrigin | None = None
     missed: tuple[str, ...] = ()
     retry_at: float | None = None
+    hazard: Hazard | None = None
 
     def is_base_due(self, schedule: Schedule, now: float) -> bool:
         is_scheduled = self.last_backup is None or now >= schedule.next_after(self.last_backup)

@@ -123,6 +123,8 @@ class _Backups:
     def _why_outdated(self, summary: Summary) -> str:
         if summary.origin and (case := why_unrestorable(summary.origin, self._state, self._reports)):
             return f"a restore may fail: the newest base backup {_UNRESTORABLE[case].format(summary.origin)}"
+        if summary.hazard:
+            return f"the present is not restorable until the next base backup: the archive has {summary.hazard.text}"
         rebuilt, at = last_rebuild(self._state)
         if summary.misses(at):
             return (

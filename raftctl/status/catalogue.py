@@ -966,11 +966,11 @@ class IssueCode(enum.StrEnum):
     BACKUP_OUTDATED = Entry(
         "backup-outdated",
         meaning="the newest base backup no longer fits the cluster: MySQL was upgraded to another series, no working "
-        "data member has the keys of its encrypted data, it lacks rows outside InnoDB, or a rebuild may have spread "
-        "rows which are in no binary log",
+        "data member has the keys of its encrypted data, it lacks rows outside InnoDB, a rebuild may have spread "
+        "rows which are in no binary log, or a replay cannot repeat a later statement",
         topics=(Topic.BACKUP,),
-        advice="a new base backup follows by itself. If that lacks rows too, repair these tables, end the long "
-        "statements on them, or give raftctl's account LOCK TABLES",
+        advice="a new base backup follows by itself, after a pause if the cause repeats. If that lacks rows too, "
+        "repair these tables, end the long statements on them, or give raftctl's account LOCK TABLES",
         urgency=Urgency.FORGOTTEN,
         alert_after="6h",
     )

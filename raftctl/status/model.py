@@ -294,7 +294,7 @@ class BackupRow(msgspec.Struct, frozen=True):
     `last_verified`, `verify_seconds`: when a trial restore last worked, and how long it took.
     `archive_lag_seconds`: the age of the oldest commit that is not archived, 0 if all are.
     `restorable_from`, `restorable_to`: a restore reaches every point between them. None without a base backup, and
-    after a gap until the next one.
+    after a gap or a statement that a replay cannot repeat, until the next one.
     `archiver`: the member that archives now. `error`: why a member's last attempt to archive has failed.
     `backing_up`, `maintaining`: the member that makes a base backup now, and the one that maintains the repository.
     `verifying`: the member that makes a trial restore now.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftctl.backup.storage.catalog import Catalog, Route, timestamp
-from raftctl.backup.storage.stored import Base
+from raftctl.backup.storage.stored import Base, Unrepeatable
 from raftctl.reports.backups import Outcome
 
 
@@ -28,6 +28,21 @@ def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
             f"a member was rebuilt at {timestamp(max(later))}. If that was to spread rows that were written without "
             "the binary log, the base backup lacks them"
         )
+    met = catalog.unrepeatable_between(route.history, base.gtids, route.gtids)
+    yield from map(described, {one.hazard: one for one in reversed(met)}.values())
+
+
+def replay_stop(catalog: Catalog, route: Route) -> Unrepeatable | None:
+    """Return the first hazard at which the replay is certain to stop."""
+    replayed = route.gtids - route.base.gtids
+    met = catalog.unrepeatable_between(route.history, route.base.gtids, route.gtids)
+    return next(
+        (one for one in met if one.hazard.stops_replay and (one.first <= replayed or one.last <= replayed)), None
+    )
+
+
+def described(one: Unrepeatable) -> str:
+    return f"the transaction {one.first} of {timestamp(one.since)} is {one.hazard.text}"
 
 
 def earlier_routes(catalog: Catalog, route: Route) -> Iterator[Route]:

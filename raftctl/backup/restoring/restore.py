@@ -16,7 +16,7 @@ import msgspec
 from raftctl.backup.programs import Stream, require_room
 from raftctl.backup.restoring.lacking_rows import LackingRows, effects_in
 from raftctl.backup.restoring.replay import Replay, options_for, replaying
-from raftctl.backup.restoring.replay_risks import earlier_routes, replay_risks
+from raftctl.backup.restoring.replay_risks import earlier_routes, replay_risks, replay_stop
 from raftctl.backup.restoring.restore_point import doubtful
 from raftctl.backup.saving.server_settings import zone_values
 from raftctl.backup.scratch_server import Mysqld, Progress, ScratchServer
@@ -94,12 +94,13 @@ def is_built(aside: ScratchServer, route: Route) -> bool:
 class _Doubts(msgspec.Struct):
     """`tables`: those of `lacking` that should have kept their rows. `zones`: why a replay had another time zone.
 
-    `unreadable`: the base backups that were tried first, in that order."""
+    `unreadable`: the base backups that were tried first, in that order. `components`: those that it cannot load."""
 
     lacking: LackingRows = msgspec.field(default_factory=LackingRows)
     tables: list[str] = []
     zones: set[str] = set()
     unreadable: list[str] = []
+    components: set[str] = set()
 
 
 def _doubts_of(aside: ScratchServer) -> _Doubts:
@@ -169,7 +170,10 @@ def build(
 
 def _notes(route: Route, doubts: _Doubts) -> tuple[str, ...]:
     used = route.base.copy[:8]
-    return tuple(f"the base backup {copy[:8]} cannot be read, so {used} was used" for copy in doubts.unreadable)
+    return (
+        *(f"the base backup {copy[:8]} cannot be read, so {used} was used" for copy in doubts.unreadable),
+        *(f"the cluster had the component {urn}, which cannot be installed here" for urn in sorted(doubts.components)),
+    )
 
 
 def stand_in(repository: Repository, route: Route, aside: ScratchServer) -> Built | None:
@@ -189,7 +193,7 @@ def _proven(aside: ScratchServer) -> dict[str, str]:
 
 
 def _instead_of(catalog: Catalog, route: Route, error: RepositoryError) -> Route:
-    if (earlier := next(earlier_routes(catalog, route), None)) is None:
+    if (earlier := next(earlier_routes(catalog, route), None)) is None or replay_stop(catalog, earlier):
         raise error
     if found := list(replay_risks(catalog, earlier, route.base.at)):
         raise doubtful(earlier, [error, *found], names_base=True)
@@ -250,6 +254,7 @@ def _replay_all(
             if state == route.base.gtids:
                 doubts.lacking.add(_emptied(route.base, copies.tables(conn)))
                 missing_files.create(aside.data, aside.mysqld.owner, durable(conn), (), lambda _: b"")
+            doubts.components.update(copies.add_components(conn, settings.components.split() if settings else ()))
             try:
                 if _replay(repository, part, replay, progress, is_in_zone=is_in_zone):
                     doubts.zones.add(f"{settings.time_zone} cannot be set here" if settings else "is not recorded")

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from raftctl.backup.restoring.replay_risks import replay_risks
+from raftctl.backup.restoring.replay_risks import described, replay_risks, replay_stop
 from raftctl.backup.storage import latest
 from raftctl.backup.storage.catalog import Catalog, Route, timestamp
 from raftctl.backup.storage.commit_times import corrections, dated, state_at
@@ -99,10 +99,13 @@ def plan_restore(repository: Repository, target: Target) -> Plan:
 
 
 def _accepted_risks(catalog: Catalog, route: Route, time: float, target: Target, *, is_own: bool) -> list[str]:
+    better = "run `raftctl backup create` first. " if target.is_present and is_own else ""  # the cluster has the rows
+    if stop := replay_stop(catalog, route):
+        text = f"no replay leads from the base backup {route.base.copy[:8]} to that point"
+        raise RefusedError(text, reason="archive-gap", causes=[described(stop)], hint=f"{better}{_LIST}")
     risks = list(replay_risks(catalog, route, time))
     if risks and not target.accepts_differences:
-        can_do_better = target.is_present and is_own  # the cluster still has the rows
-        raise doubtful(route, risks, "run `raftctl backup create` first. " if can_do_better else "")
+        raise doubtful(route, risks, better)
     return risks
 
 
@@ -132,7 +135,7 @@ def not_archived(gtids: GTIDSet) -> RefusedError:
 
 def _reach(catalog: Catalog) -> list[str]:
     windows = sorted(
-        (span for name in catalog.histories for span in catalog.windows(name)), key=lambda span: span.first
+        (span for name in catalog.histories for span in catalog.restorable(name)), key=lambda span: span.first
     )
     return [
         f"history {span.history} reaches from {timestamp(span.first)} to {timestamp(span.last)}"

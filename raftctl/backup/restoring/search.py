@@ -70,7 +70,7 @@ def listing_of(catalog: Catalog, own: str = "") -> Listing:
         return Listing([], [])
     current = own if own in catalog.histories else newest[0]
     windows = sorted(
-        (span for name in catalog.histories for span in catalog.windows(name)), key=lambda span: span.first
+        (span for name in catalog.histories for span in catalog.restorable(name)), key=lambda span: span.first
     )
 
     def narrowed(window: Window) -> Window:

@@ -8,7 +8,7 @@ import itertools
 import logging
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import IO, Final
 
@@ -25,7 +25,7 @@ from raftctl.backup.storage.commit_times import NOTICE_SECONDS
 from raftctl.backup.storage.expiry import clearance, is_overdue
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.backup.storage.sealed_file import empty, feeding, sealed_file
-from raftctl.backup.storage.stored import BackupHistory, Segment
+from raftctl.backup.storage.stored import BackupHistory, Segment, Unrepeatable
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
@@ -44,6 +44,7 @@ SEGMENT_SECONDS: Final = 6 * 3600.0
 ROUND_BYTES: Final = 256 << 20
 RELOAD_ROUNDS: Final = 10  # somebody may have deleted snapshots
 SUPERSEDED_MAX: Final = 60
+UNREPEATABLE_MAX: Final = 8  # of one hazard in a segment, since each is a tag
 APPEND_ONLY_SECONDS: Final = 86400.0  # until it tries again to delete, after the repository has refused that
 GIVE_UP_SECONDS: Final = 300.0  # for a member that has the missing binary logs to archive them
 _KEPT_SECONDS: Final = 2.0  # until the reports have caught up with a commit
@@ -57,6 +58,18 @@ class LacksLogs(RefusedError):
             f"its binary log lacks {gtids.count()} transactions that are not archived", reason="lacks-logs"
         )
         self.gtids = gtids
+
+
+def joined(known: Iterable[Unrepeatable], new: Iterable[Unrepeatable]) -> tuple[Unrepeatable, ...]:
+    """Append `new`. Once a hazard has too many entries, its last one grows instead."""
+    found = list(known)
+    for one in new:
+        same = [at for at, other in enumerate(found) if other.hazard is one.hazard]
+        if len(same) < UNREPEATABLE_MAX:
+            found.append(one)
+        else:
+            found[same[-1]] = replace(found[same[-1]], last=one.last)
+    return tuple(found)
 
 
 class Archiver:
@@ -113,6 +126,10 @@ class Archiver:
         errors = tuple(error for error in order.clock_errors if error.until >= self._opened_at - NOTICE_SECONDS)
         offsets = [0.0, *(error.ahead_seconds for error in errors if error.until >= segment.to - NOTICE_SECONDS)]
         earliest, latest = (copied.time - max(offsets), copied.time - min(offsets)) if copied.gtids else (0.0, 0.0)
+        unrepeatable = [
+            Unrepeatable(hazard, GTIDSet([first]), GTIDSet([last]), segment.to if any(offsets) else min(stamp, now))
+            for hazard, (first, last, stamp) in copied.hazards.items()
+        ]
         segment = replace(
             segment,
             snapshot="",
@@ -126,6 +143,7 @@ class Archiver:
             statements=segment.statements + copied.statements,
             rebuilt=order.rebuilt or segment.rebuilt,
             is_encrypted=is_encrypted or segment.is_encrypted,
+            unrepeatable=joined(segment.unrepeatable, unrepeatable),
         )
         self._store(segment)
         return not copied.is_full

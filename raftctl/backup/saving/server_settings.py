@@ -45,6 +45,7 @@ def read(conn: Connection) -> ServerSettings:
         time_zone=name,
         zone_file=base64.urlsafe_b64encode(zlib.compress(rules)).decode() if rules else "",
         offsets=copies.zone_offsets(conn),
+        components=" ".join(copies.components(conn)),
     )
     return replace(found, name=hashlib.sha256(to_json(found)).hexdigest()[:16])
 

@@ -22,6 +22,7 @@ from raftctl.backup.storage.stored import (
     Copy,
     Segment,
     ServerSettings,
+    Unrepeatable,
     Verification,
 )
 from raftctl.cluster.gtid import GTIDSet
@@ -33,12 +34,15 @@ _FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wron
 _NAMED_TABLES: Final = 10
 _RETRY_SECONDS: Final = 3600.0
 _DOUBLINGS_MAX: Final = 10
+_HAZARD_PAUSE_SECONDS: Final = 60.0
+_HAZARD_MEMORY_SECONDS: Final = 86400.0
+_MICROSECOND: Final = 1e-6
 _READING_SECONDS: Final = 3600.0  # a reader may act on a list of the snapshots for so long
 _UNCLAIMED_SECONDS: Final = 3 * 86400.0
 
 
 class Window(NamedTuple):
-    """Every time from `first` to `last` can be restored. `gtids` is the state at `last`."""
+    """A route leads to every time from `first` to `last`, and on to the state `gtids`."""
 
     history: str
     first: float
@@ -106,6 +110,21 @@ def _retry_at(bases: list[Base]) -> float | None:
     """Return when to try again for the rows that the last one has missed. The cause may last, so the pause doubles."""
     failures = len(list(itertools.takewhile(lambda base: base.missed, reversed(bases))))
     return bases[-1].finished + _RETRY_SECONDS * (1 << min(failures - 1, _DOUBLINGS_MAX)) if failures else None
+
+
+def _due_after_hazard(bases: list[Base], unrepeatable: list[Unrepeatable]) -> float:
+    """Return when a base backup is due for a hazard that the last one lacks.
+
+    An application may repeat such a statement all day. So the first is due at once, and then the pause begins with the
+    time that a base backup takes, and grows fourfold with each that has followed a hazard within a day."""
+    last = bases[-1]
+    recent = (pair for pair in itertools.pairwise(bases) if pair[1].finished > last.finished - _HAZARD_MEMORY_SECONDS)
+    made = sum(
+        any(one.first <= base.gtids and not one.is_within(before.gtids) for one in unrepeatable)
+        for before, base in recent
+    )
+    pause = max(last.finished - last.at, _HAZARD_PAUSE_SECONDS) * 4.0 ** min(made - 1, _DOUBLINGS_MAX)
+    return last.finished + min(pause, _HAZARD_MEMORY_SECONDS) if made else 0.0
 
 
 class Catalog:
@@ -189,6 +208,24 @@ class Catalog:
         found += [Piece(segment, segment.gtids) for segment in self.segments(history)]
         return [part for part in found if part.gtids]
 
+    def unrepeatable(self, history: str) -> list[Unrepeatable]:
+        """Return what a replay of this history may not repeat. The oldest comes first."""
+        start = self.histories[history]
+        inherited = self.unrepeatable(start.parent) if start.parent in self.histories else []
+        found = [
+            one if one.last <= start.gtids else msgspec.structs.replace(one, last=start.gtids)
+            for one in inherited
+            if one.first <= start.gtids
+        ]
+        own = (segment for segment in self._segments.values() if segment.history == history)
+        return sorted([*found, *(one for segment in own for one in segment.unrepeatable)], key=lambda one: one.since)
+
+    def unrepeatable_between(self, history: str, start: GTIDSet, end: GTIDSet) -> list[Unrepeatable]:
+        """Return what a replay from the state `start` to the state `end` may meet."""
+        if end <= start:
+            return []
+        return [one for one in self.unrepeatable(history) if one.first <= end and not one.is_within(start)]
+
     def usable_bases(self, history: str) -> list[Base]:
         start = self.histories[history]
         inherited = self.usable_bases(start.parent) if start.parent in self.histories else []
@@ -197,7 +234,7 @@ class Catalog:
     def route(self, history: str, gtids: GTIDSet, *, base_id: str = "") -> Route | None:
         """Return the shortest way to the state `gtids`, None if there is none. `base_id`: begin with this backup.
 
-        A longer way comes first if its base backup has rows that the last one has missed."""
+        A longer way comes first if its base backup has rows that the last one has missed, and it adds no hazard."""
         bases = [
             backup for backup in self.usable_bases(history) if backup.gtids <= gtids and backup.copy.startswith(base_id)
         ]
@@ -205,6 +242,7 @@ class Catalog:
             return None
         bases = sorted(bases, key=lambda backup: backup.gtids.count())[::-1]
         fuller = [backup for backup in bases if backup.missed < bases[0].missed and self._may_stand_in(backup)]
+        fuller = [backup for backup in fuller if not self.unrepeatable_between(history, backup.gtids, bases[0].gtids)]
         fuller.sort(key=lambda backup: len(backup.missed))
         return next(filter(None, (self._route_from(base, history, gtids) for base in (*fuller, bases[0]))), None)
 
@@ -247,27 +285,49 @@ class Catalog:
             found.append(Window(history, first, last, have))
         return found
 
+    def restorable(self, history: str) -> list[Window]:
+        """Return the windows without the times from each hazard until the first base backup that is past it."""
+        found, bases = self.windows(history), self.usable_bases(history)
+        for one in self.unrepeatable(history):
+            before = round(one.since - _MICROSECOND, 6)
+            after = min((base.at for base in bases if one.is_within(base.gtids)), default=math.inf)
+            parts = (
+                (span._replace(last=min(span.last, before)), span._replace(first=max(span.first, after)))
+                if before < after
+                else (span,)
+                for span in found
+            )
+            found = [part for part in itertools.chain.from_iterable(parts) if part.first <= part.last]
+        return found
+
     def summary(self, history: str, verify_schedule: Schedule | None = None, *, now: float = math.inf) -> Summary:
         """A base backup that is dated after `now` is not the newest: it would put off all others until that date."""
         archived, bases = self.archived(history), self.usable_bases(history)
         reach = min((window.first for window in self.windows(history) if archived <= window.gtids), default=None)
+        is_reached, unrepeatable = reach is not None, self.unrepeatable(history)
+        ahead = [one for one in unrepeatable if not any(one.is_within(base.gtids) for base in reversed(bases))]
+        if unrepeatable:
+            spans = [] if ahead else self.restorable(history)
+            reach = max((span.first for span in spans if archived <= span.gtids), default=None)
         if reach == (start := self.histories[history]).began and start.parent in self.histories:
             reach = self.summary(start.parent).reaches_back or reach
         past = [base for base in bases if base.finished <= now + _FUTURE_SECONDS]
         own = [base for base in past if base.history == history]
+        due = (_retry_at(past), _due_after_hazard(past, unrepeatable) if ahead and past else None)
         return Summary(
             archived=archived,
             complete_to=self.complete_to(history),
             last_backup=max((base.finished for base in past), default=None),
             reaches_back=reach,
-            has_gap=bool(bases) and reach is None,
-            needs_base=reach is None or not self.bases(history),
+            has_gap=bool(bases) and not is_reached,
+            needs_base=not is_reached or not self.bases(history),
             history=history,
             rebuilt=own[-1].rebuilt if own else None,
             verified=self.verified(history, verify_schedule, now=now),
             origin=past[-1].origin if past else None,
             missed=tuple(sorted(past[-1].missed)[:_NAMED_TABLES]) if past else (),
-            retry_at=_retry_at(past),
+            retry_at=min((at for at in due if at is not None), default=None),
+            hazard=ahead[0].hazard if ahead and bases else None,
         )
 
     # --- verifications ---------------------------------------------------------------------------------

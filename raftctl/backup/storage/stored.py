@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.reports.backups import BaseOrigin, Lineage, Outcome
+from raftctl.reports.backups import BaseOrigin, Hazard, Lineage, Outcome
 from raftctl.reports.clocks import ClockError
 
 USUAL_KEEP_SECONDS: Final = 14 * 86400.0
@@ -106,6 +106,18 @@ class Base(Stored, frozen=True, kw_only=True, tag="base"):
         )
 
 
+class Unrepeatable(msgspec.Struct, frozen=True, array_like=True):
+    """The transactions `first` and `last` have this hazard, and those between them may. None is from before `since`."""
+
+    hazard: Hazard
+    first: GTIDSet
+    last: GTIDSet
+    since: float
+
+    def is_within(self, gtids: GTIDSet) -> bool:
+        return self.first <= gtids and self.last <= gtids
+
+
 class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     """The transactions `gtids` in the order of their commits. They follow `before`, and those of the history's start.
 
@@ -133,19 +145,22 @@ class Segment(Stored, frozen=True, kw_only=True, tag="binlog"):
     sha256: str = ""  # of its content, for `expiry.py`. A segment may have no checksum
     clock_errors: tuple[ClockError, ...] = ()  # for `commit_times.py`. A segment may not list them
     is_encrypted: bool = False  # on its member, by `binlog_encryption`. A segment may not say so
+    unrepeatable: tuple[Unrepeatable, ...] = ()  # a segment may not list them
 
 
 class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):
     """What decides the result of a statement, and is not in the binary log. `name` is a hash of the other fields.
 
     `time_zone`: the system's, as the variable TZ names it. `zone_file`: its rules, compressed and in base64, because
-    another machine may have none or others. `offsets`: a hash of what mysqld has made of them."""
+    another machine may have none or others. `offsets`: a hash of what mysqld has made of them.
+    `components`: the URNs of INSTALL COMPONENT, in its order."""
 
     name: str = ""
     options: tuple[str, ...] = ()
     time_zone: str = ""
     zone_file: str = ""
     offsets: str = ""
+    components: str = ""  # with spaces between them
 
 
 class Verification(Stored, frozen=True, kw_only=True, tag="verification"):

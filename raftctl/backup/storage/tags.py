@@ -19,14 +19,14 @@ from raftctl.errors import LaterFormatError
 FORMAT: Final = 1
 _SETS: Final = ("gtids", "before")
 _LISTS: Final = ("options", "emptied", "uncopyable")
-_ROWS: Final = "clock_errors"  # a list whose items have several fields, with spaces between them
+_ROWS: Final = ("clock_errors", "unrepeatable")  # lists whose items have several fields, with spaces between them
 
 
 def tags_of(stored: AnyStored) -> Iterator[str]:
     fields = {"format": FORMAT, "written_by": __version__} | msgspec.to_builtins(stored, enc_hook=enc_hook)
-    fields[_ROWS] = [" ".join(map(str, row)) for row in fields.get(_ROWS, ())]
+    fields |= {name: [" ".join(map(str, row)) for row in fields.get(name, ())] for name in _ROWS}
     for name, value in fields.items():
-        items = value.split(",") if name in _SETS else value if name in (*_LISTS, _ROWS) else [value]
+        items = value.split(",") if name in _SETS else value if name in (*_LISTS, *_ROWS) else [value]
         yield from (f"{name}={quote(str(item), safe=':=/')}" for item in items if item != "")
 
 
@@ -37,7 +37,7 @@ def from_tags(snapshot: str, tags: Iterable[str]) -> AnyStored | None:
         name, _, value = tag.partition("=")
         items[name].append(unquote(value))
     fields: dict[str, Any] = {name: values if name in _LISTS else ",".join(values) for name, values in items.items()}
-    fields[_ROWS] = [row.split(" ") for row in items[_ROWS]]
+    fields |= {name: [row.split(" ") for row in items[name]] for name in _ROWS}
     if (number := fields.get("format", "")).isdecimal() and int(number) > FORMAT:
         raise LaterFormatError("a backup", written_by=fields.get("written_by", ""), number=int(number))
     try:

@@ -12,6 +12,8 @@ import uuid
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from pymysql.charset import charset_by_id
+
 from raftctl.cluster.gtid import NUMBER_MAX, GTIDSet, Interval
 from raftctl.mysql.binlog.statements import Statement
 
@@ -40,6 +42,8 @@ class EventType(enum.IntEnum):
     ROTATE = 4
     FORMAT_DESCRIPTION = 15
     XID = 16
+    LOAD_QUERY = 18  # LOAD DATA as a statement
+    INCIDENT = 26  # the server could not log a change
     GTID = 33
     ANONYMOUS_GTID = 34
     PREVIOUS_GTIDS = 35
@@ -232,6 +236,14 @@ def parse_query(body: bytes, *, extra: int = 0) -> tuple[bytes, bytes, int]:
     while variables and (code := variables.fixed(1)) != _CHARSETS:
         _skip_variable(variables, code)
     return schema, reader.rest(), variables.fixed(2) if variables else 0
+
+
+def decoded(text: bytes, collation: int) -> str:
+    """A statement is logged in the character set of its client."""
+    try:
+        return text.decode(charset_by_id(collation).encoding, errors="replace")
+    except LookupError:
+        return text.decode(errors="replace")
 
 
 def _skip_variable(variables: Reader, code: int) -> None:

@@ -15,10 +15,12 @@ from typing import IO, Final, NamedTuple
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.mysql.binlog.events import EventType, MalformedEvent, parse_gtid
+from raftctl.mysql.binlog.hazards import SUSPECTS, hazard_of_event
 from raftctl.mysql.binlog.reader import MAGIC, has
 from raftctl.mysql.binlog.search import Position
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.replication.dump_request import binary_log
+from raftctl.reports.backups import Hazard
 
 HEADER: Final = struct.Struct("<IBIIIH")  # time, type, server id, size, end position, flags
 _GTIDS: Final = (EventType.GTID, EventType.GTID_TAGGED)
@@ -59,6 +61,14 @@ class GTIDCollector:
         return GTIDSet([Interval(uuid, tag, first, last) for (uuid, tag, last), first in self._runs.items()])
 
 
+class Span(NamedTuple):
+    """The first and the last of some transactions, and the stamp of the first."""
+
+    first: Interval
+    last: Interval
+    time: float
+
+
 @dataclasses.dataclass
 class Copied:
     """`time`: the latest stamp. `position`: all before it is copied or known. `is_full`: the limit ended the copy."""
@@ -68,6 +78,7 @@ class Copied:
     statements: int = 0
     position: Position | None = None
     is_full: bool = False
+    hazards: dict[Hazard, Span] = dataclasses.field(default_factory=dict)
 
 
 def has_checksums(description: bytes) -> bool:
@@ -118,10 +129,12 @@ def copy_from_server(
             if not is_described:
                 _describe(out, description)
                 is_described = True
-            statements, end = _copy_transaction(event, events, length, out, has_checksums(description), tick)
+            hazards, end = _copy_transaction(event, events, length, out, has_checksums(description), tick)
             collected.add(gtid)
-            copied.time = max(copied.time, _time(event, description, microseconds))
-            copied.statements += statements
+            copied.time = max(copied.time, time := _time(event, description, microseconds))
+            copied.statements += len(hazards)
+            for hazard in filter(None, hazards):
+                copied.hazards[hazard] = copied.hazards.get(hazard, Span(gtid, gtid, time))._replace(last=gtid)
             if not has_skipped:
                 copied.position = Position(file, end) if length < 1 << 30 else None  # a position has only 32 bits
             left, size = left - 1, size + length
@@ -135,13 +148,14 @@ def copy_from_server(
 
 def _copy_transaction(
     event: bytes, events: Iterator[bytes], length: int, out: IO[bytes], checksums: bool, tick: Callable[[], object]
-) -> tuple[int, int]:
-    """Return how many statements it has, and where it ends. This runs for each event of a busy server."""
-    statements, query, tail, tick_at = 0, int(EventType.QUERY), -4 if checksums else None, length - _TICK_BYTES
+) -> tuple[list[Hazard | None], int]:
+    """Return the hazard of each of its statements, and where it ends. This runs for each event of a busy server."""
+    hazards: list[Hazard | None] = []
+    tail, tick_at = -4 if checksums else None, length - _TICK_BYTES
     while event and (not checksums or zlib.crc32(event) == INTACT):
         out.write(event)
-        if event[4] == query and not event.endswith((b"\0BEGIN", b"\0COMMIT"), 0, tail):
-            statements += 1
+        if event[4] in SUSPECTS and not event.endswith((b"\0BEGIN", b"\0COMMIT"), 0, tail):
+            hazards.append(hazard_of_event(event[4], event[HEADER.size : tail]))
         length -= len(event)
         if length <= 0:
             break
@@ -151,7 +165,7 @@ def _copy_transaction(
         event = next(events, b"")
     if length:
         raise MalformedEvent("a transaction is incomplete, or has a wrong checksum")
-    return statements, HEADER.unpack_from(event)[4]
+    return hazards, HEADER.unpack_from(event)[4]
 
 
 def _standing_alone(description: bytes) -> bytes:

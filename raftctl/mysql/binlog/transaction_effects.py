@@ -8,17 +8,15 @@ import re
 from collections.abc import Iterator
 from typing import IO, Final
 
-from pymysql.charset import charset_by_id
-
-from raftctl.mysql.binlog.events import EventType, MalformedEvent, Reader, Stream, parse_query
+from raftctl.mysql.binlog.events import EventType, MalformedEvent, Reader, Stream, decoded, parse_query
 from raftctl.mysql.binlog.row_counts import count_rows
 from raftctl.mysql.binlog.segments import HEADER, Logged, has_checksums
 from raftctl.mysql.binlog.statement_effects import SUMMARY_LENGTH, Change, Effect, effect_of, format_table, one_line
 from raftctl.mysql.binlog.statements import Name
 from raftctl.mysql.binlog.zstd import decompressed
 
-_LOAD_QUERY, _TABLE_MAP = 18, 19
-_QUERIES: Final = {EventType.QUERY: 0, _LOAD_QUERY: 13}  # the further bytes of their fixed part
+_TABLE_MAP: Final = 19
+_QUERIES: Final[dict[int, int]] = {EventType.QUERY: 0, EventType.LOAD_QUERY: 13}  # further bytes of their fixed part
 _ROWS: Final = {23: "INSERT", 24: "UPDATE", 25: "DELETE", 30: "INSERT", 31: "UPDATE", 32: "DELETE", 39: "UPDATE"}
 _TABLE_ID: Final = slice(6)
 _CONTROL: Final = re.compile(rb"BEGIN|COMMIT|ROLLBACK|SAVEPOINT|XA (START|END)")  # as the server writes them
@@ -86,15 +84,7 @@ def _of_query(kind: int, body: bytes) -> Effect | None:
     if body.endswith(b"\0BEGIN"):
         return None
     default, text, collation = parse_query(body, extra=_QUERIES[kind])
-    return None if _CONTROL.match(text) else effect_of(_decoded(text, collation), default.decode(errors="replace"))
-
-
-def _decoded(text: bytes, collation: int) -> str:
-    """A statement is logged in the character set of its client."""
-    try:
-        return text.decode(charset_by_id(collation).encoding, errors="replace")
-    except LookupError:
-        return text.decode(errors="replace")
+    return None if _CONTROL.match(text) else effect_of(decoded(text, collation), default.decode(errors="replace"))
 
 
 def _events(parts: Iterator[bytes], checksum_bytes: int) -> _Events:

@@ -62,6 +62,28 @@ def test_dump_that_sets_gtid_purged_gets_a_base_backup(stage):
     assert "1111:1-500" in answer(stage, "backup", "list")["backups"][-1]["gtid_set"]
 
 
+def test_imported_tablespace_gets_a_base_backup(stage):
+    write(stage, "CREATE TABLE app.source (id INT PRIMARY KEY)", "INSERT INTO app.source VALUES (7)")
+    write(stage, "CREATE TABLE app.imported LIKE app.source")
+    discarded, primary = write(stage, "ALTER TABLE app.imported DISCARD TABLESPACE"), stage.healthy_primary()
+    directories = {}
+    for name in (primary, replica_of(stage)):
+        with as_root(stage, name) as conn:
+            assert conn.scalar("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, 25)", (str(discarded),)) == 0
+            directories[name] = Path(conn.scalar("SELECT @@datadir"), "app")
+    with as_root(stage, primary) as conn:
+        conn.execute("FLUSH TABLES app.source FOR EXPORT")
+        for directory in directories.values():
+            (directories[primary] / "source.ibd").copy(directory / "imported.ibd")
+    before = wait_idle(stage).backup
+    write(stage, "ALTER TABLE app.imported IMPORT TABLESPACE", "INSERT INTO app.imported VALUES (8)")
+
+    warned = stage.wait(lambda now: IssueCode.BACKUP_OUTDATED in {one.code for one in now.issues}, "a warning")
+    assert (warned.backup.restorable_from, warned.backup.last_backup) == (None, before.last_backup)
+    assert wait_idle(stage).backup.restorable_from > before.last_backup
+    assert restored_into(stage, "SELECT id FROM app.imported", "--latest") == {7, 8}
+
+
 def test_group_verifies_on_a_secondary_by_its_schedule(distribution, tmp_path):
     settings = ("engine=group", *CALM, *sandbox_settings(tmp_path), "backup.verify_schedule=20s")
     with start_stage(namespaces=False, settings=settings) as group, group.writing():

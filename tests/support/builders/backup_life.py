@@ -6,8 +6,9 @@ import itertools
 
 from msgspec.structs import replace
 
+from raftctl.backup.saving.archiver import joined
 from raftctl.backup.storage.catalog import Catalog
-from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment
+from raftctl.backup.storage.stored import BackupHistory, Base, Copy, Segment, Unrepeatable
 from raftctl.reports.backups import Lineage
 from tests.support.builders.member_facts import UUIDS, gtids
 
@@ -33,13 +34,17 @@ class Life:
         self.content[stored.snapshot] = list(self.rows)
         return stored
 
-    def write(self, count=1, *, overlap=0, grows=False, seconds=3600.0):
+    def write(self, count=1, *, overlap=0, grows=False, seconds=3600.0, hazard=None):
+        """`hazard`: that of its last transaction, which comes a second before the end."""
         first = max(len(self.rows) - overlap, self.history.gtids.count())
         self.rows += [next(self.ids) for _ in range(count)]
         self.now += seconds
         new = Segment(history=self.name, name=str(next(self.ids)), before=gtids(first) - self.history.gtids, epoch=1)
         one = self.open if grows and self.open else new
         held = gtids(len(self.rows)) - self.catalog.start_of(one)
+        if hazard:
+            last = gtids(len(self.rows)) - gtids(len(self.rows) - 1)
+            one = replace(one, unrepeatable=joined(one.unrepeatable, [Unrepeatable(hazard, last, last, self.now - 1)]))
         self.open = self.put(replace(one, serial=one.serial + 1, gtids=held, to=self.now))
         self.states.append((self.now, self.name, list(self.rows)))
         return self.open

@@ -16,7 +16,7 @@ from raftctl.cli.views.status import draw
 from raftctl.cluster.codec import to_json
 from raftctl.cluster.state import CompletedRebuild, PrimaryChange
 from raftctl.operations.restart_plan import obstacles
-from raftctl.reports.backups import JobStatus, Outcome, Verified
+from raftctl.reports.backups import Hazard, JobStatus, Outcome, Verified
 from raftctl.reports.facts import MySQLState
 from raftctl.status.entry import Topic
 from raftctl.status.model import Health, IssueCode
@@ -68,6 +68,7 @@ TROUBLED = [
     ("verification-skipped", {"summary": summary(verified=Verified(outcome=Outcome.SKIPPED))}),
     ("verification-skipped", {"summary": summary(verified=Verified(is_unfinished=True))}),
     ("backup-outdated", {"summary": summary(rebuilt=0.0), "last_rebuild": CompletedRebuild("db2", round(1000 * NOW))}),
+    ("backup-outdated", {"summary": summary(hazard=Hazard.IMPORT, reaches_back=None, retry_at=NOW + HOUR)}),
     ("foreign-repository", FOREIGN | {"since": NOW - 610}),
 ]
 
