@@ -10,7 +10,6 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
@@ -18,10 +17,11 @@ import pytest
 
 from raftctl.errors import UsageError
 from raftctl.sandbox.cluster import open_sandbox
-from raftctl.sandbox.restic import find_or_fetch_restic
+from tests.support.awkward_data import dropped_database
 from tests.support.cluster_logs import watched_sandbox
 from tests.support.program import ROOT, run_program
 from tests.support.programs.page_commands import page_commands
+from tests.support.programs.recipe_programs import path_with_programs
 from tests.support.stage import CALM
 from tests.support.waiting import wait_until
 
@@ -30,6 +30,14 @@ pytestmark = [
     pytest.mark.timeout(1200),
     pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("jq"), reason="needs root and jq"),
 ]
+
+
+# The examples' prices become FLOATs that mysqldump would round, and a database is gone before the base backup.
+AWKWARD = {
+    "price INT)": "price FLOAT)",
+    "SELECT n, 10 FROM s": "SELECT n, 16777215 FROM s",
+    "CREATE DATABASE shop;": f"{'; '.join(dropped_database('gone'))}; CREATE DATABASE shop CHARSET latin1;",
+}
 
 
 @pytest.fixture
@@ -49,21 +57,13 @@ def home():
 
 @pytest.fixture
 def page(home, distribution, tmp_path):
-    *loader, mysql = distribution.client_argv
-    clients = ("mysql", "mysqladmin", "mysqlbinlog")
-    scripts = {name: shlex.join([*loader, str(Path(mysql).with_name(name))]) for name in clients}
-    scripts["restic"] = shlex.quote(find_or_fetch_restic())
-    scripts["raftctl"] = shlex.join(["env", f"PATH={os.environ['PATH']}", sys.executable, "-m", "raftctl"])
-    scripts["mysqld"] = (
-        f'first=$1; shift; {shlex.join(distribution.mysqld)} "$first" {shlex.join(distribution.options)}'
-    )
-    for name, script in scripts.items():
-        (tmp_path / name).write_text(f'#!/bin/sh\n{script} "$@"\n')
-        (tmp_path / name).chmod(0o755)
     guide, clean_up = (ROOT / "docs/operate/backups.md").read_text().split("To remove the sandbox:")
     text = f"{guide}{(ROOT / 'docs/reference/backups.md').read_text()}{clean_up}".replace("/tmp/b", str(home))
+    for plain, awkward in AWKWARD.items():
+        assert plain in text
+        text = text.replace(plain, awkward)
     (tmp_path / "page.md").write_text(text.replace("sandbox up ", f"sandbox up --set {CALM[0]} "))
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TZ": "IST-5:30"}
+    environment = {"PATH": path_with_programs(tmp_path, distribution), "TZ": "IST-5:30"}
     with page_commands(tmp_path / "page.md", tmp_path, environment, home_ssh=tmp_path, seconds=1100) as commands:
         yield commands
 
@@ -94,10 +94,12 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     assert not list(home.glob("s/*/copies/raftctl-verify"))
     shown = page.run_until("DROP DATABASE rescue")
     assert re.search(r" 900\b.*\s+DELETE shop.items", shown)  # at 80 columns, the summary is below its row
-    prices = dict.fromkeys(range(3, 1001), 10) | {1: 20, 500: 30, 1001: 40}
+    prices = dict.fromkeys(range(3, 1001), 16777215) | {1: 20, 500: 30, 1001: 40}
     items = [str(value) for row in sorted(prices.items()) for value in row]
     wait_until(
-        lambda: all(sql(name, "TABLE shop.items") == items for name in ("db1", "db2", "db3")),
+        lambda: all(
+            sql(name, "SELECT id, CAST(price AS DOUBLE) FROM shop.items") == items for name in ("db1", "db2", "db3")
+        ),
         what="the deleted rows and the later writes on all members",
         timeout=60,
     )
@@ -109,11 +111,15 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     refused = raftctl("restore", "--before-gtid", bad["gtid"], *exposed)
     assert (refused.returncode, "secure_file_priv" in refused.stderr) == (1, True), refused
     sql(primary, "ALTER TABLE shop.orders ADD f FLOAT INVISIBLE; UPDATE shop.orders SET f = 151.20929")
-    exact = "SELECT CAST(f AS DOUBLE) FROM shop.orders WHERE id = 1"
+    sql(primary, "ALTER TABLE shop.orders ADD l TEXT INVISIBLE, ADD s TEXT CHARSET sjis INVISIBLE")
+    sql(primary, "UPDATE shop.orders SET l = X'E481', s = _sjis X'815F'")
+    exact = "SELECT CONCAT_WS(',', CAST(f AS DOUBLE), HEX(l), HEX(s)) FROM shop.orders WHERE id = 1"
     (before,) = sql(primary, exact)
     page.run_until("--into")
     wait_for_orders("1", "2")
-    assert sql(replica, exact) == [before]
+    assert (sql(replica, exact), before.partition(",")[2]) == ([before], "E481,815F")
+    of_member = ("--on", replica, "--socket", f"{home}/s/{replica}/run/mysqld.sock")  # as recovery.md advises
+    assert "151.20928955078125" in raftctl("backup", "dump", *of_member, "shop", "orders").stdout
 
     # A search finds what has happened a moment ago, and a member's host restores it as well as this machine does.
     sql(primary, "INSERT INTO shop.orders VALUES (3); DROP TABLE shop.orders")

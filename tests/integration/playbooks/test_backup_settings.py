@@ -18,12 +18,14 @@ from pathlib import Path
 
 import pytest
 
+from raftctl.mysql import copies
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.sandbox.distribution import MySQLDistribution
 from raftctl.sandbox.mysqld import greets
 from raftctl.secret import Secret
 from tests.e2e.operations.test_playbooks import PLAYBOOKS, programs
 from tests.integration.playbooks.test_shared_tasks import LOCAL, script
+from tests.support.awkward_data import awkward_tables, dropped_database
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql]
@@ -196,9 +198,16 @@ def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: My
         conn.execute("CREATE TABLE shop.orders (n INT PRIMARY KEY)")
         conn.execute("CREATE TABLE shop.old (n INT) ENGINE = MyISAM")
         conn.execute("INSERT INTO shop.old VALUES (5)")
+        conn.execute("SET gtid_next = '11111111-1111-1111-1111-111111111111:1'")
+        for statement in ("BEGIN", "COMMIT", "SET gtid_next = AUTOMATIC", *dropped_database("gone")):
+            conn.execute(statement)
         done = back_up(home, installed)
         assert done.returncode == 0, done.stdout[-4000:] + done.stderr
         conn.execute("FLUSH BINARY LOGS")
+        for statement in awkward_tables("odd"):
+            conn.execute(statement)
+        checksums = f"CHECKSUM TABLE {', '.join(str(one) for one in copies.tables(conn) if one.db == 'odd')}"
+        expected = conn.query(checksums)
         conn.execute("INSERT INTO shop.orders VALUES (7)")
         conn.execute("SET timestamp = UNIX_TIMESTAMP('2031-02-01')")
         conn.execute("DROP TABLE shop.orders")
@@ -211,6 +220,7 @@ def test_the_recipe_of_the_manual_replays_encrypted_binary_logs(distribution: My
         run(replay)
         assert conn.scalar("SELECT n FROM shop.old") == 5
         assert conn.scalar("SELECT n FROM shop.orders") == 7
+        assert conn.query(checksums) == expected
 
 
 @pytest.mark.parametrize("keep", [0, -1, "14d"])
