@@ -303,14 +303,9 @@ class Catalog:
     def summary(self, history: str, verify_schedule: Schedule | None = None, *, now: float = math.inf) -> Summary:
         """A base backup that is dated after `now` is not the newest: it would put off all others until that date."""
         archived, bases = self.archived(history), self.usable_bases(history)
-        reach = min((window.first for window in self.windows(history) if archived <= window.gtids), default=None)
-        is_reached, unrepeatable = reach is not None, self.unrepeatable(history)
+        is_reached = any(archived <= window.gtids for window in self.windows(history))
+        unrepeatable = self.unrepeatable(history)
         ahead = [one for one in unrepeatable if not any(one.is_within(base.gtids) for base in reversed(bases))]
-        if unrepeatable:
-            spans = [] if ahead else self.restorable(history)
-            reach = max((span.first for span in spans if archived <= span.gtids), default=None)
-        if reach == (start := self.histories[history]).began and start.parent in self.histories:
-            reach = self.summary(start.parent).reaches_back or reach
         past = [base for base in bases if base.finished <= now + _FUTURE_SECONDS]
         own = [base for base in past if base.history == history]
         due = (_retry_at(past), _due_after_hazard(past, unrepeatable) if ahead and past else None)
@@ -318,7 +313,7 @@ class Catalog:
             archived=archived,
             complete_to=self.complete_to(history),
             last_backup=max((base.finished for base in past), default=None),
-            reaches_back=reach,
+            reaches_back=None if ahead else self._reach(history, archived),
             has_gap=bool(bases) and not is_reached,
             needs_base=not is_reached or not self.bases(history),
             history=history,
@@ -329,6 +324,14 @@ class Catalog:
             retry_at=min((at for at in due if at is not None), default=None),
             hazard=ahead[0].hazard if ahead and bases else None,
         )
+
+    def _reach(self, history: str, archived: GTIDSet) -> float | None:
+        """Return the time from which on every point is restorable. A base backup must be past each hazard."""
+        firsts = [span.first for span in self.restorable(history) if archived <= span.gtids]
+        reach = (max if self.unrepeatable(history) else min)(firsts, default=None)  # a hazard splits a window
+        if reach == (start := self.histories[history]).began and start.parent in self.histories:
+            return self.summary(start.parent).reaches_back or reach
+        return reach
 
     # --- verifications ---------------------------------------------------------------------------------
 

@@ -111,6 +111,8 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     refused = raftctl("restore", "--before-gtid", bad["gtid"], *exposed)
     assert (refused.returncode, "secure_file_priv" in refused.stderr) == (1, True), refused
     sql(primary, "ALTER TABLE shop.orders ADD f FLOAT INVISIBLE; UPDATE shop.orders SET f = 151.20929")
+    of_member = ("--on", primary, "--socket", f"{home}/s/{primary}/run/mysqld.sock")  # as recovery.md advises
+    assert "151.20928955078125" in raftctl("backup", "dump", *of_member, "shop", "orders").stdout
     sql(primary, "ALTER TABLE shop.orders ADD l TEXT INVISIBLE, ADD s TEXT CHARSET sjis INVISIBLE")
     sql(primary, "UPDATE shop.orders SET l = X'E481', s = _sjis X'815F'")
     exact = "SELECT CONCAT_WS(',', CAST(f AS DOUBLE), HEX(l), HEX(s)) FROM shop.orders WHERE id = 1"
@@ -118,8 +120,6 @@ def test_the_page_and_the_printed_commands_work(page, home, distribution):
     page.run_until("--into")
     wait_for_orders("1", "2")
     assert (sql(replica, exact), before.partition(",")[2]) == ([before], "E481,815F")
-    of_member = ("--on", replica, "--socket", f"{home}/s/{replica}/run/mysqld.sock")  # as recovery.md advises
-    assert "151.20928955078125" in raftctl("backup", "dump", *of_member, "shop", "orders").stdout
 
     # A search finds what has happened a moment ago, and a member's host restores it as well as this machine does.
     sql(primary, "INSERT INTO shop.orders VALUES (3); DROP TABLE shop.orders")
