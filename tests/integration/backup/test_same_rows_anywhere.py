@@ -81,7 +81,8 @@ def test_replay_follows_changed_settings_and_names_what_will_block_applications(
     one.archive()
     with one.member.root() as conn:
         expected = state(conn)
-    assert one.restored(state) == expected
+    assert len(one.plan(accepts_differences=True).caveats) == 1  # the division may have had a session's precision
+    assert one.restored(state, accepts_differences=True) == expected
     assert all(name in text for name, text in zip(("'order-7'", "t/lax", "'dba'"), expected[2], strict=True))
 
 
