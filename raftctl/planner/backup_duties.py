@@ -15,7 +15,7 @@ from typing import Final
 
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.rules import losses
-from raftctl.cluster.state import ClusterState, MemberRole, Phase
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, MemberRole, Phase
 from raftctl.planner.evidence.trust import Use, distrust
 from raftctl.reports.backups import BackupReport, BaseOrigin, Duty, Lineage, Order, Summary
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -136,6 +136,13 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         primary_mysql=primary.version if primary else "",
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),
+        can_be_compared=me != state.primary and state.cluster_version >= CLUSTER_VERSION,
+        proven={
+            seen.server_uuid: at_ms / 1000
+            for name, at_ms in state.comparisons.proven_ms.items()
+            if name in reports and (seen := reports[name].observation)
+        },
+        wrong=state.comparisons.wrong,
     )
 
 

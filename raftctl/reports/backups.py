@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from raftctl.cluster.comparisons import WrongData
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.reports.clocks import ClockError
 
@@ -93,10 +94,21 @@ _HAZARDS: Final = {
 }
 
 
+class Question(msgspec.Struct, frozen=True):
+    """What the last verification wants to know: has `member` the primary's rows in these `tables`, or else in all?
+
+    A comparison of all tables answers that if it has begun after `since`."""
+
+    serial: int
+    member: str
+    since: float
+    tables: tuple[str, ...] = ()
+
+
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
     """What the verifications have shown so far. `serial` is the number of the last one.
 
-    `passed_at`, `seconds`: when a restore from the repository last worked, and how long it took.
+    `passed_at`, `seconds`: when a restore last worked, and gave the rows of the cluster; and how long it took.
     `outcome`, `why`: of the last one. Only one that compares rows can turn it back to PASSED.
     `is_unfinished`: a later one has begun. `due_at`: when a base backup is to start for the next; None for never."""
 
@@ -107,6 +119,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     why: str = ""
     is_unfinished: bool = False
     due_at: float | None = None
+    question: Question | None = None
 
     def is_due(self, now: float) -> bool:
         return self.due_at is not None and now >= self.due_at
@@ -223,7 +236,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     `unrestorable`: the origin of the newest base backup, if today's members cannot restore it.
     `primary_mysql`: the primary's version, "" if it is unknown.
     `booted`: the cluster's time at this host's uptime 0. `wrong_clocks`: the seconds by which each is ahead now.
-    `clock_errors`: the primary's, since this controller's start."""
+    `clock_errors`: the primary's, since this controller's start.
+    `can_be_compared`: the cluster compares this member with the primary. `answered`: the serial of the last `Question`
+    for it that a comparison has dealt with. `proven`, by server UUID, and `wrong`: as in `Comparisons`."""
 
     lineage: Lineage
     epoch: int
@@ -244,6 +259,10 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     booted: float | None = None
     wrong_clocks: dict[str, float] = {}
     clock_errors: tuple[ClockError, ...] = ()
+    can_be_compared: bool = False
+    answered: int = 0
+    proven: dict[str, float] = {}
+    wrong: dict[str, WrongData] = {}
 
     def owes_base(self, summary: Summary) -> bool:
         """Whether a base backup of this member is due whatever the schedule says. `summary` may be newer than this."""

@@ -12,6 +12,8 @@ from raftctl.reports.backups import Outcome
 def replay_risks(catalog: Catalog, route: Route, time: float) -> Iterator[str]:
     """`time`: that of the state to which `route` leads."""
     base, began = route.base, catalog.histories[route.history].began
+    if why := catalog.is_wrong(base):
+        yield why
     for verification in catalog.verifications(route.history):
         is_later = (
             verification.outcome is Outcome.DIFFERENT
@@ -48,6 +50,7 @@ def described(one: Unrepeatable) -> str:
 def earlier_routes(catalog: Catalog, route: Route) -> Iterator[Route]:
     """Yield the routes to the same state that begin with an earlier base backup, the shortest first."""
     earlier: list[Base] = [backup for backup in catalog.usable_bases(route.history) if backup.at < route.base.at]
+    earlier = [backup for backup in earlier if not catalog.is_wrong(backup)]
     yield from filter(
         None, (catalog.route(route.history, route.gtids, base_id=backup.copy) for backup in reversed(earlier))
     )

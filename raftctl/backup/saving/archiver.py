@@ -26,6 +26,7 @@ from raftctl.backup.storage.expiry import clearance, is_overdue
 from raftctl.backup.storage.restic import RepositoryError
 from raftctl.backup.storage.sealed_file import empty, feeding, sealed_file
 from raftctl.backup.storage.stored import BackupHistory, Segment, Unrepeatable
+from raftctl.backup.storage.verdicts import verdicts
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RaftctlError, RefusedError
 from raftctl.mysql import copies
@@ -251,6 +252,8 @@ def _rounds(archiver: Archiver, site: Site, link: Link, skips: Callable[[], bool
             continue
         is_all = archiver.archive(order, at=at, skips=skips())
         assert archiver.history is not None
+        for verdict in list(verdicts(archiver.catalog, archiver.history.history, order, link.now())):
+            archiver.catalog.add(site.repository.put(verdict))
         summary = archiver.catalog.summary(archiver.history.history, site.settings.verify_schedule, now=link.now())
         if archiver.catalog is not judged:  # it was loaded anew
             judged = archiver.catalog
@@ -267,7 +270,7 @@ def _on_duty(link: Link, due: Deadline, last: Order | None = None) -> Order | No
     idle = Deadline(_IDLE_SECONDS)
     while not idle.has_passed:
         if (order := link.ask()) and Duty.ARCHIVE in order.duties:
-            if due.has_passed or (last and order.changes != last.changes):
+            if due.has_passed or (last and (order.changes, order.wrong) != (last.changes, last.wrong)):
                 return order
             idle.restart(_IDLE_SECONDS)
         time.sleep(min(max(due.left, _POLL_SECONDS), 1.0))

@@ -1,12 +1,13 @@
 """Prove the backups by restoring them (rule R19).
 
 The previous base backup, read from the repository, plus the archive up to a new base backup, must have the rows of that
-new one. Only the digests of its tables are kept meanwhile, so the two copies take turns on the disk."""
+new one. Only the digests of its tables are kept meanwhile, so the two copies take turns on the disk.
+Both may be copies of one replica, so the cluster must also find that replica equal to the primary (`verdicts.py`)."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import Catalog, Route
 from raftctl.backup.storage.repository import Repository
 from raftctl.backup.storage.stored import Base, Verification
+from raftctl.backup.storage.verdicts import verdicts
 from raftctl.errors import MySQLError, RaftctlError, RefusedError
 from raftctl.mysql import copies
 from raftctl.mysql.binlog.events import MalformedEvent
@@ -28,7 +30,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, definition
 from raftctl.planner.backup_duties import series_of
-from raftctl.reports.backups import Outcome
+from raftctl.reports.backups import Outcome, Verified
 from raftctl.waiting import Deadline, Patience, wait_until
 
 Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
@@ -36,6 +38,7 @@ Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
 MEMORY_BYTES: Final = 1 << 30  # for a small mysqld and restic
 ARCHIVE_SECONDS: Final = Patience(600.0)
 SEEN_SECONDS: Final = 30.0
+COMPARISON_SECONDS: Final = 600.0
 _NAMED_TABLES: Final = 10
 _UNREAD: Final = -1  # instead of the number of rows
 _OUTCOMES: Final = {
@@ -104,6 +107,7 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
     """`base` was just made of this member. Raises RaftctlError only if the result cannot be stored."""
     aside, began = site.aside("base"), time.monotonic()
     result = Verification(history=base.history, at=0.0, outcome=Outcome.PASSED, member=base.member, compared_at=base.at)
+    result, order = replace(result, server_uuid=base.server_uuid), link.ask()
     restored: Digests = {}
     link.tell(is_verifying=True)
     try:
@@ -127,14 +131,39 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
         if found := list(differences(restored, expected)):
             more = f", and {len(found) - _NAMED_TABLES} more tables differ" if found[_NAMED_TABLES:] else ""
             why = f"compared with {base.member}, the restored {', '.join(found[:_NAMED_TABLES])}{more}"
-            result = replace(result, outcome=Outcome.DIFFERENT, why=why)
+            names = sorted(str(name) for name in {*restored, *expected} if restored.get(name) != expected.get(name))
+            result = replace(result, outcome=Outcome.DIFFERENT, why=why, tables=tuple(names[:_NAMED_TABLES]))
+        elif result.outcome is Outcome.PASSED and order and order.can_be_compared:
+            # The replay shows that the member has not changed behind the binary log since the earlier base backup.
+            is_proven = order.proven.get(base.server_uuid, 0.0) >= route.base.at
+            result = replace(result, awaits=0.0 if is_proven else route.base.at)
     except (RaftctlError, OSError, MalformedEvent) as error:
         result = replace(result, outcome=outcome_of(error), why=reason_of(error))
     finally:
         aside.remove()
     result = publish(site, link, replace(result, at=link.now(), seconds=round(time.monotonic() - began, 3)))
+    if order and order.can_be_compared and (result.awaits or result.tables):
+        result = _judged(site, link, result, base, progress)
     link.tell(is_verifying=False)
     return result
+
+
+def _judged(site: Site, link: Link, trial: Verification, base: Base, progress: Progress) -> Verification:
+    """Wait for the cluster's comparison, so that a wrong member makes no further base backup.
+
+    If that takes long, the archiver stores its answer later."""
+    for _ in Deadline(COMPARISON_SECONDS).tries(0.5):
+        progress(f"waiting for a comparison of {base.member} with the primary", None)
+        if (order := link.ask()) and (order.answered >= trial.serial or not order.can_be_compared):
+            break
+    catalog = site.repository.catalog()
+    for verdict in list(verdicts(catalog, trial.history, order, link.now())) if order else ():
+        catalog.add(site.repository.put(verdict))
+    verified = catalog.verified(trial.history)
+    _show(link, lambda shown: shown.serial >= verified.serial and shown.question == verified.question)
+    done = catalog.verifications(trial.history)
+    findings = (one for one in done if one.is_finding and one.base == base.copy)
+    return next(findings, next((one for one in done if one.serial == trial.serial), trial))
 
 
 def _archived_up_to(site: Site, link: Link, base: Base) -> Catalog:
@@ -174,12 +203,13 @@ def store(repository: Repository, result: Verification) -> Verification:
 
 def publish(site: Site, link: Link, result: Verification) -> Verification:
     """Store the result, and wait until `status` shows it."""
-
-    def is_known() -> bool:
-        order = link.ask()
-        return order is not None and order.summary is not None and order.summary.verified.serial >= stored.serial
-
     stored = store(site.repository, result)
-    link.tell(changed_at=link.now())
-    wait_until(is_known, timeout=SEEN_SECONDS)
+    _show(link, lambda shown: shown.serial >= stored.serial)
     return stored
+
+
+def _show(link: Link, is_known: Callable[[Verified], bool]) -> None:
+    link.tell(changed_at=link.now())
+    wait_until(
+        lambda: (order := link.ask()) and order.summary and is_known(order.summary.verified), timeout=SEEN_SECONDS
+    )

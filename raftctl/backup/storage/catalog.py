@@ -27,7 +27,7 @@ from raftctl.backup.storage.stored import (
 )
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.errors import RefusedError
-from raftctl.reports.backups import Lineage, Order, Outcome, Schedule, Summary, Verified
+from raftctl.reports.backups import Lineage, Order, Outcome, Question, Schedule, Summary, Verified
 
 _ABANDONED_SECONDS: Final = 600.0
 _FUTURE_SECONDS: Final = 60.0  # what is dated further ahead was dated by a wrong clock
@@ -84,13 +84,15 @@ class ForeignRepository(RefusedError):
 
 
 def _open_troubles(done: list[Verification]) -> list[Verification]:
-    """Return those that did not pass, since the last one that compared rows and passed."""
+    """Return those that did not pass, since the last one that compared rows and passed.
+
+    A second copy of the same replica does not show that its rows are right. Only the cluster's answer does."""
     troubles: list[Verification] = []
     for verification in done:
         if verification.outcome is not Outcome.PASSED:
             troubles.append(verification)
         elif verification.compared_at:
-            troubles.clear()
+            troubles = [one for one in troubles if verification.awaits and one.outcome is Outcome.DIFFERENT]
     return troubles
 
 
@@ -102,8 +104,14 @@ def _is_retried_at_once(troubles: list[Verification]) -> bool:
     if last.outcome is Outcome.SKIPPED:  # it could not run, and would not now
         return False
     is_first_failure = not any(trouble.outcome.is_failure for trouble in earlier)
-    came_with_a_new_base = bool(last.compared_at)
+    came_with_a_new_base = bool(last.compared_at) or last.is_finding
     return is_first_failure or not came_with_a_new_base
+
+
+def _question(trial: Verification) -> Question | None:
+    if trial.tables and trial.outcome is Outcome.DIFFERENT:
+        return Question(trial.serial, trial.member, trial.compared_at, trial.tables)
+    return Question(trial.serial, trial.member, trial.awaits) if trial.awaits else None
 
 
 def _retry_at(bases: list[Base]) -> float | None:
@@ -138,6 +146,7 @@ class Catalog:
         self._segments: dict[str, Segment] = {}
         self._bases: list[Base] = []
         self._copies: set[str] = set()
+        self._wrong: dict[str, str] = {}  # why, by copy
         for item in stored:
             self.add(item)
 
@@ -155,6 +164,12 @@ class Catalog:
             self._bases.append(item)
         elif isinstance(item, Copy):
             self._copies.add(item.snapshot)
+        elif isinstance(item, Verification) and item.is_finding:
+            self._wrong[item.base] = item.why
+
+    def is_wrong(self, base: Base) -> str:
+        """Return why the base backup may have other rows than the cluster had, "" if nothing shows that."""
+        return self._wrong.get(base.copy, "")
 
     # --- one history -----------------------------------------------------------------------------------
 
@@ -234,21 +249,22 @@ class Catalog:
     def route(self, history: str, gtids: GTIDSet, *, base_id: str = "") -> Route | None:
         """Return the shortest way to the state `gtids`, None if there is none. `base_id`: begin with this backup.
 
-        A longer way comes first if its base backup has rows that the last one has missed, and it adds no hazard."""
+        A longer way comes first if it adds no hazard, and the last base backup is wrong or has missed its rows."""
         bases = [
             backup for backup in self.usable_bases(history) if backup.gtids <= gtids and backup.copy.startswith(base_id)
         ]
         if not bases:
             return None
         bases = sorted(bases, key=lambda backup: backup.gtids.count())[::-1]
-        fuller = [backup for backup in bases if backup.missed < bases[0].missed and self._may_stand_in(backup)]
+        right = [backup for backup in bases if self.is_wrong(bases[0]) and not self.is_wrong(backup)]
+        fuller = [backup for backup in bases if backup.missed < bases[0].missed and self._may_stand_in(backup)] + right
         fuller = [backup for backup in fuller if not self.unrepeatable_between(history, backup.gtids, bases[0].gtids)]
         fuller.sort(key=lambda backup: len(backup.missed))
         return next(filter(None, (self._route_from(base, history, gtids) for base in (*fuller, bases[0]))), None)
 
     def _may_stand_in(self, base: Base) -> bool:
         outcome = self.last_outcome(base)
-        return not (base.origin.lacks_rows or (outcome and outcome.is_damage))
+        return not (base.origin.lacks_rows or self.is_wrong(base) or (outcome and outcome.is_damage))
 
     def _route_from(self, base: Base, history: str, gtids: GTIDSet) -> Route | None:
         missing, pieces = gtids - base.gtids, []
@@ -267,9 +283,9 @@ class Catalog:
             found[""] = msgspec.structs.replace(first, options=())
         return found
 
-    def windows(self, history: str) -> list[Window]:
+    def windows(self, history: str, *, only_right: bool = False) -> list[Window]:
         start, segments = self.histories[history], self.segments(history)
-        starts = [(base.at, base.gtids) for base in self.bases(history)]
+        starts = [(base.at, base.gtids) for base in self.bases(history) if not (only_right and self.is_wrong(base))]
         if start.parent and self.route(history, start.gtids):
             # A wrong clock may have dated its start. It must not leave the time until then to its parent alone.
             starts.insert(0, (min([start.began, *(segment.to for segment in segments)]), start.gtids))
@@ -287,7 +303,8 @@ class Catalog:
 
     def restorable(self, history: str) -> list[Window]:
         """Return the windows without the times from each hazard until the first base backup that is past it."""
-        found, bases = self.windows(history), self.usable_bases(history)
+        found = self.windows(history, only_right=True)
+        bases = [base for base in self.usable_bases(history) if not self.is_wrong(base)]
         for one in self.unrepeatable(history):
             before = round(one.since - _MICROSECOND, 6)
             after = min((base.at for base in bases if one.is_within(base.gtids)), default=math.inf)
@@ -339,7 +356,8 @@ class Catalog:
         """Return those of the cluster that has this history. The oldest comes first."""
         own = self.of_same_cluster(history)
         found = [item for item in self.stored if isinstance(item, Verification) and item.history in own]
-        return sorted(found, key=lambda verification: (verification.serial, verification.at))
+        found.sort(key=lambda verification: (verification.serial, verification.at))
+        return list({(one.serial, one.base): one for one in found}.values())  # see `verdicts.py`
 
     def last_outcome(self, base: Base) -> Outcome | None:
         """Return how the last restore from this base backup has ended, None if there was none."""
@@ -352,12 +370,14 @@ class Catalog:
 
     def is_verified(self, base: Base) -> bool:
         outcome = self.last_outcome(base)
-        return not base.emptied and (outcome is Outcome.PASSED if outcome else base.is_read_back)
+        return not (base.emptied or self.is_wrong(base)) and (
+            outcome is Outcome.PASSED if outcome else base.is_read_back
+        )
 
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
         bases, serial = [backup for backup in self.bases() if backup.history in own], done[-1].serial if done else 0
-        passed = next((verification for verification in reversed(done) if verification.outcome is Outcome.PASSED), None)
+        passed = next((one for one in reversed(done) if one.outcome is Outcome.PASSED and not one.awaits), None)
         troubles = _open_troubles(done)
         is_unfinished = any(backup.verification > serial for backup in bases)
         tried = [backup.at for backup in bases if backup.verification] + [
@@ -368,7 +388,9 @@ class Catalog:
         due_at = schedule.next_after(since) if schedule else None
         failures = [verification for verification in troubles if verification.outcome.is_failure]
         last = (failures or troubles)[-1] if troubles else None
-        if _is_retried_at_once(troubles) and not is_unfinished:
+        trial = next((one for one in reversed(done) if one.compared_at), None)
+        is_retried = trial is not None and last is not None and trial.awaits and trial.serial > last.serial
+        if _is_retried_at_once(troubles) and not (is_unfinished or is_retried):
             due_at = 0.0
         return Verified(
             serial=serial,
@@ -378,6 +400,7 @@ class Catalog:
             why=last.why if last else "",
             is_unfinished=is_unfinished,
             due_at=due_at,
+            question=_question(trial) if trial else None,
         )
 
     # --- which history ---------------------------------------------------------------------------------
@@ -554,7 +577,7 @@ class Catalog:
         bases, segments = self.bases(history), self.segments(history)
         if max([self.complete_to(history), *(base.at for base in bases)]) < cutoff:
             return
-        anchor = next((base for base in reversed(bases) if base.at <= cutoff), None)
+        anchor = next((base for base in reversed(bases) if base.at <= cutoff and not self.is_wrong(base)), None)
         if anchor is not None:
             yield from (base for base in bases if base.at >= anchor.at or not base.gtids <= anchor.gtids)
             yield from (segment for segment in segments if segment.to >= anchor.at or not segment.gtids <= anchor.gtids)

@@ -166,7 +166,10 @@ class ServerSettings(Stored, frozen=True, kw_only=True, tag="settings"):
 class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
     """The result of a trial restore that began with the copy `base`. `serial` gives their order, not the clocks.
 
-    `compared_at`: the time of the base backup with which it was to be compared; 0 if it was to compare nothing."""
+    `compared_at`: the time of the base backup with which it was to be compared; 0 if it was to compare nothing.
+    `server_uuid`: of the member whose copy that was. `tables`: the first that have differed.
+    `awaits`: it counts as passed once a comparison from this time on has found that member equal to the primary.
+    `is_finding`: this is no trial. A comparison has found that the member which made `base` had wrong rows."""
 
     history: str
     serial: int = 0
@@ -177,6 +180,10 @@ class Verification(Stored, frozen=True, kw_only=True, tag="verification"):
     member: str = ""
     base: str = ""
     compared_at: float = 0.0
+    server_uuid: str = ""
+    tables: tuple[str, ...] = ()
+    awaits: float = 0.0
+    is_finding: bool = False
 
 
 AnyStored = BackupHistory | Copy | Base | Segment | ServerSettings | Verification

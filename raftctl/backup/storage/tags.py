@@ -18,7 +18,7 @@ from raftctl.errors import LaterFormatError
 
 FORMAT: Final = 1
 _SETS: Final = ("gtids", "before")
-_LISTS: Final = ("options", "emptied", "uncopyable")
+_LISTS: Final = ("options", "emptied", "uncopyable", "tables")
 _ROWS: Final = ("clock_errors", "unrepeatable")  # lists whose items have several fields, with spaces between them
 
 

@@ -116,7 +116,7 @@ def create(
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
-    is_verified = base.is_read_back and not base.emptied
+    is_verified = base.is_read_back and not base.emptied and not (made.verification and made.verification.is_finding)
     state = "verified and stored" if is_verified else "stored"
     text = f"the base backup {views.id_of(base)} of {base.member} is {state} ({size_text(base.bytes)})"
     if (trial := made.verification) and trial.why:
@@ -124,6 +124,11 @@ def create(
             what = f"{text}, but the trial restore has not passed"
             raise RefusedError(what, reason=trial.outcome, causes=[trial.why], hint="see `raftctl status`")
         warnings.append(f"the trial restore has not passed: {trial.why}")
+        warn(warnings[-1])
+    elif trial and trial.awaits:
+        warnings.append(
+            f"a trial restore gave the rows of {base.member}, which has not been found equal to the primary"
+        )
         warn(warnings[-1])
     elif trial:
         text += f"; a trial restore gave the same rows in {trial.seconds:.0f} s"

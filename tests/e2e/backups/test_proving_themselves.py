@@ -8,6 +8,7 @@ import pytest
 
 from raftctl.cluster.events import Event
 from raftctl.status.model import IssueCode
+from tests.e2e.test_comparisons import unlogged
 from tests.support.backups import answer, as_root, flip_bits, packs, restored_into, sandbox_settings, wait_idle, write
 from tests.support.stage import CALM, start_stage
 
@@ -94,3 +95,26 @@ def test_group_verifies_on_a_secondary_by_its_schedule(distribution, tmp_path):
         assert second.backup.verifying != second.primary
         group.wait(lambda now: now.backup.last_verified != second.backup.last_verified, "its result", timeout=240)
         assert Event.VERIFICATION_FAILED not in {entry.kind for entry in group.history()}
+
+
+@pytest.mark.parametrize("shape", [{"nodes": 3}, {"nodes": 2, "witnesses": 1}], ids=["three", "pair"])
+def test_a_replica_that_has_lost_rows_does_not_verify_itself(distribution, tmp_path, shape):
+    settings = (*CALM, *sandbox_settings(tmp_path), "backup.verify_schedule=never")
+    with start_stage(namespaces=False, settings=settings, **shape) as stage:
+        wait_idle(stage)
+        write(stage, TABLE, f"INSERT INTO app.t VALUES {', '.join(f'({n})' for n in range(1000))}")
+        right = answer(stage, "backup", "create", "--verify")
+        assert (right["warnings"], bool(wait_idle(stage).backup.last_verified)) == ([], True)
+        odd = right["member"]
+        unlogged(stage, odd, "DELETE FROM app.t LIMIT 100")
+        assert stage.raftctl("backup", "create", "--verify").returncode == 1
+
+        def is_mended(status):
+            bases = answer(stage, "backup", "list")["backups"]
+            return len(bases) > 3 and bases[-1]["verified"] and not {i.code for i in status.issues} - {"data-differs"}
+
+        stage.wait(is_mended, "a right base backup is verified", timeout=600)
+        bases = answer(stage, "backup", "list")["backups"]
+        assert [(one["id"] == right["id"], one["verified"]) for one in bases[1:3]] == [(True, True), (False, False)]
+        assert len(restored_into(stage, IDS, "--latest")) == 1000
+        assert len(restored_into(stage, IDS, "--to-time", bases[2]["finished"])) == 1000

@@ -22,8 +22,12 @@ from raftctl.backoff import Backoff
 from raftctl.backup.job_clock import BOOTED, Booted
 from raftctl.backup.link import LINE_BYTES_MAX, SOCKET, Message
 from raftctl.cluster.codec import from_json, to_json
+from raftctl.cluster.commands import CompareSoon, Rejection
+from raftctl.cluster.comparisons import ALL_TABLES, Occasion
 from raftctl.cluster.events import Event
+from raftctl.controller.coordination.messages import Propose
 from raftctl.controller.watchers.base import Watcher
+from raftctl.controller.watchers.data.comparisons import ComparisonWatch
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.boot import kernel_boot_id
 from raftctl.hosts.job_launcher import launch
@@ -71,6 +75,7 @@ class BackupWatch(Watcher):
         self._jobs = {duty: _Job(Backoff(*_PAUSES[duty]), heard_at=self._context.clock()) for duty in Duty}
         self._told: Summary | None = None  # by this host's archiver
         self._caught_up_at = self._asked_at = 0.0
+        self._question, self._answered = (0, 0), 0  # the serial of the last one asked, with its index in the log
         self._restorable_at = self._context.clock()
         self._tidying = Backoff(SILENCE_SECONDS, MAINTENANCE_SECONDS)
         self.summary: Summary | None = None
@@ -143,6 +148,29 @@ class BackupWatch(Watcher):
             if now - job.wanted_since >= SETTLE_SECONDS and job.pauses.is_due(now):
                 await self._start(duty, job)
         await self._remember_time(order)
+        await self._have_compared(order)
+
+    async def _have_compared(self, order: Order) -> None:
+        """Ask for the comparison that the last verification of this member needs, unless one is under way."""
+        context, question = self._context, order.summary.verified.question if order.summary else None
+        if question is None or question.member != context.me or not order.can_be_compared:
+            return
+        known, since_ms = context.log.state.comparisons, 1000 * question.since
+        is_compared = known.last_round is not None and known.last_round.began_ms >= since_ms
+        asked, index = self._question
+        is_asked = asked == question.serial and context.log.applied_index >= index
+        is_open = any(context.me in known.due[name].askers for name in question.tables if name in known.due)
+        if is_compared or (question.tables and is_asked and not is_open):
+            self._answered = question.serial
+        elif asked != question.serial and (
+            question.tables or self._mysqld.watcher(ComparisonWatch).round_began_ms < since_ms
+        ):
+            command = CompareSoon(
+                member=context.me, tables=question.tables or (ALL_TABLES,), occasion=Occasion.VERIFICATION
+            )
+            result = await context.ask_leader(Propose(command))
+            if result.applied or result.reason == Rejection.NOTHING_TO_DO:
+                self._question = question.serial, result.index
 
     async def _remember_time(self, order: Order) -> None:
         """The jobs of a cluster's restore cannot ask this controller."""
@@ -204,7 +232,7 @@ class BackupWatch(Watcher):
             reports = {name: one for name, one in context.reports().items() if context.hears(name)}
             reports = {**reports, context.me: replace(self._report, backup=self.report)}
         order = order_for(context.me, state, reports, lineage_of(state, context.cluster_id))
-        order = replace(order, changes=order.changes + self._asked_at)
+        order = replace(order, changes=order.changes + self._asked_at, answered=self._answered)
         return self._with_time(order, state.last_primary) if knows_time else order
 
     def _with_time(self, order: Order, primary: str) -> Order:

@@ -58,6 +58,11 @@ class ComparisonWatch(Watcher):
         self.note = ""
         self._context.log.listen(self._state_changed)
 
+    @property
+    def round_began_ms(self) -> int:
+        """Of the round that is under way, as far as this member knows. 0 for none."""
+        return self._progress.round.began_ms if self._progress and self._progress.round else 0
+
     def _may_compare(self, state: ClusterState) -> bool:
         return state.phase is Phase.STEADY and state.primary == self._context.me and has_risen(state)
 

@@ -1,0 +1,115 @@
+"""A base backup is verified against the cluster's rows, and never only against an earlier copy of its member."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftctl.backup.restoring.replay_risks import replay_risks
+from raftctl.backup.storage.stored import Verification
+from raftctl.backup.storage.tags import from_tags, tags_of
+from raftctl.backup.storage.verdicts import verdicts
+from raftctl.cluster.comparisons import WrongData
+from raftctl.reports.backups import Hazard, Order, Outcome, Question
+from tests.support.builders.backup_life import DAY, OURS, Life
+
+TABLES = ("shop.orders", "`a,b`.c")
+
+
+@pytest.fixture
+def life():
+    return Life()
+
+
+def back_up(life, uuid="odd"):
+    life.write()
+    return life.back_up(member="db2", server_uuid=uuid)
+
+
+def tried(life, earlier, base, **result):
+    serial = life.catalog.verified(life.name).serial + 1
+    trial = Verification(history=life.name, serial=serial, at=life.now, outcome=Outcome.PASSED, member="db2")
+    return life.put(replace(trial, base=earlier.copy, compared_at=base.at, server_uuid=base.server_uuid, **result))
+
+
+def judge(life, **known):
+    order = Order(lineage=OURS, epoch=1, **known)
+    found = [life.put(one) for one in list(verdicts(life.catalog, life.name, order, life.now))]
+    assert list(verdicts(life.catalog, life.name, order, life.now)) == []
+    return found
+
+
+def wrong(life, **more):
+    return {"db2": replace(WrongData("odd", TABLES, 0, int(1000 * life.now), is_rewritten=False), **more)}
+
+
+def test_a_trial_counts_only_once_its_member_is_found_equal_after_the_earlier_backup(life):
+    first, second = back_up(life), back_up(life)
+    trial = tried(life, first, second, awaits=first.at)
+    assert judge(life, proven={"odd": first.at - 1, "other": life.now}) == []
+    verified = life.catalog.verified(life.name)
+    assert (verified.passed_at, verified.question) == (None, Question(trial.serial, "db2", first.at))
+    judge(life, proven={"odd": first.at})
+    verified = life.catalog.verified(life.name)
+    assert (round(verified.passed_at), verified.question) == (trial.at, None)
+
+
+def test_a_second_copy_of_the_same_replica_ends_no_failure_and_causes_no_third(life):
+    first, second = back_up(life), back_up(life)
+    tried(life, first, second, outcome=Outcome.DIFFERENT, tables=TABLES)
+    assert life.catalog.verified(life.name).is_due(life.now)
+    tried(life, second, back_up(life), awaits=second.at)
+    verified = life.catalog.verified(life.name)
+    assert (verified.outcome, verified.is_due(life.now)) == (Outcome.DIFFERENT, False)
+    judge(life, proven={"odd": life.now})  # so all members have got the rows without the binary log
+    assert life.catalog.verified(life.name).outcome is Outcome.PASSED
+
+
+def test_the_backups_of_a_wrong_member_are_avoided_and_the_last_right_one_is_not(life):
+    first, second, third = back_up(life), back_up(life), back_up(life)
+    trial = tried(life, first, second, outcome=Outcome.DIFFERENT, tables=TABLES)
+    assert from_tags(trial.snapshot, tags_of(trial)) == trial
+    judge(life, wrong=wrong(life))
+    catalog = life.catalog
+    assert [catalog.is_verified(replace(one, is_read_back=True)) for one in (first, second, third)] == [
+        True,
+        False,
+        False,
+    ]
+    route = catalog.route(life.name, catalog.newest(life.name))
+    assert (route.base, list(replay_risks(catalog, route, life.now))) == (first, [])
+    assert catalog.verified(life.name).outcome is Outcome.DIFFERENT
+    life.write(seconds=30 * DAY)
+    assert first not in catalog.expired(life.name, now=life.now, keep_seconds=DAY)
+
+
+def test_a_wrong_backup_makes_a_new_one_due_but_only_once(life):
+    back_up(life)
+    judge(life, wrong=wrong(life))
+    assert life.catalog.verified(life.name).is_due(life.now)
+    back_up(life)
+    judge(life, wrong=wrong(life))
+    assert not life.catalog.verified(life.name).is_due(life.now)
+
+
+def test_without_a_right_backup_a_restore_is_possible_but_not_promised(life):
+    base = back_up(life)
+    life.write()
+    judge(life, wrong=wrong(life))
+    route = life.catalog.route(life.name, life.catalog.newest(life.name))
+    assert (route.base, len(list(replay_risks(life.catalog, route, life.now)))) == (base, 1)
+    assert life.catalog.restorable(life.name) == []
+
+
+def test_only_backups_from_the_time_of_the_difference_are_wrong(life):
+    proven, _, during = back_up(life), back_up(life, "other"), back_up(life)
+    known = wrong(life, since_ms=int(1000 * proven.at), until_ms=int(1000 * life.now))
+    back_up(life)
+    assert [one.base for one in judge(life, wrong=known)] == [during.copy]
+
+
+def test_a_rewrite_spoils_no_backup_from_before_it(life):
+    back_up(life)
+    life.write(hazard=Hazard.NUMBERING)
+    after = back_up(life)
+    assert [one.base for one in judge(life, wrong=wrong(life, is_rewritten=True))] == [after.copy]
