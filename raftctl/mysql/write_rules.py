@@ -6,11 +6,13 @@ from __future__ import annotations
 
 import collections
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
+from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection.client import Connection, Row
+from raftctl.mysql.printed_expressions import normalized, with_compared
 from raftctl.mysql.table_definitions import PRIMARY, Definition, TableName, column_of, quoted, shown
 
 _Rules = Iterator[tuple[str, object]]
@@ -36,33 +38,90 @@ _PARTITIONS: Final = """SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRE
 SUBPARTITION_NAME, SUBPARTITION_METHOD, SUBPARTITION_EXPRESSION FROM information_schema.PARTITIONS
 WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND PARTITION_NAME IS NOT NULL
 ORDER BY PARTITION_ORDINAL_POSITION, SUBPARTITION_ORDINAL_POSITION"""
+_CASTS: Final = {
+    "bigint": "DECIMAL(30, 9)",
+    "year": "YEAR",
+    "date": "DATE",
+    "time": "TIME",
+    "datetime": "DATETIME",
+    "timestamp": "DATETIME",
+}
 
 
 def write_rules(conn: Connection, table: TableName, defined: Definition) -> frozenset[tuple[str, str]]:
     """Return pairs of what a DBA calls the part, and a text that is equal wherever the part acts alike.
 
     The names of constraints are left out: tools for online schema changes rename them."""
-    rules = [*_columns(conn, table, defined), *_unique_keys(conn, table), *_foreign_keys(conn, table)]
+    columns = conn.query(_COLUMNS, table)
+    expressions = _Expressions(conn, columns)
+    rules = [
+        *_columns(conn, table, defined, columns, expressions),
+        *_unique_keys(conn, table, expressions),
+        *_foreign_keys(conn, table),
+    ]
     clauses = [conn.scalar(_CLAUSE, (table.database, row["name"])) for row in conn.query(_CHECKS, table)]
-    rules += [(f"check {_expression(clause)}", "") for clause in clauses]
+    rules += [(f"check {expressions.text(clause)}", "") for clause in clauses]
     triggers = conn.query(_TRIGGERS, table)
     rules += [(f"trigger {shown(row['name'])}", {**row, "body": list(_words(_text(row["body"])))}) for row in triggers]
     if rows := conn.query(_PARTITIONS, table):
-        rules.append(("partitions", [[_expression(one).replace("`", "") for one in row.values()] for row in rows]))
+        rules.append(("partitions", [[normalized(_text(one)) for one in row.values()] for row in rows]))
     return frozenset((part, repr(value)) for part, value in rules)
 
 
-def _columns(conn: Connection, table: TableName, defined: Definition) -> _Rules:
-    for row in conn.query(_COLUMNS, table):
+class _Expressions:
+    """Those of one table.
+
+    MySQL converts a constant to the type of the column that it is compared with, and an ALTER TABLE stores the result:
+    `at > 0` becomes `at > '0000-00-00 00:00:00'`. So this lets the server convert all such constants."""
+
+    def __init__(self, conn: Connection, columns: Sequence[Row]) -> None:
+        self._conn = conn
+        self._names = {shown(row["name"].lower()) for row in columns}
+        self._casts = {
+            shown(row["name"].lower()): _CASTS[row["kind"]] + "".join(re.findall(r"(?<=time|tamp)\(\d\)", row["type"]))
+            for row in columns
+            if row["kind"] in _CASTS
+        }
+
+    def text(self, stored: str | bytes | None, *, is_default: bool = False) -> str:
+        """Only a default may call a function that gives another result each time."""
+
+        def convert(side: str, other: str) -> str:
+            may_vary = is_default and re.search(r"\b(?!pow\(|cast\()\w+\(", side)
+            return side if other not in self._casts or may_vary else self._constant(side, self._casts[other])
+
+        unescaped = re.sub(r"\\([\\'])", r"\1", _text(stored))  # information_schema escapes it like a string
+        return with_compared(normalized(unescaped), convert)
+
+    def _constant(self, side: str, cast: str) -> str:
+        """Leave a side that names a column, or that has no such value."""
+        names = set(re.findall(r"`(?:[^`]|``)*`|(?<![\w$])[\w$]+(?![\w$(])", re.sub(r"'[^']*'", "", side)))
+        if names & self._names:
+            return side
+        try:
+            value = self._conn.scalar(f"SELECT CONCAT(CAST({side} AS {cast}))")
+        except MySQLError:
+            if not self._conn.is_open:
+                raise
+            return side
+        if value is None:
+            return side
+        return _text(value).rstrip("0").removesuffix(".") if cast == _CASTS["bigint"] else f"'{_text(value)}'"
+
+
+def _columns(
+    conn: Connection, table: TableName, defined: Definition, rows: Sequence[Row], expressions: _Expressions
+) -> _Rules:
+    for row in rows:
         name, preset = shown(row["name"]), row["preset"]
         extra = row["extra"].replace("DEFAULT_GENERATED", "").split()
-        yield f"column {name}", (column_of(row), extra, _expression(row["expression"]), row["srid"])
+        yield f"column {name}", (column_of(row), extra, expressions.text(row["expression"]), row["srid"])
         if preset is None:
             continue
         if row["kind"] == "timestamp" and re.match(rb"[12]\d{3}-", preset):
             preset = _timestamp_default(conn, table, row["name"]) if defined.has_durable_rows else ""
         elif "DEFAULT_GENERATED" in row["extra"] or preset.startswith(b"CURRENT_TIMESTAMP"):
-            preset = _expression(preset)
+            preset = expressions.text(preset, is_default=True)
         yield f"default of {name}", preset
 
 
@@ -73,10 +132,11 @@ def _timestamp_default(conn: Connection, table: TableName, column: str) -> list[
     return re.findall(rf"(?m)^  {name} timestamp.*? DEFAULT '([^']*)'", _text(row.get("Create Table")))
 
 
-def _unique_keys(conn: Connection, table: TableName) -> _Rules:
+def _unique_keys(conn: Connection, table: TableName, expressions: _Expressions) -> _Rules:
     for name, rows in _by_name(conn, _UNIQUE, table).items():
         parts = sorted(
-            (_expression(row["expression"]) or shown(row["part"])) + (f"({row['prefix']})" if row["prefix"] else "")
+            (expressions.text(row["expression"]) or shown(row["part"]))
+            + (f"({row['prefix']})" if row["prefix"] else "")
             for row in rows
         )
         yield ("primary key" if name == PRIMARY else f"unique key ({', '.join(parts)})"), parts
@@ -100,12 +160,6 @@ def _by_name(conn: Connection, query: str, table: TableName) -> dict[str, list[R
 
 def _text(value: str | bytes | None) -> str:
     return value.decode(errors="backslashreplace") if isinstance(value, bytes) else value or ""
-
-
-def _expression(value: str | bytes | None) -> str:
-    """MySQL marks each string with the character set of the client, and may change the mark at any later ALTER."""
-    text = _text(value).replace("\\'", "'")
-    return re.sub(r"\butf8(?=\b|_)", "utf8mb3", re.sub(r"(?<![\w'])_[a-z0-9]+(?=')", "", text))
 
 
 def _words(body: str) -> Iterator[str]:

@@ -336,7 +336,7 @@ DRIFTS = [
     ("ALTER TABLE @ ALTER e SET INVISIBLE", "column e"),
     ("ALTER TABLE @ DROP FOREIGN KEY @_ibfk_1", "foreign key (p)"),
     ("ALTER TABLE @ ADD FOREIGN KEY (p) REFERENCES a (id) ON DELETE CASCADE", "foreign key (p)"),
-    ("ALTER TABLE @ ALTER CHECK @_chk_1 NOT ENFORCED", "check (`s` <> 'x')"),
+    ("ALTER TABLE @ ALTER CHECK @_chk_1 NOT ENFORCED", "check (s <> 'x')"),
     ("ALTER TABLE @ DROP KEY u", "unique key (p, v)"),
     ("ALTER TABLE @ ADD UNIQUE (s(2)) INVISIBLE", "unique key (s(2))"),
     ("CREATE TRIGGER g BEFORE INSERT ON @ FOR EACH ROW SET NEW.v = 1", "trigger g"),
