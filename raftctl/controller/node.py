@@ -50,6 +50,7 @@ from raftctl.controller.watchdog.link import WatchdogLink
 from raftctl.controller.watchdog.protocol import Renewal, WatchdogFiles
 from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.applications.server_objects import ServerObjectsWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
@@ -589,6 +590,7 @@ class Node:
             hooks=self.role_hooks.facts(),
             published=self._publisher.facts(),
             rehearsed=self.reconciler.watcher(RehearsalWatch).passed() if self.reconciler else {},
+            objects=self.reconciler.watcher(ServerObjectsWatch).objects if self.reconciler else None,
             mysqld_days_left=self.reconciler.watcher(CertificateWatch).days_left if self.reconciler else None,
         )
 

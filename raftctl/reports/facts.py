@@ -15,6 +15,7 @@ from raftctl.reports.hook_facts import HookFacts
 from raftctl.reports.observation import CLIENT_ERRORS, NO_ANSWER, MySQLObservation
 from raftctl.reports.publishing import Publication
 from raftctl.reports.router_metadata import Trouble
+from raftctl.reports.server_objects import ServerObjects
 from raftctl.reports.variables import ClientUsage, VariablesReport
 from raftctl.reports.vitals import Gauge, Part, Pulse
 from raftctl.reports.witness_log import WitnessLog
@@ -497,3 +498,4 @@ class MemberFacts(msgspec.Struct, frozen=True):
     hooks: HookFacts = HookFacts()
     published: tuple[Publication, ...] | None = None  # None without `publish`; empty on a replica
     rehearsed: dict[str, float] = {}
+    objects: ServerObjects | None = None  # None unless mysqld was read just now

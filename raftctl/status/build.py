@@ -40,6 +40,7 @@ from raftctl.status.model import (
     RaftRow,
     VipRow,
 )
+from raftctl.status.server_objects import object_issues
 from raftctl.status.sources import judge_sources
 from raftctl.status.variables import pending_variables, variable_issues
 from raftctl.status.verdicts import Verdicts, judge_members
@@ -84,7 +85,7 @@ def build_status(
         single_points(tolerance.single_points, issues) + needed_zones(evidence, tolerance.zones, issues) + of_backups
     )
     issues += slow_failover(state, tolerance.forecast) + tuple(variable_issues(evidence)) + of_sources
-    issues += tuple(clock_issues(evidence))
+    issues += (*object_issues(evidence), *clock_issues(evidence))
     status = ClusterStatus(
         cluster=(state.cluster if state else "") or cluster,
         engine=state.engine if state else None,

@@ -577,6 +577,19 @@ class IssueCode(enum.StrEnum):
         begun="{member} could not serve today's applications",
         alert_after="5m",
     )
+    OBJECT_MISSING = Entry(
+        "object-missing",
+        meaning="this member lacks a component, plugin, loadable function, server definition, resource group or the "
+        "time zones that a data member has, so statements that use it fail here. It still gets reads, and a failover "
+        "may still promote it",
+        topics=(Topic.REPLICATION,),
+        is_advisory=True,
+        advice="install it on {member}, or remove it from the members that have it",
+        cases={Case.OBJECT_KNOWN: Form("applications need it", "install it: {detail}")},
+        begun="{member} lacks something that is installed on another member",
+        ended="{member} has all that is installed on the other members",
+        alert_after="5m",
+    )
     SETTING_DIFFERS = Entry(
         "setting-differs",
         meaning="a `mysqld.NAME` setting is not in force on this member: somebody has changed the variable there, or "

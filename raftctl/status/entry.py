@@ -105,6 +105,7 @@ class Case(enum.StrEnum):
     GROUP_RENAMED = "group-renamed"
     AWAITS_MEMBERS = "awaits-members"
     SETTING_KNOWN = "setting-known"
+    OBJECT_KNOWN = "object-known"
     NAME_TAKEN = "name-taken"
     NOT_SET_UP = "not-set-up"
     FULL = "full"

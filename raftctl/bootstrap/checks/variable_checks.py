@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from raftctl.bootstrap.checks.finding import Finding, failure, warning
+from raftctl.bootstrap.checks.finding import Finding, Severity, failure, warning
 from raftctl.inventory.model import ClusterInventory
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.status.model import ClusterStatus, IssueCode
@@ -24,4 +24,8 @@ def check_names(cluster: ClusterInventory, servers: Mapping[str, ServerFacts]) -
 def check_members(status: ClusterStatus) -> list[Finding]:
     """For a running cluster: only its controllers know what the applications have used."""
     found = (one for one in status.issues if one.code in (IssueCode.CANNOT_SERVE, IssueCode.SETTING_DIFFERS))
-    return [warning(one.member or "", "settings", one.text, "see `raftctl config diff`") for one in found]
+    lacks = (one for one in status.issues if one.code is IssueCode.OBJECT_MISSING)
+    return [
+        *(warning(one.member or "", "settings", one.text, "see `raftctl config diff`") for one in found),
+        *(Finding(one.member or "", "plugins", Severity.WARN, one.text, one.detail, "same-objects") for one in lacks),
+    ]

@@ -18,9 +18,12 @@ from raftctl.cluster.request_bodies import VariablesRequest
 from raftctl.cluster.settings.variables import PREFIX, canonical, changes, whole_number
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.errors import NoQuorumError, RaftctlError, RefusedError, of_member
-from raftctl.reports.facts import MySQLState
+from raftctl.reports.facts import MemberFacts, MySQLState
+from raftctl.reports.server_objects import lack
 from raftctl.reports.variables import Variable, differences
+from raftctl.status.evidence import gather_evidence
 from raftctl.status.model import ClusterStatus, IssueCode
+from raftctl.status.server_objects import Lacking, missing_objects
 lazy from raftctl.bootstrap.checks.startup import refused_value
 lazy from raftctl.hosts.reach import located, reach
 
@@ -156,15 +159,29 @@ def show_differences(cluster: Cluster, state: ClusterState, options: Options) ->
         raise NoQuorumError("no member tells its variables", causes=errors, hint="see `raftctl status`")
     for error in errors:
         warn(f"not compared: {error}")
-    rows = differences(found)
+    rows, lacking = differences(found), _missing_objects(cluster, state, options)
     if options.output is not Output.TABLE:
         listed = [{"name": name, "values": {m: one.value for m, one in row.items()}} for name, row in rows.items()]
         sources = {name: {m: one.source for m, one in row.items()} for name, row in rows.items()}
-        emit({"variables": listed, "sources": sources, "compared": list(found)}, options.output)
-    elif rows:
+        objects = [
+            {"member": member, "kind": one.kind, "name": one.name, "present_on": one.owner}
+            for member, its in lacking.items()
+            for one in its.objects
+        ]
+        value = {"variables": listed, "sources": sources, "missing_objects": objects, "compared": list(found)}
+        emit(value, options.output)
+        return
+    if rows:
         show_values(rows)
     else:
         line(f"no variable differs between {', '.join(found)}")
+    for member, its in lacking.items():
+        line(f"{member} {lack(its.objects)}. To install it: {its.fix}")
+
+
+def _missing_objects(cluster: Cluster, state: ClusterState, options: Options) -> dict[str, Lacking]:
+    answers = cluster.api.fetch_all(state.members, "/v1/member", options.timeout or READ_SECONDS, MemberFacts)
+    return missing_objects(gather_evidence(state.members, answers))
 
 
 def show_values(rows: Mapping[str, Mapping[str, Variable]]) -> None:

@@ -34,6 +34,7 @@ from raftctl.controller.watchers.applications.client_usage import ClientUsageWat
 from raftctl.controller.watchers.applications.refused_writers import RefusedWriters
 from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
+from raftctl.controller.watchers.applications.server_objects import ServerObjectsWatch
 from raftctl.controller.watchers.applications.session_drain import SessionDrain
 from raftctl.controller.watchers.base import Watcher
 from raftctl.controller.watchers.binlogs.backups import BackupWatch
@@ -130,6 +131,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     BacklogWatch,
     VariablesWatch,
     ClientUsageWatch,
+    ServerObjectsWatch,
     ScheduledEventsWatch,
     RouterMetadataWatch,
     BackupWatch,

@@ -23,6 +23,7 @@ from raftctl.mysql.group import router_metadata
 from raftctl.mysql.group.plugin import read_view
 from raftctl.mysql.observe.file_waits import not_measured
 from raftctl.mysql.observe.readers import read_all
+from raftctl.mysql.observe.server_objects import read_objects
 from raftctl.mysql.replication.clone import is_cloning
 from raftctl.mysql.replication.flusher_address import source_behind
 from raftctl.mysql.replication.replica import replica_status
@@ -31,6 +32,7 @@ from raftctl.mysql.sources.threads import IS_SOURCE
 from raftctl.reports.group_view import GroupState, GroupView
 from raftctl.reports.observation import Reader
 from raftctl.reports.router_metadata import Unsupported
+from raftctl.reports.server_objects import ServerObjects
 
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
 _INSTALLED_ACCOUNTS = frozenset({"root", "debian-sys-maint"})
@@ -128,6 +130,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     exempting_roles: tuple[str, ...] = ()  # mandatory roles with CONNECTION_ADMIN or SUPER; only the DBA sees them
     not_recorded: tuple[str, ...] = ()  # what a switchover reads in performance_schema, if it is turned off
     not_measured: tuple[str, ...] = ()  # the same for the gauge of the disk
+    objects: ServerObjects | None = None  # None if unknown
 
 
 def mysql_facts(
@@ -243,7 +246,18 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool, advances: Call
         exempting_roles=_exempting_roles(conn, variables.get("mandatory_roles", "")) if is_admin else (),
         not_recorded=not_recorded(conn),
         not_measured=not_measured(conn),
+        objects=_objects(conn),
     )
+
+
+def _objects(conn: Connection) -> ServerObjects | None:
+    """A locked table must not stop a command for what is only a warning."""
+    try:
+        return read_objects(conn)
+    except MySQLError:
+        if not conn.is_open:
+            raise
+        return None
 
 
 def global_variables(conn: Connection) -> dict[str, str]:

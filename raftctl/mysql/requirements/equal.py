@@ -12,7 +12,8 @@ from typing import Final
 
 from raftctl.cluster.state import Engine, MemberRole
 from raftctl.mysql.replication.existing_setup import LIBRARIES
-from raftctl.mysql.requirements.row import REFUSE, REPAIR, WARN, Others, Section, Server
+from raftctl.mysql.requirements.row import REFUSE, REPAIR, WARN, Others, Section, Seen, Server
+from raftctl.reports.server_objects import Kind, fix, lack, missing
 
 ROWS: Final = Section("Equal or unique on all members")
 
@@ -268,6 +269,38 @@ def _same_plugins(server: Server, others: Others) -> str | None:
         if lacking:
             return f"{', '.join(lacking)}: active on {other.name}, but not here"
     return None
+
+
+@ROWS.row(
+    "same-objects",
+    WARN,
+    "plugins",
+    compares=True,
+    violated_if="a component, loadable function, server definition, resource group or the time zones are only on "
+    "other data members",
+    why="statements that use it fail here",
+    fix="install it here too, or remove it there",
+)
+def _same_objects(server: Server, others: Others) -> Seen | None:
+    """Two members are compared by `status`, which knows their lag. A CLONE replaces all that an unused server has."""
+
+    def counts(one: Server) -> bool:
+        return one.is_set_up or not one.facts.unused
+
+    owners = {
+        other.name: other.facts.objects
+        for other in others.servers
+        if other.facts.objects and other.role is MemberRole.DATA and counts(other)
+        if not (server.is_set_up and other.is_set_up)
+    }
+    if server.facts.objects is None or not counts(server):
+        return None
+    found = [one for one in missing(server.facts.objects, owners, settled=owners) if one.kind is not Kind.PLUGIN]
+    if not found:
+        return None
+    step = fix(server.name, found, is_read_only=server.is_on("super_read_only"))
+    is_left_open = server.is_on("super_read_only") and not server.is_set_up
+    return Seen(f"it {lack(found)}", f"{step}. Then turn super_read_only on again" if is_left_open else step)
 
 
 def _twin(server: Server, others: Others, variable: str) -> str | None:

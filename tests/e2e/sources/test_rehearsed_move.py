@@ -197,9 +197,10 @@ def test_all_callers_of_a_removed_function_are_named_at_once(moving) -> None:
         move.source.sql("SET GLOBAL read_only = OFF")
         assert move.here(*statements).split() == list(move.source.sql(*statements)[0].values())
     finally:
-        for _ in range(2):
+        for other in (replica, move.primary):
             move.here(f"UN{install}")
-            move.stage.switch_over()
+            move.stage.wait(lambda now: not now.availability_issues, "at most the component is missing")
+            move.run(f"switchover --to {other} --yes")
 
 
 def test_what_arrives_after_the_copy_is_judged_before_the_cutover(moving) -> None:

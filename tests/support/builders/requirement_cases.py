@@ -17,6 +17,7 @@ from raftctl.mysql.requirements.table import violations
 from raftctl.reports.group_view import GroupView
 from raftctl.reports.observation import Reader
 from raftctl.reports.router_metadata import Unsupported
+from raftctl.reports.server_objects import Kind, ServerObjects
 from tests.support.builders.bootstrap_builders import a_mysql_facts
 from tests.support.builders.server_certificates import generated
 
@@ -196,6 +197,11 @@ CASES = [
     Case("version-for-seeding", {"version": "9.7.4", "unused": True}),
     Case("donor-plugins", {"plugin_files": frozenset()}, {"plugin_details": {"audit": Plugin("AUDIT", "audit.so")}}),
     Case("same-plugins", {}, {"plugin_details": {"mysql_native_password": Plugin("AUTHENTICATION")}}),
+    Case(
+        "same-objects",
+        {"objects": ServerObjects((9, 7, 0), {Kind.COMPONENT: {}})},
+        {"objects": ServerObjects((9, 7, 0), {Kind.COMPONENT: {"component_classic_hashing": ""}})},
+    ),
     Case("unique-uuid", {"server_uuid": "uuid-1"}),
     Case("unique-server-id", {"server_id": "1"}),
 ]
