@@ -43,8 +43,10 @@ def test_each_member_that_lacks_an_object_is_named_and_stays_available(kind: Kin
 def test_an_async_member_may_have_more_but_not_less() -> None:
     members = healthy()["db1"].state.members | {"db3": member("db3", role=MemberRole.ASYNC)}
     component = having(Kind.COMPONENT)
-    assert lacking(with_state(cluster(db3=component), members=members, sync_set=("db2",))) == []
-    assert lacking(with_state(cluster(db1=component, db2=component), members=members, sync_set=("db2",))) == ["db3"]
+    assert lacking(with_state(cluster(db3=component), members=members, sync_set=("db1", "db2"))) == []
+    assert lacking(with_state(cluster(db1=component, db2=component), members=members, sync_set=("db1", "db2"))) == [
+        "db3"
+    ]
 
 
 def test_what_is_unknown_is_not_missing() -> None:
