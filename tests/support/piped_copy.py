@@ -75,7 +75,13 @@ def memory_growth(server: OutsideSource) -> Iterator[list[float]]:
     """Restart it, so that it has no freed memory to use again. After the block, the list has its peak growth in MB."""
     server.sql("FLUSH BINARY LOGS")  # a start reads the last log, and would keep the memory of its largest event
     server.server.restart(signal.SIGTERM)
-    status, growth = Path(f"/proc/{server.server.pid}/status"), []
+    with peak_growth(server.server.pid) as growth:
+        yield growth
+
+
+@contextlib.contextmanager
+def peak_growth(pid: int) -> Iterator[list[float]]:
+    status, growth = Path(f"/proc/{pid}/status"), []
 
     def megabytes(name: str) -> float:
         return int(re.search(rf"{name}:\s+(\d+)", status.read_text())[1]) * 1024 / 1e6

@@ -17,6 +17,8 @@ STATEMENT_BYTES = 1 << 20  # half of the smallest max_allowed_packet that a memb
 PIECE_BYTES = STATEMENT_BYTES // 2  # a piece of nothing but quotes is twice as long in SQL
 # What an expression counts beside its length. With these, a statement takes about 16 MB of mysqld's memory.
 ARGUMENT_BYTES, CALL_BYTES = 32, 640
+PARTS_MAX = 50  # in one statement: MySQL joins up to 61 tables
+PART_BYTES = STATEMENT_BYTES // PARTS_MAX  # what reading one counts
 FORMS = {"number": b"%b", "bytes": b"_binary'%b'", "utf8mb4": b"'%b'", "json": b"'%b'"}
 IS_NULL = ord("1")
 ONLY_PLAIN_TYPES = [b"", b"", b""]
@@ -50,12 +52,31 @@ class Digits(str):
     __slots__ = ()
 
 
+class FromParts(str):  # noqa: SLOT000 (it has an attribute, and `str` allows no slot)
+    """An expression that reads the column `v` of these `tables`."""
+
+    tables: Sequence[str] = ()
+
+
+def tables_of(*expressions: str) -> List[str]:
+    return [table for one in expressions if isinstance(one, FromParts) for table in one.tables]
+
+
+def reading(expression: str, tables: Sequence[str]) -> str:
+    if not tables:
+        return expression
+    marked = FromParts(expression)
+    marked.tables = tables
+    return marked
+
+
 class Staging:
     """The statements to run `before` and `after` the INSERT of one row. None of them reaches the binary log."""
 
     def __init__(self) -> None:
         self.before: List[bytes] = []
         self.after: List[bytes] = []
+        self.tables: Sequence[str] = ()  # the INSERT joins them
 
     def joined(self, cell: bytes) -> str:
         """Put an escaped cell into user variables, and return an expression for its bytes."""
@@ -74,14 +95,34 @@ class Staging:
         return "CONVERT(%s USING utf8mb4)" % self.joined(cell)
 
     def stored(self, document: str) -> str:
-        """Put a part of a document into a temporary table, and return an expression that reads it.
+        """Put a part of a document into a temporary table, and return an expression that reads it in a join.
 
-        A variable would turn it into text. Each part needs its own table: a statement can open one only once."""
-        name = b"`raftctl part %d`" % len(self.before)
-        self.before.append(b"CREATE TEMPORARY TABLE %b (n INT PRIMARY KEY, v JSON) ENGINE=InnoDB;\n" % name)
-        self.before.append(b"INSERT INTO %b VALUES (1, %b);\n" % (name, encoded(document)))
-        self.after.append(b"DROP TEMPORARY TABLE %b;\n" % name)
-        return "(SELECT v FROM %s)" % name.decode()  # noqa: S608 (our own name)
+        A variable would turn it into text, and a subquery would keep a second parsed copy of it in memory.
+        Each part needs its own table: a statement can open one only once."""
+        name, tables = "`raftctl part %d`" % len(self.before), tables_of(document)
+        self.before.append(encoded("CREATE TEMPORARY TABLE %s (n INT PRIMARY KEY, v JSON) ENGINE=InnoDB;\n" % name))
+        self.before.append(encoded("INSERT INTO %s SELECT 1, %s%s;\n" % (name, document, joining(tables))))
+        self.before += dropping(tables)
+        return reading(name + ".v", [name])
+
+    def in_row(self, document: str) -> str:
+        """Return an expression for the row's INSERT. It joins the parts of the first document, and no more."""
+        tables = tables_of(document)
+        self.after += dropping(tables)
+        if not self.tables:
+            self.tables = tables
+            return document
+        return "(SELECT %s%s)" % (document, joining(tables))
+
+
+def joining(tables: Sequence[str]) -> str:
+    """Read each by its key: a hash join would copy each part many times."""
+    by_key = " AND ".join(table + ".n = 1" for table in tables)
+    return " FROM %s WHERE %s" % (",".join(tables), by_key) if tables else ""
+
+
+def dropping(tables: Sequence[str]) -> List[bytes]:
+    return [encoded("DROP TEMPORARY TABLE %s;\n" % ",".join(tables))] if tables else []
 
 
 class Inserts:
@@ -102,7 +143,13 @@ class Inserts:
             if rows and size + weight > STATEMENT_BYTES:
                 yield self._insert(rows)
                 rows, size = [], 0
-            if staging.before:
+            if staging.tables:
+                if rows:
+                    yield self._insert(rows)
+                select = b"%bSELECT %b%b;\n" % (self._head[: -len(b"VALUES ")], row, encoded(joining(staging.tables)))
+                yield from (*staging.before, select, *staging.after)
+                rows, size = [], 0
+            elif staging.before:
                 yield from (*staging.before, self._insert([*rows, row]), *staging.after)
                 rows, size = [], 0
             else:
@@ -148,8 +195,10 @@ class Inserts:
                 value = b"NULL"
             elif at in self._types and cells[self._types[at]] != ONLY_PLAIN_TYPES:
                 built = Document(cells[self._types[at]], staging).expression(cell)
-                if weight + weight_of(built) > PIECE_BYTES:
+                if weight + weight_of(built) - len(tables_of(built)) * PART_BYTES > PIECE_BYTES:
                     built = staging.stored(built)
+                if tables_of(built):
+                    built = staging.in_row(built)
                 value = encoded(built)
                 weight += weight_of(built) - len(built)
             elif is_long and len(cell) > share:
@@ -202,9 +251,7 @@ class Document:
         """MySQL lists all values of an object or array before those that are nested in them."""
         if isinstance(value, dict):
             typed = [(key, one, next(self._members)) for key, one in value.items()]
-            return self._call(
-                "JSON_OBJECT", ["%s,%s" % (string(key), self._built(one, its)) for key, one, its in typed]
-            )
+            return self._call("JSON_OBJECT", [member(key, self._built(one, its)) for key, one, its in typed])
         if isinstance(value, list):
             kinds = [next(self._cells) for _ in value]
             return self._call("JSON_ARRAY", [self._built(one, kinds[at]) for at, one in enumerate(value)])
@@ -212,11 +259,14 @@ class Document:
 
     def _call(self, function: str, arguments: Sequence[str]) -> str:
         """An array or object that is too much for one statement is merged from parts."""
-        whole = "%s(%s)" % (function, ",".join(arguments))
-        if len(whole) * CALL_BYTES < STATEMENT_BYTES or weight_of(whole) <= STATEMENT_BYTES:
+        whole = call(function, arguments)
+        is_short = len(whole) * CALL_BYTES < STATEMENT_BYTES and not tables_of(whole)
+        if is_short or weight_of(whole) <= STATEMENT_BYTES:
             return whole
-        parts = [self._staging.stored("%s(%s)" % (function, ",".join(some))) for some in portions(arguments)]
-        return parts[0] if len(parts) == 1 else "JSON_MERGE_PRESERVE(%s)" % ",".join(parts)
+        parts = [self._staging.stored(call(function, some)) for some in portions(arguments)]
+        while len(parts) > PARTS_MAX:
+            parts = [self._staging.stored(merged(some)) for some in portions(parts)]
+        return merged(parts)
 
     def _scalar(self, value: Any, kind: str) -> str:
         if not isinstance(value, str):
@@ -253,9 +303,22 @@ def types_in_order(listed: bytes) -> Iterator[str]:
     return (types.get(str(position), "") for position in itertools.count(1))
 
 
+def call(function: str, arguments: Sequence[str]) -> str:
+    return reading("%s(%s)" % (function, ",".join(arguments)), tables_of(*arguments))
+
+
+def member(key: str, value: str) -> str:
+    return reading("%s,%s" % (string(key), value), tables_of(value))
+
+
+def merged(parts: Sequence[str]) -> str:
+    return parts[0] if len(parts) == 1 else call("JSON_MERGE_PRESERVE", parts)
+
+
 def weight_of(expression: str) -> int:
     """Return how much of a statement it fills. Characters in strings count too, which only makes statements shorter."""
-    return len(encoded(expression)) + ARGUMENT_BYTES * expression.count(",") + CALL_BYTES * expression.count("(")
+    calls = ARGUMENT_BYTES * expression.count(",") + CALL_BYTES * expression.count("(")
+    return len(encoded(expression)) + calls + len(tables_of(expression)) * PART_BYTES
 
 
 def portions(arguments: Sequence[str]) -> Iterator[Sequence[str]]:

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import json
+import random
 import re
+from collections.abc import Callable
 
+import pymysql
 import pytest
 
 from tests.e2e.sources.test_proven_move import Move, move, stage  # noqa: F401 (fixtures)
+from tests.support.piped_copy import peak_growth
+from tests.support.sandboxes import mysqld_pid, mysqld_socket
 from tests.support.sources import assert_same_rows, sql
 
 pytestmark = [pytest.mark.mysql, pytest.mark.timeout(600)]
@@ -57,3 +62,31 @@ def test_a_column_that_was_computed_in_another_zone_is_named_and_can_be_mended(m
     move.here(*re.search(r"SET time_zone.*", cause[2])[0].replace("<that zone>", "+09:00").split(";"))
     move.stage.wait_equal(move.stage.healthy_primary())
     assert move.differences(code=0) == set()
+
+
+def test_a_move_takes_the_primary_at_most_three_times_the_memory_of_an_insert(move: Move) -> None:  # noqa: F811
+    """Unlike a single server, the primary also sends the row to its replicas, and is compared after the copy."""
+    draw = random.Random(1)
+    points = [[round(draw.uniform(0, 90), 4), round(draw.uniform(0, 90), 4)] for _ in range(250_000)]
+    value = json.dumps({"features": [{"geometry": {"coordinates": [points]}}]})
+    statements = "CREATE TABLE shop.j (id INT PRIMARY KEY, j JSON)", f"INSERT INTO shop.j VALUES (1, '{value}')"
+    move.source.sql(*statements)
+
+    def growth_mb(work: Callable[[], object]) -> float:
+        """On a primary that has just started, and so has no freed memory to use again."""
+        move.here("FLUSH BINARY LOGS")
+        move.run("restart --yes")
+        move.wait_for_members()
+        with peak_growth(mysqld_pid(move.stage.sandbox, move.primary)) as growth:
+            work()
+            move.stage.wait_equal(move.primary)
+        return growth[0]
+
+    def insert() -> None:
+        with pymysql.connect(unix_socket=str(mysqld_socket(move.stage.sandbox, move.primary)), user="root") as conn:
+            for statement in ("SET autocommit = ON", "CREATE DATABASE shop", *statements, "DROP DATABASE shop"):
+                conn.query(statement)
+
+    inserting, moving = growth_mb(insert), growth_mb(move.add)
+    print(f"INSERT {inserting:.0f} MB, move {moving:.0f} MB")
+    assert moving <= 3 * inserting
