@@ -64,6 +64,7 @@ OPTIONAL_PRIVILEGES = (
     "XA_RECOVER_ADMIN",  # list the prepared XA transactions that block a CLONE
     "CREATE TEMPORARY TABLES",  # test whether InnoDB still takes writes
     "BINLOG_ADMIN",  # purge expired binary logs while MySQL's own expiry waits for the archive
+    "TRIGGER",  # see the triggers, to compare the members
     "RESOURCE_GROUP_USER",  # see the resource groups, to compare the members
 )
 REPLICATION_PRIVILEGES = ("REPLICATION SLAVE", "BACKUP_ADMIN")

@@ -10,7 +10,7 @@ MySQL keeps an expression as it has printed it, and prints it again at each ALTE
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftctl.mysql.table_definitions import shown
@@ -22,6 +22,8 @@ _TOKEN: Final = re.compile(
       | [\w$]+ | .""",
     re.VERBOSE | re.DOTALL,
 )
+_PLAIN_STRING: Final = re.compile(r"'[\w .:/+-]*'", re.ASCII)
+_ARITHMETIC: Final = re.compile(r"(?:[\w ,()+*%]|/(?!\*)|-(?!-)|(?<=\d)\.(?=\d))+", re.ASCII)
 
 
 def normalized(expression: str) -> str:
@@ -35,6 +37,16 @@ def _token(found: re.Match[str]) -> str:
     if found["name"]:
         text = shown(text[1:-1].replace(text[0] * 2, text[0]))
     return re.sub(r"^utf8(?=$|_)", "utf8mb3", text)
+
+
+def is_constant(side: str, columns: Collection[str]) -> bool:
+    """Whether the server may evaluate `side`: it has only numbers, times and built-in functions, and no column.
+
+    Users write these expressions, and name the columns. So this allows no quoting, comment or qualified name."""
+    rest = _PLAIN_STRING.sub("0", side)
+    words = set(re.findall(r"\b\w+\b(?!\()", rest))
+    has_column = any(name in words if re.fullmatch(r"\w+", name) else name in side for name in columns)
+    return bool(_ARITHMETIC.fullmatch(rest)) and not has_column
 
 
 def with_compared(expression: str, convert: Callable[[str, str], str]) -> str:

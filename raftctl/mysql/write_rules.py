@@ -12,7 +12,7 @@ from typing import Final
 from raftctl.errors import MySQLError
 from raftctl.mysql.binlog.statements import Statement
 from raftctl.mysql.connection.client import Connection, Row
-from raftctl.mysql.printed_expressions import normalized, with_compared
+from raftctl.mysql.printed_expressions import is_constant, normalized, with_compared
 from raftctl.mysql.table_definitions import PRIMARY, Definition, TableName, column_of, quoted, shown
 
 _Rules = Iterator[tuple[str, object]]
@@ -94,9 +94,8 @@ class _Expressions:
         return with_compared(normalized(unescaped), convert)
 
     def _constant(self, side: str, cast: str) -> str:
-        """Leave a side that names a column, or that has no such value."""
-        names = set(re.findall(r"`(?:[^`]|``)*`|(?<![\w$])[\w$]+(?![\w$(])", re.sub(r"'[^']*'", "", side)))
-        if names & self._names:
+        """Leave a side that is no constant, or that has no such value."""
+        if not is_constant(side, self._names):
             return side
         try:
             value = self._conn.scalar(f"SELECT CONCAT(CAST({side} AS {cast}))")

@@ -137,13 +137,18 @@ def order_for(me: str, state: ClusterState, reports: Reports, lineage: Lineage) 
         changes=sum(report.backup.base.changed_at for report in reports.values() if report.backup),
         summary=newest_summary(reports),
         can_be_compared=me != state.primary and state.cluster_version >= CLUSTER_VERSION,
-        proven={
-            seen.server_uuid: at_ms / 1000
-            for name, at_ms in state.comparisons.proven_ms.items()
-            if name in reports and (seen := reports[name].observation)
-        },
+        proven=_proven(state, reports),
         wrong=state.comparisons.wrong,
     )
+
+
+def _proven(state: ClusterState, reports: Reports) -> dict[str, float]:
+    """Return by server UUID when a comparison last found all of its rows equal to the primary's."""
+    return {
+        seen.server_uuid: at_ms / 1000
+        for name, at_ms in state.comparisons.proven_ms.items()
+        if name in reports and (seen := reports[name].observation)
+    }
 
 
 def newest_summary(reports: Reports) -> Summary | None:

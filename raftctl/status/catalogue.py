@@ -504,7 +504,7 @@ class IssueCode(enum.StrEnum):
         "failover promotes it last. Unless all replicas have old differences, it gets no reads and makes no backups",
         topics=(Topic.REPLICATION,),
         is_advisory=True,
-        advice="run `raftctl checksum{detail}` to see the rows. If the primary is right, run `raftctl member rebuild "
+        advice="run `raftctl checksum` to see the rows. If the primary is right, run `raftctl member rebuild "
         "{member}`. If {member} is right, first switch over to it",
         manual="Name tables that may differ in `checksum.ignore`",
         cases={
@@ -515,13 +515,13 @@ class IssueCode(enum.StrEnum):
             ),
             Case.LEFT_TO_YOU: Form(
                 "that is certain, but a pause, a drain, a cancelled rebuild or its own filter holds raftctl back",
-                "run `raftctl checksum{detail}` to see the rows. Save any that you need, then run `raftctl member "
+                "run `raftctl checksum` to see the rows. Save any that you need, then run `raftctl member "
                 "rebuild {member}`",
             ),
             Case.DEFINED: Form(
                 "only a definition differs",
                 "make the same change on all members, or name the table in checksum.ignore. Then run `raftctl "
-                "checksum{detail}`",
+                "checksum`",
             ),
         },
         urgency=Urgency.URGENT,

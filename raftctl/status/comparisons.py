@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from raftctl.cluster.comparisons import ALL_TABLES, Drift
+from raftctl.cluster.comparisons import Drift
 from raftctl.cluster.rules.maintenance import utc
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.members.comparisons import has_own_filters
@@ -63,15 +63,8 @@ def difference_issues(evidence: Evidence) -> Iterator[Issue]:
         )
         other = Case.LEFT_TO_YOU if found.is_certain else None if found.has_other_rows else Case.DEFINED
         case = Case.REBUILDS if is_repaired else other
-        tables = state.comparisons.differing[name].tables
-        table = min(tables) if len(tables) == 1 and _is_plain(min(tables)) else ""
-        yield Issue(IssueCode.DATA_DIFFERS, name, text, case, f" {table}".rstrip())
+        yield Issue(IssueCode.DATA_DIFFERS, name, text, case)
 
 
 def _filters(evidence: Evidence, name: str) -> bool:
     return name in evidence.peers and has_own_filters(evidence.peers[name].report)
-
-
-def _is_plain(table: str) -> bool:
-    """Whether a shell passes the name on as it is."""
-    return table != ALL_TABLES and not {"`", "$"} & set(table) and not table.startswith("-")

@@ -242,16 +242,7 @@ def _stuck_commits(primary: str, mysql: MySQLRow, rows: tuple[MemberRow, ...], w
         yield Issue(IssueCode.ACKS_SHORT, primary, text)
 
 
-def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
-    state = evidence.state
-    if state and state.members and row.name not in state.members:
-        yield Issue(IssueCode.NOT_A_MEMBER, row.name, "in the inventory, but not in the cluster")
-        return
-    if row.should_vote and row.vote not in (None, "voter"):
-        why = "yet: it must first catch up with the Raft log" if row.raft.state else "while its controller is away"
-        yield Issue(IssueCode.NOT_A_VOTER, row.name, f"does not vote {why}")
-    if state and state.leaving == row.name:
-        yield Issue(IssueCode.LEAVING, row.name, "is being removed")
+def _certificate_issues(state: ClusterState | None, row: MemberRow) -> Iterator[Issue]:
     if row.certificate_days_left is not None and row.certificate_days_left < CERTIFICATE_WARNING_DAYS:
         left = row.certificate_days_left
         text = f"the certificate expires in {left:.0f} days. Run `raftctl rotate certificates`"
@@ -265,6 +256,19 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
             "verifying the server. Renew the certificate and run ALTER INSTANCE RELOAD TLS"
         )
         yield Issue(IssueCode.MYSQLD_CERTIFICATE, row.name, text)
+
+
+def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
+    state = evidence.state
+    if state and state.members and row.name not in state.members:
+        yield Issue(IssueCode.NOT_A_MEMBER, row.name, "in the inventory, but not in the cluster")
+        return
+    if row.should_vote and row.vote not in (None, "voter"):
+        why = "yet: it must first catch up with the Raft log" if row.raft.state else "while its controller is away"
+        yield Issue(IssueCode.NOT_A_VOTER, row.name, f"does not vote {why}")
+    if state and state.leaving == row.name:
+        yield Issue(IssueCode.LEAVING, row.name, "is being removed")
+    yield from _certificate_issues(state, row)
     if (mysql := row.mysql) is not None:
         yield from _state_issues(evidence, row, mysql)
         yield from _mysqld_issues(row, mysql)

@@ -191,4 +191,5 @@ def test_a_replica_with_wrong_rows_acknowledges_only_when_the_other_one_is_lost(
         assert stage.takes_a_write("db1")
         stage.sandbox.start("db3", Target.HOST)
         stage.wait(lambda s: s.durability.sync_set == ("db1", "db3"), "it stands by again")
+        assert stage.raftctl("member", "undrain", "db2", "--yes").returncode == 0
     stage.verify(writer)

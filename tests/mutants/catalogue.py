@@ -471,7 +471,7 @@ MUTANTS += [
     Mutant("R19: forgive every table", LACKING, "changed and changed <= self.names", "changed", FORGIVEN),
     Mutant("R19: replay rows ahead of their DDL", LACKING, "if has_statement:", "if False:", FORGIVEN),
     Mutant("R19: lose sight of a renamed table", LACKING, "in effect.new_names:", "in ():", FORGIVEN),
-    Mutant("R19: call a base without rows verified", CATALOG, "not base.emptied and ", "", TRIALS),
+    Mutant("R19: call a base without rows verified", CATALOG, "base.emptied or self.is_wrong", "self.is_wrong", TRIALS),
     Mutant(
         "R19: write events in plain text",
         "backup/storage/sealed_file.py",
@@ -547,8 +547,8 @@ MUTANTS += [
     Mutant(
         "R20: do not wait for the other zone",
         FAILOVER,
-        "is_quicker or is_zoned(state)",
-        "is_quicker",
+        "is_sounder or is_zoned(state)",
+        "is_sounder",
         SCRIPT.format("far_replicas_are_fenced_last"),
     ),
     Mutant(
@@ -708,13 +708,13 @@ MUTANTS += [
     ),
     Mutant("R23: rebuild an errant replica that applies", ERRANT, " in DIVERGED", " >= 0", NO_HARM),
     Mutant("R23: rebuild for harmless transactions", ERRANT, "bool(report.errant) and ", "", NO_HARM),
-    Mutant("R23: rebuild two errant replicas", ERRANT, " or state.rebuilds or ", " or ", NO_HARM),
-    Mutant("R23: rebuild an errant replica in a pause", ERRANT, "state.paused is not None or ", "", NO_HARM),
-    Mutant("R23: rebuild a drained errant replica", ERRANT, "name in state.drains or ", "", NO_HARM),
-    Mutant("R23: repeat a cancelled rebuild", ERRANT, " or name in state.cancelled_rebuilds", "", NO_HARM),
+    Mutant("R23: rebuild two errant replicas", REBUILDS, " or state.rebuilds or ", " or ", NO_HARM),
+    Mutant("R23: rebuild an errant replica in a pause", REBUILDS, "state.paused is not None or ", "", NO_HARM),
+    Mutant("R23: rebuild a drained errant replica", REBUILDS, "name in state.drains or ", "", NO_HARM),
+    Mutant("R23: repeat a cancelled rebuild", REBUILDS, " or name in state.cancelled_rebuilds", "", NO_HARM),
     Mutant("R23: rebuild one that commits need", ERRANT, "others_suffice and ", "", NO_HARM),
     Mutant("R23: rebuild beside an absence", ERRANT, " and refuse_absence(state, view, name) is None", "", NO_HARM),
-    Mutant("R23: copy a damaged primary", ERRANT, "primary.damage or ", "", NO_HARM),
+    Mutant("R23: copy a damaged primary", REBUILDS, "primary.damage or ", "", NO_HARM),
     Mutant("R23: rebuild an errant async member", ERRANT, "in state.data_members:", "in state.members:", NO_HARM),
     Mutant("R15: accept a loss for nobody", ERRANT, 'by="raftctl"', 'by="raftctl", is_accepted=True', NO_HARM),
     Mutant(

@@ -83,6 +83,11 @@ class ForeignRepository(RefusedError):
         )
 
 
+def _tried_at(bases: Iterable[BaseBackup], done: Iterable[Verification], now: float) -> list[float]:
+    times = [backup.at for backup in bases if backup.verification] + [one.compared_at for one in done]
+    return [at for at in times if at and at <= now + _FUTURE_SECONDS]
+
+
 def _open_troubles(done: list[Verification]) -> list[Verification]:
     """Return those that did not pass, since the last one that compared rows and passed.
 
@@ -380,11 +385,7 @@ class Catalog:
         passed = next((one for one in reversed(done) if one.outcome is Outcome.PASSED and not one.awaits), None)
         troubles = _open_troubles(done)
         is_unfinished = any(backup.verification > serial for backup in bases)
-        tried = [backup.at for backup in bases if backup.verification] + [
-            verification.compared_at for verification in done if verification.compared_at
-        ]
-        tried = [at for at in tried if at <= now + _FUTURE_SECONDS]
-        since = max(tried, default=min(self.histories[name].began for name in own))
+        since = max(_tried_at(bases, done, now), default=min(self.histories[name].began for name in own))
         due_at = schedule.next_after(since) if schedule else None
         failures = [verification for verification in troubles if verification.outcome.is_failure]
         last = (failures or troubles)[-1] if troubles else None

@@ -152,14 +152,12 @@ def _in_full(status: ClusterStatus, width: int, *, tree: bool, wide: bool) -> Re
     backup = [prose(wording.backup_text(status.backup))] if status.backup else []
     has_zones = status.zones and status.primary
     zones = [prose(f"{wording.zones_text(status)}; {wording.acknowledgers_text(status)}")] if has_zones else []
-    forecast = [Text(text)] if (text := wording.forecast_text(status)) else []
+    compared = wording.comparison_text(status.comparison) if status.comparison else ""
     above = [
         _summary(status),
         *zones,
         *backup,
-        *([Text(compared)] if status.comparison and (compared := wording.comparison_text(status.comparison)) else []),
-        *(Text(wording.source_text(row)) for row in status.sources),
-        *forecast,
+        *map(Text, filter(None, (compared, *map(wording.source_text, status.sources), wording.forecast_text(status)))),
         note,
     ]
     return Group(*above, Text(""), members, *([Text(""), *below] if below else []))

@@ -14,7 +14,7 @@ from raftctl.cluster.commands import Rejection
 from raftctl.cluster.rules import stand_in
 from raftctl.cluster.rules.membership import with_primary
 from raftctl.cluster.settings.durability import may_lower_acks
-from raftctl.cluster.state import ClusterState, Phase, Settings
+from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Phase, Settings
 
 replace = msgspec.structs.replace
 
@@ -221,7 +221,7 @@ def _grow(state: ClusterState, command: c.GrowSyncSet) -> ClusterState | Rejecti
 
 def _change_acks(state: ClusterState, command: c.ChangeAcks) -> ClusterState | Rejection:
     k, waits = command.required_acks, command.source_acks
-    is_lower = waits < state.source_acks
+    is_lower = waits < state.source_acks and state.cluster_version >= CLUSTER_VERSION
     if state.phase is not Phase.STEADY and not (state.phase is Phase.PROMOTING and is_lower):
         return Rejection.WRONG_PHASE
     if (k, waits) == (state.required_acks, state.source_acks):

@@ -41,7 +41,10 @@ def _begin(state: ClusterState, view: ClusterView) -> BeginStandIn | None:
 def _needed(state: ClusterState, away: Collection[str]) -> int:
     """Return how many acknowledgements a commit needs, or should need if the witness lets k rise to the settings.
 
-    k does not rise for a member that is still joining: without its data, the log would protect nothing."""
+    k does not rise for a member that is still joining: without its data, the log would protect nothing.
+    Nor after a forced membership: an absent member may be gone for good, and the log would only fill."""
+    if state.incarnation > 1:
+        return state.source_acks
     wanted = wanted_acks(state, state.sync_set)
     replicas = set(state.lasting_data_members) - {state.primary, *state.joining}
     can_rise = len(state.unlocked_acknowledgers) - len(away) + 1 >= wanted and len(replicas) >= wanted

@@ -171,7 +171,14 @@ def parse(arguments: list[str]) -> dict[str, Any]:
 
 
 # These texts name a command, and do not advise it as it stands.
-NAMES = {"raftctl force-members", "raftctl member", "raftctl rotate", "raftctl config set", "raftctl sandbox up"}
+NAMES = {
+    "raftctl force-members",
+    "raftctl member",
+    "raftctl rotate",
+    "raftctl config set",
+    "raftctl sandbox up",
+    "raftctl backup dump",
+}
 # The values here are several words.
 FILLED = {
     "raftctl sandbox start {}": "raftctl sandbox start DIR db1",

@@ -137,7 +137,7 @@ async def test_an_errant_replica_without_room_for_a_copy_is_erased_only_if_write
     ids=["group", "replica", "unacknowledged writes of a former primary"],
 )
 async def test_a_members_own_uuid_proves_a_write_unless_it_was_the_primary(rebuilder, state, erases):
-    report = SimpleNamespace(observation=a_replica(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness())
+    report = SimpleNamespace(observation=a_replica(server_uuid=UUIDS["B"]), mysql=None, fitness=Fitness(), differs=None)
     rebuilder.context.log.state, rebuilder.context.reports = state, lambda: {"db2": report}
     rebuilder.context.held_by.return_value = gtids("A:1-200")
     rebuilder.executor.saved = lambda: gtids("B:1-3")
@@ -147,7 +147,7 @@ async def test_a_members_own_uuid_proves_a_write_unless_it_was_the_primary(rebui
 
 
 async def test_rows_that_the_primary_lacks_are_kept_for_good_or_not_erased(rebuilder):
-    report = SimpleNamespace(observation=None, mysql=None, fitness=Fitness(surplus=("shop.legacy",)))
+    report = SimpleNamespace(observation=None, mysql=None, fitness=Fitness(surplus=("shop.legacy",)), differs=None)
     rebuilder.context.reports, rebuilder.keeper.request = lambda: {"db2": report}, failing(FULL)
     failure = await attempt(rebuilder)
     is_precaution = rebuilder.keeper.request.call_args.kwargs["is_precaution"]

@@ -118,6 +118,8 @@ def test_settings_are_shown_as_in_the_inventory(inventory: Path) -> None:
         "switchover.grace": "3s",
         "rebuild.max_bandwidth": None,
         "witness.max_log": "auto",
+        "checksum.schedule": "weekly",
+        "checksum.ignore": None,
         "raft.election_timeout": "500ms",
         "raft.heartbeat_interval": "300ms",
         "vip.address": None,

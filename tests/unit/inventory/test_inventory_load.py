@@ -78,7 +78,8 @@ def test_the_comments_of_the_example_file_are_the_defaults(engine: Engine) -> No
     plain = EXAMPLE.read_text().replace("# engine: semi-sync", f"engine: {engine.value}", 1)
     settings = {name: field for name, field in changeable(engine).items() if not name.startswith("vip.")}
     keys = "|".join(part for name in settings for part in name.split("."))
-    named = re.sub(rf"^( +)# ((?:{keys}):(?: \S+)?(?: +#.*)?)$", r"\1\2", plain, flags=re.MULTILINE)
+    head, mark, backup = plain.partition("# backup:")  # it has a `schedule` too
+    named = re.sub(rf"^( +)# ((?:{keys}):(?: \S+)?(?: +#.*)?)$", r"\1\2", head, flags=re.MULTILINE) + mark + backup
     before, after = (parse_inventory(text.encode()).cluster("orders") for text in (plain, named))
     assert (after.named_settings.keys(), after.settings) == (set(settings.values()), before.settings)
 

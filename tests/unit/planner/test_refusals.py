@@ -7,12 +7,14 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
+from raftctl.cluster.comparisons import Drift
 from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.planner.refusal import Reason
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.leader import decide
 from raftctl.planner.semi_sync.switchover import request_failover
 from raftctl.planner.settings.timers import refuse_change
+from raftctl.reports.differences import Differs
 from raftctl.reports.facts import MySQLFacts, MySQLState
 from tests.support.builders.leader_views import (
     ADMITTED,
@@ -48,6 +50,9 @@ from tests.unit.planner.test_membership_decisions import REFUSALS as MEMBERSHIP_
 
 ALONE = a_state(required_acks=0, settings=some_settings(durability_policy="available"))
 
+DIFFERING = msgspec.structs.replace(
+    a_report("db2", state=STEADY), differs=Differs("shop.orders", frozenset({Drift.OUTVOTED}), True)
+)
 REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
     "absurd timers": (
         Reason.INVALID_SETTINGS,
@@ -84,6 +89,7 @@ REFUSALS: dict[str, tuple[Reason, Callable[[], object]]] = {
         Reason.DAMAGED_DATA,
         lambda: ask(view=a_view(STEADY, reports=[damaged("db2", state=STEADY)])),
     ),
+    "target with other rows": (Reason.DATA_DIFFERS, lambda: ask(view=a_view(STEADY, reports=[DIFFERING]))),
     "lost primary": (Reason.PRIMARY_UNHEALTHY, lambda: ask(view=down(STEADY))),
     "healthy primary": (Reason.PRIMARY_HEALTHY, lambda: request_failover(STEADY, HEALTHY, by="ann")),
     "alone": (
