@@ -83,7 +83,11 @@ class ForeignRepository(RefusedError):
         )
 
 
-def _tried_at(bases: Iterable[BaseBackup], done: Iterable[Verification], now: float) -> list[float]:
+def _last_passed(done: list[Verification]) -> Verification | None:
+    return next((one for one in reversed(done) if one.outcome is Outcome.PASSED and not one.awaits), None)
+
+
+def _tried_at(bases: Iterable[Base], done: Iterable[Verification], now: float) -> list[float]:
     times = [backup.at for backup in bases if backup.verification] + [one.compared_at for one in done]
     return [at for at in times if at and at <= now + _FUTURE_SECONDS]
 
@@ -382,7 +386,7 @@ class Catalog:
     def verified(self, history: str, schedule: Schedule | None = None, *, now: float = math.inf) -> Verified:
         own, done = self.of_same_cluster(history), self.verifications(history)
         bases, serial = [backup for backup in self.bases() if backup.history in own], done[-1].serial if done else 0
-        passed = next((one for one in reversed(done) if one.outcome is Outcome.PASSED and not one.awaits), None)
+        passed = _last_passed(done)
         troubles = _open_troubles(done)
         is_unfinished = any(backup.verification > serial for backup in bases)
         since = max(_tried_at(bases, done, now), default=min(self.histories[name].began for name in own))

@@ -99,7 +99,7 @@ class Staging:
 
         A variable would turn it into text, and a subquery would keep a second parsed copy of it in memory.
         Each part needs its own table: a statement can open one only once."""
-        name, tables = "`raftctl part %d`" % len(self.before), tables_of(document)
+        name, tables = "`raftctl_part_%d`" % len(self.before), tables_of(document)
         self.before.append(encoded("CREATE TEMPORARY TABLE %s (n INT PRIMARY KEY, v JSON) ENGINE=InnoDB;\n" % name))
         self.before.append(encoded("INSERT INTO %s SELECT 1, %s%s;\n" % (name, document, joining(tables))))
         self.before += dropping(tables)
