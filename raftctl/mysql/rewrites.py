@@ -4,6 +4,7 @@ Every ALTER TABLE gives a table a new CREATE_TIME. Reading that neither opens no
 
 from __future__ import annotations
 
+from collections.abc import Set
 from typing import Final
 
 import msgspec
@@ -41,6 +42,11 @@ class Listing(msgspec.Struct, frozen=True):
             return has_altered if before is None or before < 0 else before != abs(now)
 
         return sorted(name for name, made in self.made.items() if is_rewritten(earlier.made.get(name), made))
+
+    def moved_since(self, earlier: Listing, tables: Set[str]) -> list[str]:
+        """Return those of `tables` that are gone, and then the new tables too: they may be the same, renamed."""
+        gone = (earlier.made.keys() - self.made.keys()) & tables
+        return sorted(gone | (self.made.keys() - earlier.made.keys())) if gone else []
 
 
 def list_tables(conn: Connection, earlier: Listing | None) -> Listing:

@@ -178,6 +178,17 @@ def test_a_rolling_schema_change_is_named_and_left_alone(stage: Stage) -> None:
     assert rebuilt(stage) == []
 
 
+def test_a_finding_follows_a_renamed_table_and_ends_with_a_dropped_one(stage: Stage) -> None:
+    make_shop(stage, "db1")
+    unlogged(stage, "db1", "DELETE FROM shop.orders LIMIT 1")
+    assert stage.raftctl("checksum", "shop").returncode == 1
+    sql(stage, "db1", "RENAME TABLE shop.orders TO shop.old")
+    stage.wait(lambda s: s.comparison.differing == dict.fromkeys(("db2", "db3"), ("shop.old",)), "the new name")
+    sql(stage, "db1", "DROP TABLE shop.old")
+    wait_for_differing(stage)
+    assert rebuilt(stage) == []
+
+
 def test_a_replica_with_wrong_rows_acknowledges_only_when_the_other_one_is_lost(stage: Stage) -> None:
     make_shop(stage, "db1")
     assert stage.raftctl("member", "drain", "db2", "--yes").returncode == 0  # so raftctl does not rebuild it

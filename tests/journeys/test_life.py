@@ -223,8 +223,8 @@ def test_rebuild(journey: Journey) -> None:
     found = json.loads(cluster.raftctl("checksum", journey.table, "-o", "json").stdout)
     assert [one["member"] for one in found["differences"]] == [odd]
     journey.run_when_allowed("switchover --yes")
-    journey.roles()
-    journey.run(f"member rebuild {odd} --yes")
+    cluster.wait(lambda s: [(one.member, one.code) for one in s.issues] == [(odd, "data-differs")], "it alone differs")
+    journey.run_when_allowed(f"member rebuild {odd} --yes")
     journey.roles()
     assert journey.run(f"checksum {journey.table}")["differences"] == []
 

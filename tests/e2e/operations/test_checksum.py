@@ -25,9 +25,10 @@ def root_of(stage: Stage, member: str) -> Connection:
 
 @pytest.fixture
 def shop(stage: Stage) -> Stage:
-    primary = stage.healthy_primary()
+    primary = stage.wait(lambda now: now.phase == "steady", "a primary").primary
     with root_of(stage, primary) as conn:
         conn.execute("DROP DATABASE IF EXISTS shop")
+        stage.wait_healthy()  # what an earlier test has found ends with its table
         conn.execute("CREATE DATABASE shop")
         conn.execute("CREATE TABLE shop.orders (id INT PRIMARY KEY, total INT)")
         conn.execute(f"INSERT INTO shop.orders VALUES {', '.join(f'({n}, 0)' for n in range(3000))}")
@@ -65,15 +66,6 @@ def test_equal_members_under_load_and_then_an_odd_primary(shop: Stage) -> None:
     assert {shop.executed(name) for name in shop.sandbox.layout.names} == {before}
 
 
-def test_after_a_switchover_the_cure_fits_the_new_primary(shop: Stage) -> None:
-    old = shop.healthy_primary()
-    spoil(shop, old)
-    report = compare_despite(shop, shop.switch_over)
-    assert ([one.member for one in report.differences], report.unsettled) == ([old], ())
-    assert report.primary == shop.healthy_primary() != old
-    assert report.cure[-1].endswith(f"run `raftctl member rebuild {old}`")
-
-
 def test_after_a_failover_the_survivors_are_compared(shop: Stage) -> None:
     old = shop.healthy_primary()
     report = compare_despite(shop, lambda: shop.sandbox.kill(old, Target.HOST))
@@ -81,3 +73,13 @@ def test_after_a_failover_the_survivors_are_compared(shop: Stage) -> None:
     assert (report.result, report.rows, len(report.members)) == ("incomplete", 3000, 2)
     shop.sandbox.start(old, Target.HOST)
     shop.wait_healthy()
+
+
+def test_after_a_switchover_the_cure_fits_the_new_primary(shop: Stage) -> None:
+    """It is the last test: the cluster then rebuilds the outvoted member, and warns of the data that it keeps."""
+    old = shop.healthy_primary()
+    spoil(shop, old)
+    report = compare_despite(shop, shop.switch_over)
+    assert ([one.member for one in report.differences], report.unsettled) == ([old], ())
+    assert report.primary == shop.status().primary != old
+    assert report.cure[-1].endswith(f"run `raftctl member rebuild {old}`")

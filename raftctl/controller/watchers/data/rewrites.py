@@ -1,4 +1,4 @@
-"""Ask for a comparison of each table that this mysqld has rewritten (rule R27).
+"""Ask for a comparison of each table that this mysqld has rewritten, or that differed and is gone (rule R27).
 
 Every member asks for itself: a replica may apply the statement hours after the primary."""
 
@@ -49,7 +49,11 @@ class RewriteWatch(Watcher):
         began = self._context.clock()
         listing = await self._in_thread(self._list, earlier)
         self.pause_seconds = max(LOOK_SECONDS, min(self._context.clock() - began, 1.0) / _SHARE)
-        if earlier and not await self._ask(listing.rewritten_since(earlier)):
+        found = {table for one in self._context.log.state.comparisons.differing.values() for table in one.tables}
+        if earlier and not (
+            await self._ask(listing.rewritten_since(earlier), Occasion.REWRITTEN)
+            and await self._ask(listing.moved_since(earlier, found), Occasion.OUTDATED)
+        ):
             return
         self._listing, self._listed = listing, seen.gtid_executed
         if earlier is None or (listing.server_uuid, listing.made) != (earlier.server_uuid, earlier.made):
@@ -59,11 +63,11 @@ class RewriteWatch(Watcher):
         with self._session.another() as conn:
             return list_tables(conn, earlier)
 
-    async def _ask(self, tables: list[str]) -> bool:
+    async def _ask(self, tables: list[str], occasion: Occasion) -> bool:
         """Return whether the cluster has taken note."""
         if not tables or sum(member.mysql is not None for member in self._context.log.state.members.values()) < 2:
             return True
         named = tuple(tables) if len(tables) <= NAMES_MAX else (ALL_TABLES,)
-        command = CompareSoon(member=self._context.me, tables=named, occasion=Occasion.REWRITTEN)
+        command = CompareSoon(member=self._context.me, tables=named, occasion=occasion)
         result = await self._context.ask_leader(Propose(command))
         return result.applied or result.reason == Rejection.NOTHING_TO_DO
