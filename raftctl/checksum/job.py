@@ -19,7 +19,7 @@ from raftctl.checksum.limits import Limits
 from raftctl.checksum.members import Disturbed, Members, Roles
 from raftctl.checksum.questions import Server, Tables
 from raftctl.checksum.report import Gap, Reason
-from raftctl.checksum.results import gap_text, result_of
+from raftctl.checksum.results import gap_text, left_in_doubt, result_of
 from raftctl.checksum.table import Place, TableComparison
 from raftctl.cluster.commands import RecordComparison
 from raftctl.cluster.comparisons import ALL_TABLES, GAPS_MAX, Drift, Round, TableResult, Unlike, is_ignored
@@ -253,7 +253,8 @@ class Job:
             position = Position(table)
         members.is_urgent = False
         after, gaps = self._compare(members, position)
-        begun = _with_gaps(begun, [gap_text(gap) for gap in gaps], without=after.differing)
+        unproven = {*after.differing, *left_in_doubt(gaps, members.primary, begun.equal)}
+        begun = _with_gaps(begun, [gap_text(gap) for gap in gaps], without=unproven)
         begun = replace(begun, has_differences=begun.has_differences or bool(after.differing))
         if after.place:
             self.progress = replace(self.progress, round=begun, in_round=after)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from raftctl.checksum.filters import may_drop
 from raftctl.checksum.members import Members
 from raftctl.checksum.report import Report
-from raftctl.checksum.results import gap_text, result_of
+from raftctl.checksum.results import gap_text, left_in_doubt, result_of
 from raftctl.checksum.table import TableComparison
 from raftctl.client.cluster import Cluster, requester
 from raftctl.cluster.comparisons import GAPS_MAX, NAMES_MAX, Round, TableResult, is_ignored
@@ -67,11 +67,11 @@ class Recording:
     def _round(self, report: Report, results: list[TableResult]) -> Round:
         odd = {name for one in results for name in one.differing}
         gaps = [*map(gap_text, report.unsettled), *(f"{name}: {why}" for name, why in self._who.absent.items())]
-        is_cut_short = any(not (gap.table or gap.member) for gap in report.unsettled)
+        unproven = odd | left_in_doubt(report.unsettled, self._members.primary, report.members)
         return Round(
             began_ms=self._began_ms,
             tables=report.tables,
-            equal=() if is_cut_short else tuple(m for m in report.members if m in self._who.filters and m not in odd),
+            equal=tuple(m for m in report.members if m in self._who.filters and m not in unproven),
             has_differences=bool(odd),
             gaps=tuple(gaps[:GAPS_MAX]),
             gap_count=len(gaps),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 
 from raftctl.checksum.report import Gap, Kind, Reason
 from raftctl.checksum.table import TableComparison
@@ -46,6 +47,12 @@ def _unlike(kinds: set[Kind]) -> Unlike:
         return Unlike.DEFINITION
     is_balanced = (Kind.ROWS_MISSING in kinds) == (Kind.ROWS_EXTRA in kinds)
     return Unlike.VALUES if is_balanced and Kind.TABLE_MISSING not in kinds else Unlike.COUNT
+
+
+def left_in_doubt(gaps: Iterable[Gap], primary: str, members: Iterable[str]) -> set[str]:
+    """Return the replicas that a round with these gaps does not prove equal."""
+    named = {None if gap.reason is Reason.TOO_SLOW else gap.member for gap in gaps}
+    return {name for name in members if name != primary and named & {None, primary, name}}
 
 
 def gap_text(gap: Gap) -> str:

@@ -24,6 +24,7 @@ class Occasion(enum.StrEnum):
     REWRITTEN = "rewritten"  # a member has applied a statement that may have rewritten it
     VERIFICATION = "verification"  # a verification of the backups needs it
     OUTDATED = "outdated"  # it has differed, and since then a member was rebuilt or promoted
+    MOVED = "moved"  # it has differed and is gone, or it has appeared at the same time
 
 
 class Unlike(enum.StrEnum):
@@ -100,7 +101,7 @@ class TableResult(msgspec.Struct, frozen=True):
 
 
 class Round(msgspec.Struct, frozen=True, kw_only=True):
-    """A comparison of all tables. `equal`: the members that took part throughout, and never differed.
+    """A comparison of all tables. `equal`: the members that took part throughout, without a gap or a difference.
 
     `gaps`: the first of `gap_count` things that could not be compared. `serial`: as in `TableResult`."""
 

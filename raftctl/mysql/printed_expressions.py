@@ -23,7 +23,13 @@ _TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _PLAIN_STRING: Final = re.compile(r"'[\w .:/+-]*'", re.ASCII)
-_ARITHMETIC: Final = re.compile(r"(?:[\w ,()+*%]|/(?!\*)|-(?!-)|(?<=\d)\.(?=\d))+", re.ASCII)
+_NUMBER: Final = re.compile(r"(?<![\w.])\d+(?:\.\d+)?(?:e[+-]?\d+)?(?![\w.])", re.ASCII)
+_ARITHMETIC: Final = re.compile(r"(?:[\w ,()+*%]|/(?!\*)|-(?!-))+", re.ASCII)
+_HARMLESS: Final = {
+    *("pow", "abs", "floor", "ceiling", "round", "div", "concat", "to_days", "makedate", "maketime"),
+    *("cast", "as", "signed", "unsigned", "decimal", "date", "time", "datetime", "true", "false"),
+    *("interval", "year", "month", "week", "day", "hour", "minute", "second"),
+}
 
 
 def normalized(expression: str) -> str:
@@ -40,13 +46,14 @@ def _token(found: re.Match[str]) -> str:
 
 
 def is_constant(side: str, columns: Collection[str]) -> bool:
-    """Whether the server may evaluate `side`: it has only numbers, times and built-in functions, and no column.
+    """Whether the server may evaluate `side`: it has only numbers, times and harmless functions, and no column.
 
     Users write these expressions, and name the columns. So this allows no quoting, comment or qualified name."""
-    rest = _PLAIN_STRING.sub("0", side)
+    rest = _NUMBER.sub("0", _PLAIN_STRING.sub("0", side))
     words = set(re.findall(r"\b\w+\b(?!\()", rest))
     has_column = any(name in words if re.fullmatch(r"\w+", name) else name in side for name in columns)
-    return bool(_ARITHMETIC.fullmatch(rest)) and not has_column
+    is_harmless = _ARITHMETIC.fullmatch(rest) and set(re.findall(r"\w+", rest)) <= {"0", *_HARMLESS}
+    return bool(is_harmless) and not has_column
 
 
 def with_compared(expression: str, convert: Callable[[str, str], str]) -> str:

@@ -38,6 +38,7 @@ _PARTITIONS: Final = """SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRE
 SUBPARTITION_NAME, SUBPARTITION_METHOD, SUBPARTITION_EXPRESSION FROM information_schema.PARTITIONS
 WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s AND PARTITION_NAME IS NOT NULL
 ORDER BY PARTITION_ORDINAL_POSITION, SUBPARTITION_ORDINAL_POSITION"""
+_CLOCKS: Final = ("timestamp", "datetime")
 _CASTS: Final = {
     "bigint": "DECIMAL(30, 9)",
     "year": "YEAR",
@@ -83,12 +84,9 @@ class _Expressions:
             if row["kind"] in _CASTS
         }
 
-    def text(self, stored: str | bytes | None, *, is_default: bool = False) -> str:
-        """Only a default may call a function that gives another result each time."""
-
+    def text(self, stored: str | bytes | None) -> str:
         def convert(side: str, other: str) -> str:
-            may_vary = is_default and re.search(r"\b(?!pow\(|cast\()\w+\(", side)
-            return side if other not in self._casts or may_vary else self._constant(side, self._casts[other])
+            return self._constant(side, self._casts[other]) if other in self._casts else side
 
         unescaped = re.sub(r"\\([\\'])", r"\1", _text(stored))  # information_schema escapes it like a string
         return with_compared(normalized(unescaped), convert)
@@ -119,8 +117,10 @@ def _columns(
             continue
         if row["kind"] == "timestamp" and re.match(rb"[12]\d{3}-", preset):
             preset = _timestamp_default(conn, table, row["name"]) if defined.has_durable_rows else ""
-        elif "DEFAULT_GENERATED" in row["extra"] or preset.startswith(b"CURRENT_TIMESTAMP"):
-            preset = expressions.text(preset, is_default=True)
+        elif "DEFAULT_GENERATED" in row["extra"] or (
+            row["kind"] in _CLOCKS and preset.startswith(b"CURRENT_TIMESTAMP")
+        ):
+            preset = expressions.text(preset)
         yield f"default of {name}", preset
 
 

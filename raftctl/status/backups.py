@@ -22,7 +22,7 @@ from raftctl.planner.backup_duties import (
     series_of,
     why_unrestorable,
 )
-from raftctl.reports.backups import Outcome, Summary, Verified
+from raftctl.reports.backups import Outcome, Question, Summary, Verified
 from raftctl.status.evidence import Evidence
 from raftctl.status.model import BackupRow, Issue, IssueCode
 
@@ -151,6 +151,17 @@ class _Backups:
         ):
             why = verified.why or "its job has ended without a result"
             yield Issue(IssueCode.VERIFICATION_SKIPPED, None, f"the backups could not be verified: {why}")
+        elif name := self._unproven(verified.question):
+            why = f"{name} makes them, and the last comparison has not found all its tables equal to the primary's"
+            yield Issue(IssueCode.VERIFICATION_SKIPPED, None, f"the backups could not be verified: {why}")
+
+    def _unproven(self, question: Question | None) -> str:
+        """Return the member for which a trial waits in vain, "" if there is none."""
+        known = self._state.comparisons
+        if question is None or known.last_round is None:
+            return ""
+        is_in_vain = known.proven_ms.get(question.member, 0) < 1000 * question.since <= known.last_round.began_ms
+        return question.member if is_in_vain else ""
 
     def _is_stalled(self, row: BackupRow) -> bool:
         limit = 2 * self._main.interval_seconds + SLACK_SECONDS + (MAINTENANCE_SECONDS if row.maintaining else 0.0)

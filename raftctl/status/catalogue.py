@@ -1030,9 +1030,10 @@ class IssueCode(enum.StrEnum):
     VERIFICATION_SKIPPED = Entry(
         "verification-skipped",
         meaning="a scheduled trial restore could not run or finish, for example without room or memory, or the "
-        "base backup lacks the rows of a table. It is tried again with each base backup",
+        "base backup lacks the rows of a table; it is then tried again with each base backup. Or the member that "
+        "makes the backups was not found equal to the primary",
         topics=(Topic.BACKUP,),
-        advice="remove the cause, and run `raftctl backup create`, which then verifies too",
+        advice="remove the cause, and run `raftctl backup create --verify`",
         begun="the backups could not be verified",
     )
     REPOSITORY_DAMAGED = Entry(

@@ -30,7 +30,7 @@ from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.table_definitions import SYSTEM_SCHEMAS, TableName, definition
 from raftctl.planner.backup_duties import series_of
-from raftctl.reports.backups import Outcome, Verified
+from raftctl.reports.backups import Order, Outcome, Verified
 from raftctl.waiting import Deadline, Patience, wait_until
 
 Digests = dict[TableName, tuple[int, str]]  # the number of rows, and their hash
@@ -107,11 +107,12 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
     """`base` was just made of this member. Raises RaftctlError only if the result cannot be stored."""
     aside, began = site.aside("base"), time.monotonic()
     result = Verification(history=base.history, at=0.0, outcome=Outcome.PASSED, member=base.member, compared_at=base.at)
-    result, order = replace(result, server_uuid=base.server_uuid), link.ask()
+    result, order = replace(result, server_uuid=base.server_uuid), None
     restored: Digests = {}
     link.tell(is_verifying=True)
     try:
-        route = route_to(_archived_up_to(site, link, base), base)
+        order = _once_archived(link, base)
+        route = route_to(site.repository.catalog(), base)
         result, began = replace(result, base=route.base.copy), time.monotonic()
         _require_memory(MEMORY_BYTES)
         guarded = _giving_way(link, progress)
@@ -133,7 +134,7 @@ def verify(site: Site, link: Link, base: Base, expected: Digests, progress: Prog
             why = f"compared with {base.member}, the restored {', '.join(found[:_NAMED_TABLES])}{more}"
             names = sorted(str(name) for name in {*restored, *expected} if restored.get(name) != expected.get(name))
             result = replace(result, outcome=Outcome.DIFFERENT, why=why, tables=tuple(names[:_NAMED_TABLES]))
-        elif result.outcome is Outcome.PASSED and order and order.can_be_compared:
+        elif result.outcome is Outcome.PASSED and order.can_be_compared:
             # The replay shows that the member has not changed behind the binary log since the earlier base backup.
             is_proven = order.proven.get(base.server_uuid, 0.0) >= route.base.at
             result = replace(result, awaits=0.0 if is_proven else route.base.at)
@@ -166,11 +167,11 @@ def _judged(site: Site, link: Link, trial: Verification, base: Base, progress: P
     return next(findings, next((one for one in done if one.serial == trial.serial), trial))
 
 
-def _archived_up_to(site: Site, link: Link, base: Base) -> Catalog:
+def _once_archived(link: Link, base: Base) -> Order:
     for deadline in Deadline(ARCHIVE_SECONDS).tries(1.0):
         if (order := link.ask()) and order.summary:
             if base.gtids <= order.summary.archived:
-                return site.repository.catalog()
+                return order
             deadline.note(order.summary.archived.count())
     raise RefusedError("the archive has not reached the new base backup", reason="stalled")
 

@@ -331,7 +331,8 @@ class Catalog:
         archived, bases = self.archived(history), self.usable_bases(history)
         is_reached = any(archived <= window.gtids for window in self.windows(history))
         unrepeatable = self.unrepeatable(history)
-        ahead = [one for one in unrepeatable if not any(one.is_within(base.gtids) for base in reversed(bases))]
+        right = [base for base in reversed(bases) if not self.is_wrong(base)]
+        ahead = [one for one in unrepeatable if not any(one.is_within(base.gtids) for base in right)]
         past = [base for base in bases if base.finished <= now + _FUTURE_SECONDS]
         own = [base for base in past if base.history == history]
         due = (_retry_at(past), _due_after_hazard(past, unrepeatable) if ahead and past else None)
@@ -378,8 +379,9 @@ class Catalog:
         return next((outcome for outcome in outcomes if outcome is not Outcome.SKIPPED), None)
 
     def is_verified(self, base: Base) -> bool:
-        outcome = self.last_outcome(base)
-        return not (base.emptied or self.is_wrong(base)) and (
+        outcome, done = self.last_outcome(base), self.verifications(base.history)
+        awaits = any(one.awaits and (one.server_uuid, one.compared_at) == (base.server_uuid, base.at) for one in done)
+        return not (base.emptied or self.is_wrong(base) or awaits) and (
             outcome is Outcome.PASSED if outcome else base.is_read_back
         )
 

@@ -28,8 +28,10 @@ def verdicts(catalog: Catalog, history: str, order: Order, now: float) -> Iterat
     for member, wrong in sorted(order.wrong.items()):
         why = f"{member} differed from the primary in {listed(wrong.tables)}"
         # Such a trial has blamed the earlier base backup for what the member has done since.
-        blaming = [one for one in done if one.tables and _covers(wrong, one.server_uuid, one.compared_at)]
-        yield from (_amended(one, outcome=Outcome.SKIPPED, why=why) for one in blaming if one.outcome.is_failure)
+        tables = set(wrong.tables)
+        blaming = [one for one in done if tables & set(one.tables) and _covers(wrong, one.server_uuid, one.compared_at)]
+        explained = (one for one in blaming if one.outcome.is_failure and tables.issuperset(one.tables))
+        yield from (_amended(one, outcome=Outcome.SKIPPED, why=why) for one in explained)
         right_at = _last_right(catalog, history, wrong, blaming)
         for base in catalog.bases(history):
             if _covers(wrong, base.server_uuid, base.at) and base.at > right_at and not catalog.is_wrong(base):
@@ -58,7 +60,7 @@ def _covers(wrong: WrongData, server_uuid: str, at: float) -> bool:
 def _last_right(catalog: Catalog, history: str, wrong: WrongData, blaming: list[Verification]) -> float:
     """Return a time up to which the difference cannot have existed, as far as the repository shows that."""
     earlier = {one.base for one in blaming}
-    found = [min((base.at for base in catalog.bases() if base.copy in earlier), default=0.0)]
-    if wrong.is_rewritten:
-        found += [one.since for one in catalog.unrepeatable(history) if 1000 * one.since <= wrong.at_ms]
-    return max(found)
+    own = [base.at for base in catalog.bases() if base.copy in earlier and base.server_uuid == wrong.server_uuid]
+    hazards = catalog.unrepeatable(history) if wrong.is_rewritten else []
+    causes = [one.since for one in hazards if wrong.since_ms < 1000 * one.since <= wrong.at_ms]
+    return max(min(own, default=0.0), min(causes, default=0.0))

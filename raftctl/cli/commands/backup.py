@@ -116,7 +116,8 @@ def create(
     base, warnings = made.base, [*views.what_it_lacks(made.base), *made.warnings]
     for text in warnings:
         warn(text)
-    is_verified = base.is_read_back and not base.emptied and not (made.verification and made.verification.is_finding)
+    is_in_doubt = made.verification and (made.verification.is_finding or made.verification.awaits)
+    is_verified = base.is_read_back and not base.emptied and not is_in_doubt
     state = "verified and stored" if is_verified else "stored"
     text = f"the base backup {views.id_of(base)} of {base.member} is {state} ({size_text(base.bytes)})"
     if (trial := made.verification) and trial.why:

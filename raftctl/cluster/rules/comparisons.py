@@ -5,7 +5,7 @@ primary, so the promotion of a member that differs turns it around."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -42,7 +42,20 @@ def _compare_soon(state: ClusterState, command: c.CompareSoon) -> ClusterState |
     tables = [name for name in command.tables if _counts(state, name)]
     if not tables:
         return Rejection.NOTHING_TO_DO
-    return replace(state, comparisons=_with_due(state.comparisons, tables, command.occasion, command.member))
+    known, occasion = state.comparisons, command.occasion
+    if occasion is Occasion.MOVED:
+        known = replace(known, differing={name: _spread(one, tables) for name, one in known.differing.items()})
+        occasion = Occasion.OUTDATED
+    return replace(state, comparisons=_with_due(known, tables, occasion, command.member))
+
+
+def _spread(differing: Differing, tables: Sequence[str]) -> Differing:
+    """A new table may be one that has differed, under another name. It has that one's drift until it is compared."""
+    drifts = sorted((differing.tables[name] for name in tables if name in differing.tables), key=CERTAIN.__contains__)
+    found = differing.tables
+    for name in (name for name in tables if drifts and name not in (*differing.tables, ALL_TABLES)):
+        found = _with(found, name, drifts[0])
+    return replace(differing, tables=found)
 
 
 def _counts(state: ClusterState, table: str) -> bool:
@@ -80,8 +93,6 @@ def _record(state: ClusterState, command: c.RecordComparison) -> ClusterState | 
 def _with_result(known: Comparisons, result: TableResult, replicas: Mapping[str, str], at_ms: int) -> Comparisons:
     for name in sorted(replicas.keys() & result.equal & known.differing.keys()):
         known = replace(known, differing=known.differing | {name: _without(known.differing[name], {result.table})})
-        if not known.differing[name].tables and (wrong := known.wrong.get(name)) and not wrong.until_ms:
-            known = replace(known, wrong=known.wrong | {name: replace(wrong, until_ms=at_ms)})
     is_outvoted = bool(replicas.keys() & result.equal)
     for name in sorted(replicas.keys() & result.differing.keys()):
         known = _with_finding(known, result, name, replicas[name], at_ms, is_outvoted=is_outvoted)
@@ -196,8 +207,14 @@ def remember(state: ClusterState, command: c.AnyCommand) -> ClusterState:
     due = {table: one for table, one in known.due.items() if _counts(state, table) and members & one.askers}
     differing = {name: one for name, one in known.differing.items() if name in state.members and one.tables}
     proven = {name: at_ms for name, at_ms in known.proven_ms.items() if name in state.members}
-    wrong = {name: one for name, one in known.wrong.items() if name in state.members}
+    wrong = {
+        name: _ended(one, name in differing, command.at_ms) for name, one in known.wrong.items() if name in members
+    }
     return replace(state, comparisons=replace(known, differing=differing, due=due, proven_ms=proven, wrong=wrong))
+
+
+def _ended(wrong: WrongData, still_differs: bool, at_ms: int) -> WrongData:
+    return wrong if still_differs or wrong.until_ms else replace(wrong, until_ms=at_ms)
 
 
 def _turned_around(state: ClusterState, known: Comparisons) -> Comparisons:

@@ -14,9 +14,10 @@ from raftctl.bootstrap.formation import wait_until_healthy
 from raftctl.cli.views.nagios import Level, judge
 from raftctl.cli.views.status import draw
 from raftctl.cluster.codec import to_json
+from raftctl.cluster.comparisons import Comparisons, Round
 from raftctl.cluster.state import CompletedRebuild, PrimaryChange
 from raftctl.operations.restart_plan import obstacles
-from raftctl.reports.backups import Hazard, JobStatus, Outcome, Verified
+from raftctl.reports.backups import Hazard, JobStatus, Outcome, Question, Verified
 from raftctl.reports.facts import MySQLState
 from raftctl.status.entry import Topic
 from raftctl.status.model import Health, IssueCode
@@ -190,3 +191,12 @@ def test_the_previous_release_reads_a_members_answer(version, tmp_path):
     )
     said = subprocess.check_output([sys.executable, "-c", code], input=to_json(answer), env=release.environment)
     assert said.decode().split() == [version, "db1"]
+
+
+@pytest.mark.parametrize(
+    ("round_ms", "proven_ms", "found"), [(1, 0, []), (6000, 6000, []), (6000, 1, ["verification-skipped"])]
+)
+def test_a_trial_that_waits_in_vain_for_a_comparison_is_reported(round_ms, proven_ms, found):
+    known = Comparisons(last_round=Round(began_ms=round_ms), proven_ms={"db3": proven_ms})
+    waits = summary(verified=Verified(question=Question(1, "db3", 5.0)))
+    assert codes(seen(f.with_state(f.healthy(), comparisons=known), summary=waits)) == found

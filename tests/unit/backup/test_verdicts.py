@@ -113,3 +113,39 @@ def test_a_rewrite_spoils_no_backup_from_before_it(life):
     life.write(hazard=Hazard.NUMBERING)
     after = back_up(life)
     assert [one.base for one in judge(life, wrong=wrong(life, is_rewritten=True))] == [after.copy]
+
+
+def test_of_two_rewrites_the_first_may_be_the_cause(life):
+    back_up(life)
+    life.write(hazard=Hazard.NUMBERING)
+    between = back_up(life)
+    life.write(hazard=Hazard.NUMBERING)
+    assert [one.base for one in judge(life, wrong=wrong(life, is_rewritten=True))] == [between.copy]
+
+
+def test_a_wrong_backup_covers_no_hazard(life):
+    back_up(life, "other")
+    life.write(hazard=Hazard.NUMBERING)
+    back_up(life)
+    judge(life, wrong=wrong(life))
+    summary = life.catalog.summary(life.name)
+    assert (summary.hazard, summary.reaches_back) == (Hazard.NUMBERING, None)
+
+
+def test_a_trial_from_another_members_backup_clears_no_earlier_one(life):
+    first, other, last = back_up(life), back_up(life, "other"), back_up(life)
+    tried(life, other, last, outcome=Outcome.DIFFERENT, tables=TABLES)
+    assert [one.base for one in judge(life, wrong=wrong(life)) if one.is_finding] == [first.copy, last.copy]
+
+
+def test_a_finding_does_not_explain_a_trial_that_differs_in_another_table(life):
+    tried(life, back_up(life), back_up(life), outcome=Outcome.DIFFERENT, tables=("x.loaded", TABLES[0]))
+    assert all(one.is_finding for one in judge(life, wrong=wrong(life)))
+
+
+def test_a_backup_is_not_verified_while_its_trial_waits(life):
+    first, second = back_up(life), replace(back_up(life), is_read_back=True)
+    tried(life, first, second, awaits=first.at)
+    assert not life.catalog.is_verified(second)
+    judge(life, proven={"odd": life.now})
+    assert life.catalog.is_verified(second)

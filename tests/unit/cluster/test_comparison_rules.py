@@ -149,3 +149,19 @@ def test_too_many_tables_still_count_until_a_round_finds_the_member_equal() -> N
 def test_all_tables_count_as_equal_only_after_a_round_without_a_gap(flaw, equal_ms) -> None:
     state = applied(a_state(), compared(STEADY, round=Round(began_ms=5, equal=("db1", "db2"), **flaw)))
     assert (state.comparisons.equal_ms, state.comparisons.proven_ms) == (equal_ms, {"db1": 5, "db2": 5})
+
+
+def test_the_data_count_as_wrong_only_until_the_table_is_ignored() -> None:
+    state = found(STEADY, db2=Unlike.VALUES, equal=("db3",))
+    settings = replace(state.settings, checksum_ignore=TABLE)
+    after = applied(state, c.ChangeSettings(replaces=state.settings_number, settings=settings, at_ms=77))
+    assert [one.comparisons.wrong["db2"].until_ms for one in (state, after)] == [0, 77]
+
+
+def test_a_renamed_table_keeps_its_drift_and_another_new_one_is_cleared() -> None:
+    state = failed_over(found(STEADY, db2=Unlike.VALUES), "db2")
+    state = applied(state, c.CompareSoon(member="db2", tables=("a.new", "a.renamed", TABLE), occasion=Occasion.MOVED))
+    for table in (TABLE, "a.new"):
+        state = found(state, table=table, equal=("db1", "db3"))
+    state = found(state, table="a.renamed", db1=Unlike.VALUES, equal=("db3",))
+    assert drifts(state) == {"db1": {"a.renamed": Drift.SERVED}}

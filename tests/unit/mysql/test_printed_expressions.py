@@ -29,6 +29,11 @@ def test_numbers_times_and_arithmetic_are_constants(side):
         "1; do 1",
         "shop.f(1)",
         "@a",
+        "sleep (1)",
+        "rand()",
+        "(select 1 from app1.2t)",
+        "app1.2f ()",
+        "1.2f()",
     ],
 )
 def test_columns_quoting_comments_and_qualified_names_are_not(side):

@@ -52,7 +52,7 @@ class RewriteWatch(Watcher):
         found = {table for one in self._context.log.state.comparisons.differing.values() for table in one.tables}
         if earlier and not (
             await self._ask(listing.rewritten_since(earlier), Occasion.REWRITTEN)
-            and await self._ask(listing.moved_since(earlier, found), Occasion.OUTDATED)
+            and await self._ask(listing.moved_since(earlier, found), Occasion.MOVED)
         ):
             return
         self._listing, self._listed = listing, seen.gtid_executed
