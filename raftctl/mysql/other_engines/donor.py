@@ -105,7 +105,13 @@ class Donor:
                 tables.lock(conn, [table for table in wanted if table not in broken])
         gtids = variables.gtid_executed(conn)
         if self._names() != names:  # an .sdi file is named after the table's id, so this also sees a replaced one
-            raise MySQLError("a table outside InnoDB was created or altered just before the lock")
+            names, gtids = self._names(), variables.gtid_executed(conn)
+            with self._connect() as other:
+                found = tables.durable(other)
+            # Tables that are swapped again and again keep their names, and the lock has ended that for now.
+            is_locked = set(map(str, tables.with_files(found))) == set(map(str, wanted))
+            if broken or not is_locked or self._names() != names:
+                raise MySQLError("a table outside InnoDB was created or altered just before the lock")
         files = self._stamped(conn, [name for name in names if not any(may_belong(name, one) for one in broken)])
         return Answer(files=files, tables=found, broken=broken, session=conn.thread_id, gtids=gtids)
 

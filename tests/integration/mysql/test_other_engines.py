@@ -86,7 +86,8 @@ class Pair:
         return left
 
     def assert_equal(self):
-        wait_until(lambda: executed(self.db1) <= executed(self.db2), what="db2 to catch up", timeout=DEADLINE_S)
+        wanted = GTIDSet.parse(executed(self.db1))
+        wait_until(lambda: wanted <= GTIDSet.parse(executed(self.db2)), what="db2 to catch up", timeout=DEADLINE_S)
         assert rows(self.db2) == rows(self.db1)
 
 
