@@ -19,7 +19,7 @@ import pytest
 
 from raftctl import __version__
 from raftctl.sandbox.distribution import find_or_fetch
-from tests.bench import machine, names, page, parts, results
+from tests.bench import comparisons, machine, names, page, parts, results
 from tests.bench.choices import BACKUP_STEPS, CASES, DISKS, SHAPES, WAYS, WORKLOADS, Choices
 from tests.bench.results import Results, Run
 from tests.support.drivers.programs import DRIVERS, built
@@ -156,6 +156,8 @@ def method(part: str, choices: Choices) -> str:
         lengths = ()
     if part == parts.VERIFICATION:
         lengths = ("gigabytes",)
+    if part == parts.COMPARISONS:
+        lengths = ("faults", "seconds", "gigabytes")
     if part == parts.SOURCE:
         lengths = ("faults", "gigabytes")
     if part == parts.BACKUPS:
@@ -202,6 +204,8 @@ def _require_machine(chosen: Sequence[str], choices: Choices, *, for_docs: bool)
         raise SystemExit(f"the part {loaded[0]} needs {' and '.join(missing)}: install the packages sysbench and gcc")
     if parts.PACKAGE in chosen and not (shutil.which("micromamba") and shutil.which("strip")):
         raise SystemExit("the part package needs micromamba, and strip from the package binutils")
+    if parts.COMPARISONS in chosen and not (shutil.which("sysbench") and shutil.which(comparisons.PERCONA)):
+        raise SystemExit("the part comparisons needs the packages sysbench and percona-toolkit")
     if parts.ZONES in chosen and not TUN.exists():
         raise SystemExit(f"the part zones needs {TUN} for its delay: run `modprobe tun`")
     if proxied := [part for part in chosen if part in (parts.ADDRESS, parts.NEW_LOGIN, parts.DRIVERS)]:

@@ -52,6 +52,7 @@ APART: Final = {
     ),
     "backups": {names.RAFTCTL: ("plan", "tps on", "tps off")},
     "verification": {names.RAFTCTL: ("tps base", "tps verification")},
+    "comparisons": {names.RAFTCTL: ("found", "tps with", "seconds percona", "memory tables")},
     "source": {names.RAFTCTL: ("killed with", "killed without", "seconds copy", "seconds pipe")},
     "replica-loss": dict.fromkeys((names.TWO, names.TWO_AVAILABLE), ("killed", "host_lost", "replica_killed")),
     "witness": {
@@ -147,6 +148,7 @@ BLOCKS: Final = {
     "zones": Block(("zones",), tables.zones),
     "backups": Block(("backups",), tables.backups),
     "verification": Block(("verification",), tables.verification),
+    "comparisons": Block(("comparisons",), tables.comparisons),
     "outside-source": Block(("source",), tables.outside_source),
 }
 _OF_FAILOVERS: Final = ("killed", "host-lost", "switchover", "address", "production")
@@ -186,6 +188,7 @@ IN_MANUAL: Final = {
     "zones": Block(("zones",), manual_tables.zones),
     "backup-times": Block(("backups",), manual_tables.backup_times),
     "backup-costs": Block(("backups", "verification"), manual_tables.backup_costs),
+    "comparisons": Block(("comparisons",), lambda runs: tables.without(tables.comparisons(runs), "target")),
     "move": Block(("source",), manual_tables.move),
 }
 

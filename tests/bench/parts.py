@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from tests.bench import (
     address,
     busy_or_slow,
+    comparisons,
     drivers,
     flusher,
     footprint,
@@ -57,11 +58,18 @@ PACKAGE: Final = "package"  # its two clusters exist side by side
 BACKUPS: Final = "backups"  # each of its steps starts what it needs
 PRODUCTION: Final = "production"  # its clusters serve all rounds
 VERIFICATION: Final = "verification"
+COMPARISONS: Final = "comparisons"
 SOURCE: Final = "source"
 WITNESS: Final = "witness"
 BUSY: Final = "busy"
 SLOW_PRIMARY: Final = "slow-primary"
 _WITH_DEFAULTS: Final = {BUSY: busy_or_slow.busy, SLOW_PRIMARY: busy_or_slow.slow_primary}  # on their own clusters
+_WHOLE: Final = {
+    VERIFICATION: verification.measure,
+    COMPARISONS: comparisons.measure,
+    SOURCE: source.measure,
+    PACKAGE: package.measure,
+}
 _OF_BACKUPS: Final = {"data": on_one_server.data, "archive": on_clusters.archive, "outage": on_clusters.outage}
 _ENGINES: Final = (names.RAFTCTL, names.ENGINE_GROUP)
 _GROUPS: Final = (names.GROUP, names.GROUP_TUNED)
@@ -102,6 +110,7 @@ PARTS: Final = {
     SLOW_PRIMARY: Part(_ENGINES),
     BACKUPS: Part((names.RAFTCTL,)),
     VERIFICATION: Part((names.RAFTCTL,)),
+    COMPARISONS: Part((names.RAFTCTL,)),
     SOURCE: Part((names.RAFTCTL,)),
 }
 
@@ -133,7 +142,7 @@ def measure(
         yield from guarded([THROUGHPUT], ((THROUGHPUT, name, samples) for name, samples in found))
     for step in choices.steps if BACKUPS in results else ():
         yield from guarded([BACKUPS], ((BACKUPS, names.RAFTCTL, samples) for samples in _OF_BACKUPS[step](choices)))
-    for part, whole in {VERIFICATION: verification.measure, SOURCE: source.measure, PACKAGE: package.measure}.items():
+    for part, whole in _WHOLE.items():
         if part in results:
             yield from guarded([part], ((part, names.RAFTCTL, samples) for samples in whole(choices)))
     if PRODUCTION in results:

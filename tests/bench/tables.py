@@ -310,6 +310,22 @@ def verification(runs: Sequence[Run]) -> str:
     )
 
 
+def comparisons(runs: Sequence[Run]) -> str:
+    (run,) = runs
+    tenth = "a tenth of the rows", "memory tenth"
+    rows = (
+        ("from an `ALTER TABLE` of 100,000 rows to `data-differs` (s)", "found", "", "", "≤ 30 s"),
+        ("16 clients, during a comparison (transactions/s)", "tps with", "without", "tps without", "≥ 0.95"),
+        ("a comparison without rests (s)", "seconds raftctl", "pt-table-checksum", "seconds percona", "≤ 0.5"),
+        ("the primary's controller, while it compares (MB)", "memory all", *tenth, "level"),
+        ("the same with 10,000 tables (MB)", "memory tables", *tenth, "level"),
+    )
+    return _with_targets(
+        _row(title, run.of(mine, names.RAFTCTL), against, run.of(its, names.RAFTCTL), aim)
+        for title, mine, against, its, aim in rows
+    )
+
+
 def outside_source(runs: Sequence[Run]) -> str:
     (run,) = runs
     pipe = "`mysqldump` piped into `mysql`"
