@@ -1033,7 +1033,8 @@ class IssueCode(enum.StrEnum):
         "base backup lacks the rows of a table; it is then tried again with each base backup. Or the member that "
         "makes the backups was not found equal to the primary",
         topics=(Topic.BACKUP,),
-        advice="remove the cause, and run `raftctl backup create --verify`",
+        advice="remove the cause, and run `raftctl backup create`, which then verifies too. If only a comparison is "
+        "missing, run `raftctl checksum`",
         begun="the backups could not be verified",
     )
     REPOSITORY_DAMAGED = Entry(

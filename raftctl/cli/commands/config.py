@@ -128,7 +128,7 @@ def _of_inventory(inventory: ClusterInventory, state: ClusterState) -> Settings:
 @app.command("diff")
 @with_options
 def diff(options: Options) -> None:
-    """Show the MySQL variables, components and other objects in which the members differ.
+    """Show the MySQL variables and components in which the members differ.
 
     Leaves out the variables that must differ: identities, addresses, paths, and what follows from a member's role.
 
