@@ -85,7 +85,7 @@ def forecast_text(status: ClusterStatus) -> str:
 def catch_ups(status: ClusterStatus) -> list[str]:
     """Say what is left on each member that applies a backlog."""
     return [
-        f"{row.name}: {backlog_text(mysql.backlog or 0, mysql.backlog_seconds)}"
+        f"{row.name}: {backlog_text(mysql.backlog or 0, mysql.backlog_seconds, mysql.long_statement)}"
         + ("; it applies without fsyncs" if mysql.relaxed else "")
         for row in status.members
         if (mysql := row.mysql) and (mysql.is_catching_up or (mysql.relaxed and mysql.backlog))

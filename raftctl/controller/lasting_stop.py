@@ -18,7 +18,7 @@ from raftctl.errors import HostError
 from raftctl.hosts.services import ServiceManager
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.primary.controller_stop import has_taken_its_role, is_switching, refuse_handover
+from raftctl.planner.primary.controller_stop import is_switching, may_leave, refuse_handover
 from raftctl.planner.refusal import Refusal
 from raftctl.raftnode.raft_node import RaftStatus
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -64,28 +64,45 @@ class LastingStop:
 
     def __post_init__(self) -> None:
         self._deadline: Deadline | None = None  # for all switchovers that this stop waits for
+        self._has_asked = False  # for a switchover. One that was aborted is not tried again
 
     async def prepare(self) -> None:
         """Hand the primary over, if it is here. Return when the switchover has ended, or has taken too long."""
         notify(f"EXTEND_TIMEOUT_USEC={STOP_SECONDS * 1_000_000}")
-        epoch, mysql = self.state().epoch, self.report().mysql
-        if mysql is not None and mysql.state is MySQLState.PRIMARY and self.state().primary == self.me:
-            await until(self._refusal, timeout=TOGETHER_SECONDS, every=_POLL_SECONDS)
-            if why := await self._begin_switchover():
-                logger.warning("no switchover before this stop: %s", why)
+        epoch = self.state().epoch
+        if self._has_the_primary():
+            await self._hand_over()
         await self.finish_switchover(since=epoch)
 
     async def finish_switchover(self, *, since: int) -> None:
-        """Stay for a switchover that is under way, or has begun after the epoch `since`, whoever has asked for it."""
+        """Stay for a switchover that is under way, or has begun after the epoch `since`, whoever has asked for it.
+
+        If that makes this member the primary, hand it over again."""
         if not is_switching(self.state()) and self.state().epoch == since:
             return
+        await self._await_switchover()
+        if self._has_the_primary() and not self._has_asked:
+            await self._hand_over()
+            await self._await_switchover()
+
+    async def _await_switchover(self) -> None:
         logger.info("this controller stops when the change of the primary has ended")
         self._deadline = self._deadline or Deadline(SWITCHOVER_SECONDS)
         has_ended = await until(
             lambda: not is_switching(self.state()), timeout=self._deadline.left, every=_POLL_SECONDS
         )
-        if not (has_ended and await until(self._has_taken_its_role, timeout=ROLE_SECONDS, every=_POLL_SECONDS)):
+        if not (has_ended and await until(self._may_leave, timeout=ROLE_SECONDS, every=_POLL_SECONDS)):
             logger.warning("this controller stops although the change of the primary is not complete")
+
+    def _has_the_primary(self) -> bool:
+        mysql = self.report().mysql
+        return mysql is not None and mysql.state is MySQLState.PRIMARY and self.state().primary == self.me
+
+    async def _hand_over(self) -> None:
+        self._has_asked = True
+        await until(self._refusal, timeout=TOGETHER_SECONDS, every=_POLL_SECONDS)
+        if why := await self._begin_switchover():
+            logger.warning("no switchover before this stop: %s", why)
 
     async def _begin_switchover(self) -> str:
         """Return why none has begun, "" if one has."""
@@ -111,5 +128,5 @@ class LastingStop:
         raft = self.raft()
         return refuse_handover(self.state(), self.me, voters=raft.voters, running=raft.connected)
 
-    def _has_taken_its_role(self) -> bool:
-        return has_taken_its_role(self.state(), self.report())
+    def _may_leave(self) -> bool:
+        return may_leave(self.state(), self.report())

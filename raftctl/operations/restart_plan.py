@@ -277,7 +277,15 @@ def describe(status: ClusterStatus, plan: Plan, target: str | None, *, elects: b
             lines.append(f"switchover from {name} to {best}: writes pause for a moment, and clients must reconnect")
         what = f"start mysqld on {name}, which is down" if name in plan.down else f"restart mysqld on {name}"
         lines.append(f"{what}; wait until it has caught up and the cluster is healthy")
-    return [*lines, *filter(None, [warning(status, plan)])]
+    return [*lines, *_long_statements(status, plan), *filter(None, [warning(status, plan)])]
+
+
+def _long_statements(status: ClusterStatus, plan: Plan) -> list[str]:
+    return [
+        f"{row.name} applies {row.mysql.long_statement}: the restart waits for that, or makes it begin again"
+        for row in status.members
+        if row.name in plan.names and row.mysql and row.mysql.long_statement
+    ]
 
 
 def has_restarted(facts: MemberFacts, seconds: float) -> bool:

@@ -41,7 +41,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago.
     `committed`: the most that it has committed as the primary, in the incarnation and epoch `committed_in`.
     `closed_seconds`: how long it has been a primary that neither accepts writes nor finishes a transaction.
-    `steady_seconds`: how long it has been well, or unwell, without a silence or a restart (`switch_back.is_well`)."""
+    `steady_seconds`: how long `switch_back.is_untroubled` has not changed, without a silence or a restart."""
 
     report: MemberReport
     age: float

@@ -135,6 +135,18 @@ class Blocker(msgspec.Struct, frozen=True):
     account: str
 
 
+class LongStatement(msgspec.Struct, frozen=True):
+    """What the applier has been working on for some seconds. It has no text of the statement, which can quote rows.
+
+    `kind`: such as ALTER TABLE; "" for changes of rows."""
+
+    table: str
+    kind: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.kind or 'a large transaction'} on {self.table}"
+
+
 class Wait(msgspec.Struct, frozen=True):
     """A member has not filled its role for `seconds`, and has come no nearer to it for `still_seconds`.
 
@@ -198,7 +210,9 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     `unreplicated`: transactions of the primary that no replica has, and that no binary log can deliver (rule R16).
     `behind_seconds`: how long it has lacked a write that the primary has reported, wherever that write is held up.
         None if it lacks one of unknown age.
-    `awaits_members_seconds`: how long a commit of this group member has waited for others to prepare it."""
+    `awaits_members_seconds`: how long a commit of this group member has waited for others to prepare it.
+    `rebuild_obstacle`: why a rebuild that no person has asked for would fail, "" if nothing shows that.
+        None until the member has looked, which it does only while the leader may want one."""
 
     state: MySQLState
     observation: MySQLObservation | None = None
@@ -222,6 +236,8 @@ class MySQLFacts(msgspec.Struct, frozen=True):
     behind_seconds: float | None = 0.0
     awaits_members_seconds: float = 0.0
     blockers: tuple[Blocker, ...] = ()
+    long_statement: LongStatement | None = None
+    rebuild_obstacle: str | None = ""
 
     @property
     def lag_seconds(self) -> float | None:
@@ -406,6 +422,10 @@ class MemberReport(msgspec.Struct, frozen=True):
     @property
     def stall(self) -> Stall | None:
         return self.mysql.stall if self.mysql else None
+
+    @property
+    def long_statement(self) -> LongStatement | None:
+        return self.mysql.long_statement if self.mysql else None
 
     @property
     def unfit(self) -> str:

@@ -18,6 +18,7 @@ from raftctl.reports.group_view import GroupState, GroupView
 from raftctl.reports.observation import MySQLObservation, ReceiverState, outsiders
 from raftctl.status.advice import with_next_steps
 from raftctl.status.backups import judge_backups
+from raftctl.status.catalogue import without_commands
 from raftctl.status.clocks import clock_issues
 from raftctl.status.comparisons import comparison_row, difference_issues
 from raftctl.status.evidence import Answer, DirectAnswer, Evidence, gather_evidence
@@ -222,6 +223,7 @@ def _mysql_row(evidence: Evidence, name: str, member: Member) -> MySQLRow:
         saved=mysql.saved,
         starting=mysql.starting,
         backlog_seconds=mysql.backlog_seconds,
+        long_statement=without_commands(str(mysql.long_statement)) if mysql.long_statement else None,
     )
     seen = mysql.observation
     if seen is None:

@@ -58,8 +58,9 @@ def difference_issues(evidence: Evidence) -> Iterator[Issue]:
     for name, found in _findings(evidence, state):
         why = next(text for drift, text in _WHY.items() if drift in found.drifts)
         text = without_commands(f"differs from {state.last_primary} in {found.tables}: {why}")
+        text += (obstacle := evidence.why_not_rebuilt(name))
         is_repaired = name in state.rebuilds or (
-            found.is_certain and not (is_left_to_a_person(state, name) or _filters(evidence, name))
+            found.is_certain and not (obstacle or is_left_to_a_person(state, name) or _filters(evidence, name))
         )
         other = Case.LEFT_TO_YOU if found.is_certain else None if found.has_other_rows else Case.DEFINED
         case = Case.REBUILDS if is_repaired else other

@@ -271,7 +271,7 @@ def _member_issues(evidence: Evidence, row: MemberRow) -> Iterator[Issue]:
     yield from _certificate_issues(state, row)
     if (mysql := row.mysql) is not None:
         yield from _state_issues(evidence, row, mysql)
-        yield from _mysqld_issues(row, mysql)
+        yield from _mysqld_issues(evidence, row, mysql)
         if mysql.state == MySQLState.REPLICA and state and row.name != state.primary:
             yield from _replica_issues(evidence, state, row, mysql)
     facts = evidence.peers.get(row.name)
@@ -304,7 +304,7 @@ def _state_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterat
             yield Issue(code, row.name, f"{text}: {why}" if why else text)
 
 
-def _mysqld_issues(row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
+def _mysqld_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
     if mysql.disk_full:
         yield Issue(IssueCode.DISK_FULL, row.name, f"no space left in {mysql.disk_full}: mysqld waits for free space")
     elif (waits := mysql.disk_waits_seconds or 0.0) >= STALLED_SECONDS:
@@ -314,11 +314,12 @@ def _mysqld_issues(row: MemberRow, mysql: MySQLRow) -> Iterator[Issue]:
         text = f"{mysql.connections} connections, max_connections is {mysql.connections_max}: mysqld refuses clients"
         yield Issue(IssueCode.CONNECTIONS_USED_UP, row.name, text)
     if mysql.damage:
-        yield Issue(IssueCode.DATA_DAMAGED, row.name, f"InnoDB reports damaged data: {mysql.damage}")
+        text = f"InnoDB reports damaged data: {mysql.damage}"
+        yield Issue(IssueCode.DATA_DAMAGED, row.name, text + evidence.why_not_rebuilt(row.name))
     if mysql.errant:
         count = GTIDSet.parse(mysql.errant).count()
         text = f"has {count} transaction{'' if count == 1 else 's'} that the primary lacks: {mysql.errant}"
-        yield Issue(IssueCode.ERRANT_TRANSACTIONS, row.name, text)
+        yield Issue(IssueCode.ERRANT_TRANSACTIONS, row.name, text + evidence.why_not_rebuilt(row.name))
 
 
 def _is_held_for_drain(evidence: Evidence, row: MemberRow) -> bool:

@@ -110,6 +110,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     `kept`: what raftctl has copied on this host before it erased the original.
     `still_seconds`: how long this mysqld has neither reached a new state, nor applied or copied anything.
     `backlog`: how many received transactions it has yet to apply. `backlog_seconds`: how long that takes.
+    `long_statement`: the kind and the table of what its applier has been working on for some seconds.
     `relaxed`: it applies them without fsyncs. `starting`: it is down, but in its pre-start check or crash recovery.
     `applier_running`: whether a replica's SQL thread runs. In a group, it is False after an error, else None.
     `flusher`: None if the member needs none, or while it starts. `flusher_error`: why it is down."""
@@ -144,6 +145,7 @@ class MySQLRow(msgspec.Struct, frozen=True):
     applier_running: bool | None = None
     backlog: int | None = None
     backlog_seconds: float | None = None
+    long_statement: str | None = None
     relaxed: bool | None = None
     starting: bool | None = None
     wait: Wait | None = None

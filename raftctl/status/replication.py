@@ -115,6 +115,8 @@ def lag_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Iterator[
     if told.blockers:
         text = f"{lag:.0f} s behind: {_lock_text(told)}"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.BLOCKED, _kill(row.name, told))
+    elif mysql.long_statement:
+        yield Issue(IssueCode.REPLICA_LAGGING, row.name, f"{lag:.0f} s behind: it applies {mysql.long_statement}")
     elif gap := _gap(evidence, row.name):
         text = f"{lag:.0f} s behind: it lacks {gap}, although it has later transactions"
         yield Issue(IssueCode.REPLICA_LAGGING, row.name, text, Case.GAP)

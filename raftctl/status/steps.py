@@ -166,8 +166,9 @@ def _work_left(issue: Issue, status: ClusterStatus) -> str | None:
     for row in rows:
         mysql = row.mysql
         if mysql and mysql.is_catching_up and not (mysql.error or mysql.is_stuck):
-            text = APPLYING.format(member=row.name, left=backlog_text(mysql.backlog or 0, mysql.backlog_seconds))
-            return text + (LONG_STATEMENT if mysql.backlog_seconds is None else "")
+            left = backlog_text(mysql.backlog or 0, mysql.backlog_seconds, mysql.long_statement)
+            is_unexplained = mysql.backlog_seconds is None and mysql.long_statement is None
+            return APPLYING.format(member=row.name, left=left) + (LONG_STATEMENT if is_unexplained else "")
     if issue.code is IssueCode.ACKS_SHORT and (names := [row.name for row in rows if _is_connecting(row)]):
         return CONNECTING.format(names=" and ".join(names))
     return JUST_BEGUN if issue.code is IssueCode.ACKS_SHORT and _has_just_moved(status) else None

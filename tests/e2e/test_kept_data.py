@@ -16,6 +16,7 @@ from raftctl.sandbox.dba_files import OptionFile
 from raftctl.sandbox.distribution import find_or_fetch
 from raftctl.sandbox.mysqld import greets
 from tests.support.as_root import codes, roles, sql
+from tests.support.hand_made import sandbox_sql
 from tests.support.hosts.layouts import mysql_8_0
 from tests.support.programs.recovery_page import recipe
 from tests.support.stage import CALM, start_stage
@@ -142,6 +143,14 @@ def test_unlogged_rows_are_kept_that_no_gtid_betrays(either):
     remove(either, kept)
 
 
+def leave_little_room(stage, name):
+    ballast = stage.sandbox.directory / name / "ballast"
+    disk = os.statvfs(ballast.parent)
+    with ballast.open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, disk.f_bavail * disk.f_frsize - (150 << 20))
+    return ballast
+
+
 def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
     """Then it is kept, with the logs that are outside its data directory."""
     elsewhere = (
@@ -150,10 +159,7 @@ def test_without_room_the_only_copy_stays_until_there_is_some(distribution):
     with start_stage(settings=CALM, disks=True, mysql_options=(OptionFile(f"[mysqld]\n{elsewhere}"),)) as stage:
         with former_primary(stage) as old:
             write(stage, old, *ONLY_HERE, *PURGE)
-            ballast = stage.sandbox.directory / old / "ballast"
-            disk = os.statvfs(ballast.parent)
-            with ballast.open("wb") as file:
-                os.posix_fallocate(file.fileno(), 0, disk.f_bavail * disk.f_frsize - (150 << 20))
+            ballast = leave_little_room(stage, old)
 
         stage.wait(lambda s: any("cannot keep it" in issue.text for issue in s.issues), "it waits for a person")
         assert sql(stage, old, "SELECT id FROM app.alone") == ((7,),)
@@ -185,3 +191,31 @@ def test_a_crashed_primary_keeps_the_transactions_of_its_encrypted_binary_log(mo
         own_keys.write_bytes(Path(keys).read_bytes())
         keyring = ("--early-plugin-load=keyring_file.so", f"--keyring-file-data={own_keys}")
         assert rows_in(stage, kept, *keyring) == ((7,),)
+
+
+def test_a_replica_that_cannot_be_rebuilt_keeps_its_place_until_there_is_room(distribution):
+    with start_stage(settings=CALM, disks=True) as stage:
+        primary = stage.healthy_primary()
+        errant, other = (name for name in stage.sandbox.layout.names if name != primary)
+        run = sandbox_sql(stage.sandbox)
+        run(primary, "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY)")
+        stage.wait_equal(primary)
+        ballast = leave_little_room(stage, errant)
+        insert = "INSERT INTO shop.t VALUES (1)"
+        with stage.writing() as writer:
+            stage.sandbox.freeze(errant, Target.CONTROLLER)
+            run(errant, f"SET GLOBAL super_read_only = OFF; {insert}; SET GLOBAL super_read_only = ON")
+            stage.sandbox.thaw(errant, Target.CONTROLLER)
+            run(primary, insert)
+            stage.wait(lambda s: any("cannot rebuild it" in one.text for one in s.issues), "status says why")
+
+            stage.sandbox.kill(other, Target.HOST)
+            stage.wait(lambda s: set(s.durability.sync_set) == {primary, errant}, "the dead replica has left")
+            assert writer.wait_for(20, 30), stage.story()
+            assert "begin-rebuild" not in {entry.kind for entry in stage.history()}
+
+            stage.sandbox.start(other, Target.HOST)
+            ballast.unlink()
+            stage.wait_for_entries("rebuilt", errant)
+        remove(stage, kept_directory(stage, errant))
+        stage.verify(writer)

@@ -17,6 +17,7 @@ from raftctl.cluster.events import Event
 from raftctl.cluster.state import Phase
 from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import connect
+from raftctl.planner.semi_sync.sync_set import GRACE_SECONDS
 from raftctl.planner.view import ANNOUNCED_SECONDS
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.distribution import MySQLDistribution
@@ -138,11 +139,38 @@ def test_controllers_that_are_stopped_during_the_handover_finish_it(either: Stag
         wait_until(lambda: either.takes_a_write(new) and time.monotonic() > end, what="writes go on", timeout=60)
 
 
-def test_the_only_replica_follows_before_its_controller_ends(distribution: MySQLDistribution) -> None:
-    """Two data hosts and `strict`: the new primary's commits wait for the former primary."""
-    with (
-        start_stage(nodes=2, witnesses=1, settings=(*CALM, "durability_policy=strict")) as stage,
-        changing(stage, Event.BEGIN_SWITCHOVER) as old,
-    ):
+def test_a_target_whose_controller_is_stopped_hands_the_primary_over_again(either: Stage) -> None:
+    """An open transaction on the primary keeps the switchover under way."""
+    with changing(either, Event.BEGIN_SWITCHOVER, Event.BEGIN_SWITCHOVER) as old:
+        target, epoch = next(name for name in either.sandbox.layout.names if name != old), either.status().epoch
+
+        def stop_the_target() -> None:
+            either.wait(lambda now: now.phase != Phase.STEADY or now.epoch != epoch, "the switchover begins")
+            either.sandbox.stop(target, Target.CONTROLLER)
+
+        assert either.takes_a_write(old)
+        with connect(either.endpoint(old), timeout=30.0) as session:
+            session.execute("BEGIN")
+            session.execute(f"INSERT INTO `{either.database}`.stray VALUES (2)")
+            at_once(lambda: either.raftctl("switchover", "--to", target, "--yes"), stop_the_target)
+        (new,) = wait_until(lambda: passing_the_check(either), what="a primary for load balancers")
+        assert new != target
+
+
+def test_writes_go_on_in_a_pair_whose_controllers_are_stopped_in_turn(distribution: MySQLDistribution) -> None:
+    """The new primary's commits wait for the former primary. A witness would need the controllers (rule R14)."""
+    with start_stage(nodes=2, witnesses=1, settings=CALM) as stage, changing(stage, Event.BEGIN_SWITCHOVER) as old:
+        new = "db2" if old == "db1" else "db1"
+        (witness,) = set(stage.sandbox.layout.names) - {old, new}
+
+        def takes_writes_for(seconds: float) -> None:
+            end = time.monotonic() + seconds
+            while time.monotonic() < end:
+                assert stage.takes_a_write(new), stage.story()
+
         stage.sandbox.stop(old, Target.CONTROLLER)
-        assert stage.takes_a_write("db2" if old == "db1" else "db1"), stage.story()
+        takes_writes_for(2 * GRACE_SECONDS)
+        assert set(stage.status().durability.sync_set) == {old, new}
+        stage.sandbox.stop(new, Target.CONTROLLER)
+        stage.sandbox.stop(witness, Target.CONTROLLER)
+        takes_writes_for(1.5 * LEASE_SECONDS)

@@ -52,7 +52,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import ProbeResult
 from raftctl.planner.local.waiting import Job
 from raftctl.planner.members.donors import near_donor, neighbours
-from raftctl.planner.members.rebuilds import may_cancel_itself
+from raftctl.planner.members.rebuilds import channels_in_the_way, may_cancel_itself
 from raftctl.planner.semi_sync.sync_set import GONE_SECONDS
 from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import OtherChannel
@@ -318,7 +318,7 @@ class Rebuilder:
     async def _rebuild(self, action: do.Rebuild, epoch: int) -> None:
         failure, goes_on = "", False
         is_requested = self.context.me in self.context.log.state.rebuilds
-        channels = self._own_channels(action.donor)  # now, because a later probe may fail
+        channels = channels_in_the_way(self.context.reports(), self.context.me, action.donor)  # a later probe may fail
         try:
             if not self.clone_watch.is_marked:  # before a working mysqld is killed or taken offline (rule R23)
                 await self._ask_mysql(self.executor.check_clone, action.donor)
@@ -406,16 +406,6 @@ class Rebuilder:
         state, me = self.context.log.state, self.context.me
         if is_requested and not self.clone_watch.is_marked and me in state.cancelled_rebuilds:
             raise MySQLError("the rebuild is cancelled")
-
-    def _own_channels(self, donor: str) -> list[OtherChannel]:
-        """Return the DBA's channels that a CLONE would take away. A stopped one that `donor` has too is only a copy."""
-
-        def channels_of(member: str) -> tuple[OtherChannel, ...]:
-            report = self.context.reports().get(member)
-            return report.observation.by_hand.channels if report and report.observation else ()
-
-        theirs = {(one.name, one.source) for one in channels_of(donor)}
-        return [one for one in channels_of(self.context.me) if one.runs or (one.name, one.source) not in theirs]
 
     def _require_dispensable(self, channels: Sequence[OtherChannel]) -> None:
         """Raise OnlyCopy if the rebuild must wait for a person, because it would delete these channels."""

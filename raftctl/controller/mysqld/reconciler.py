@@ -45,6 +45,7 @@ from raftctl.controller.watchers.data.comparisons import ComparisonWatch
 from raftctl.controller.watchers.data.emptied import EmptiedWatch
 from raftctl.controller.watchers.data.errant import ErrantRepairWatch, ErrantWatch
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
+from raftctl.controller.watchers.data.rebuild_obstacles import RebuildObstacleWatch
 from raftctl.controller.watchers.data.relaxed import RelaxedWatch
 from raftctl.controller.watchers.data.rewrites import RewriteWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
@@ -129,6 +130,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     RehearsalWatch,
     high_water.HighWaterWatch,
     KeptDataWatch,
+    RebuildObstacleWatch,
     SourceWatch,
     SourceFindingsWatch,
     SourceHistoryWatch,

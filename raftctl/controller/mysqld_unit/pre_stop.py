@@ -73,8 +73,9 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
         return
     planned = _PlannedStop(config)
     deadline = Deadline(timeout)
+    awaited = planned.ask_for_turn()  # first, so that a failure of the successor does not bring the primary back here
     yield planned.try_switchover(deadline)  # at once: a cloud may give a host only half a minute to shut down
-    if awaited := planned.ask_for_turn():
+    if awaited and (awaited := planned.ask_for_turn()):
         yield f"waiting up to {TURN_SECONDS:g} s: {awaited}"
         if not planned.await_turn():
             yield "the other member is not back yet, so writes may have to wait for one of them"
@@ -137,7 +138,9 @@ class _PlannedStop:
         try:
             return self.switch_over(deadline)
         except RaftctlError as error:
-            return f"no switchover: {error}"
+            lags = isinstance(error, RefusedError) and error.reason == Reason.LAGGING
+            cost = ". Writes stop until a replica has caught up, or this mysqld is back" if lags else ""
+            return f"no switchover: {error}{cost}"
 
     def switch_over(self, deadline: Deadline) -> str:
         """Make another member primary and wait for it. Raises RaftctlError if that fails."""

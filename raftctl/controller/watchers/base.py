@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
@@ -34,6 +34,7 @@ class Mysqld(Protocol):
     lease: Lease
     memory: Memory
     observer: Observer
+    clone_mismatch: Callable[[], Coroutine[None, None, str]]
 
     @property
     def confirmed(self) -> bool: ...

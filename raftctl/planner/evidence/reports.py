@@ -12,7 +12,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.settings.zones import is_zoned
 from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.local.stalls import Stopwatch
-from raftctl.planner.primary.switch_back import is_well
+from raftctl.planner.primary.switch_back import is_untroubled
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, Seen, disk_stall, proof, receives
 from raftctl.reports.clients import drain_seconds
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -55,7 +55,7 @@ class _Kept:
             self.started = now
         elif now - self.started >= deadline:
             self.brief_lives = 0
-        if is_well(state, report) != is_well(state, last):
+        if is_untroubled(state, report) != is_untroubled(state, last):
             self.steady_since = now
         if last.mysql is not None and last.mysql.state is MySQLState.DOWN:
             self.down_at = now
@@ -284,6 +284,7 @@ def news(report: MemberReport, deaf_seconds: float) -> tuple[object, ...]:
         mysql.harmless,
         mysql.damage,
         mysql.needs_rebuild,
+        mysql.long_statement,
         mysql.incomplete,
         seen and (seen.writable, seen.semi_sync.replica_enabled, seen.semi_sync.replica_status),
         seen and seen.channel and (seen.channel.receiver, seen.channel.hears(deaf_seconds)),

@@ -68,6 +68,7 @@ from raftctl.reports.facts import (
     STALLED_SECONDS,
     Blocker,
     Fitness,
+    LongStatement,
     MemberReport,
     MySQLFacts,
     MySQLState,
@@ -133,6 +134,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
     job: Job = Job()
     blockers: tuple[Blocker, ...] = ()
+    long_statement: LongStatement | None = None
+    rebuild_obstacle: str | None = ""
     applier_awaits_members: bool = False  # on a group's new primary, it stands in a commit that writes nothing
     stall: Stall | None = None
     commit_is_slow: bool = False
@@ -594,6 +597,7 @@ class Memory:
             unreplicated=self._unreplicated(state, seen, known),
             stall=known.stall,
             prepares_rebuild=plan.rebuilds and not known.incomplete,
+            rebuild_obstacle=known.rebuild_obstacle,
         )
 
     def _with_delays(
@@ -611,6 +615,7 @@ class Memory:
             behind_seconds=0.0 if state.primary == self._me else behind,
             awaits_members_seconds=awaited,
             blockers=known.blockers,
+            long_statement=known.long_statement,
         )
 
     def report_at(self, now: float) -> MemberReport:

@@ -9,7 +9,8 @@ import math
 from typing import Final, NamedTuple
 
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.reports.facts import MemberReport, MySQLFacts, MySQLState, Wait
+from raftctl.planner.evidence.standing import Standing, standing
+from raftctl.reports.facts import MemberReport, MySQLFacts, Wait
 from raftctl.reports.group_view import GroupState
 
 CIRCLE_SECONDS: Final = 60.0  # a stage to which the member returns sooner is part of a circle
@@ -32,23 +33,12 @@ class Job(NamedTuple):
         return Job(self.done + other.done, is_opaque, self.failures + other.failures, error)
 
 
-def fills_its_role(state: ClusterState, me: str, mysql: MySQLFacts) -> bool:
+def has_arrived(state: ClusterState, report: MemberReport) -> bool:
     """Whether nothing is left to wait for, neither from mysqld nor from the log."""
-    works = mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA) and not (mysql.error or mysql.damage)
-    is_changing = me in (state.leaving, *state.rebuilds, *state.joining, *state.retiring)
+    me, has_error = report.member, report.mysql is not None and bool(report.mysql.error or report.damage)
+    is_changing = state.phase is not Phase.STEADY or state.is_to_go(me) or me in state.joining
     is_left_out = me in state.data_members and me not in (*state.sync_set, *state.comparisons.differing)
-    return works and state.phase is Phase.STEADY and _is_set_up(state, me, mysql) and not (is_changing or is_left_out)
-
-
-def _is_set_up(state: ClusterState, me: str, mysql: MySQLFacts) -> bool:
-    """Whether semi-sync and read_only are as its role needs them. A group sees to that itself."""
-    seen = mysql.observation
-    if seen is None or (seen.group is not None and seen.group.members):
-        return True
-    if me == state.primary:
-        return bool(seen.semi_sync.waits_for) or not state.source_acks
-    must_acknowledge = me in state.acknowledgers and state.required_acks > 0
-    return not seen.writable and (seen.semi_sync.replica_status or not must_acknowledge)
+    return standing(state, report) is Standing.WORKING and not (has_error or is_changing or is_left_out)
 
 
 @dataclasses.dataclass
@@ -84,7 +74,7 @@ class WaitMeter:
     ) -> None:
         """`missing`: how many transactions it has yet to apply, received or not."""
         mysql, before, self._job = report.mysql, self._job, job
-        if mysql is None or fills_its_role(state, self._me, mysql):
+        if mysql is None or has_arrived(state, report):
             self._open = None
             return
         wait = self._open = self._open or _Open(now, now)

@@ -18,11 +18,11 @@ from raftctl.cluster.commands import AnnounceStop, EndStop
 from raftctl.cluster.rules.group import members_needed
 from raftctl.cluster.settings.durability import can_commit
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.standing import Standing, standing
 from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.evidence.witness import with_witnesses
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView, receives
-from raftctl.reports.facts import MySQLState
 from raftctl.reports.observation import ReceiverState
 
 _UPTIME_ERROR_SECONDS: Final = 1.0  # MySQL counts whole seconds
@@ -80,7 +80,7 @@ def refuse_absence(
     if not awaited or _is_away(state, view, name):
         return None
     away = {name, *(one.member for one in others)}
-    left = [m for m in state.data_members if m not in away and _works(state, view, m)]
+    left = [m for m in state.data_members if m not in away and _counts(state, view, m)]
     after = msgspec.structs.replace(state, retiring=(*state.retiring, name)) if for_good else state
     if _suffice(after, left if for_good else with_witnesses(state, view, left)):
         return None
@@ -94,7 +94,7 @@ def refuse_absence(
 
 def can_spare(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether no write would wait, or have fewer copies, without this member."""
-    left = [m for m in state.data_members if m != name and _works(state, view, m)]
+    left = [m for m in state.data_members if m != name and _counts(state, view, m)]
     return _suffice(state, with_witnesses(state, view, left)) and refuse_absence(state, view, name) is None
 
 
@@ -112,12 +112,12 @@ def _may_end_soon(state: ClusterState, view: ClusterView, absence: Absence) -> b
         return absence.kind is Kind.REBUILD
     name = absence.member
     seconds = view.members[name].steady_seconds if view.report(state, name) else view.silence_seconds(name)
-    return _works(state, view, name) or seconds < ANNOUNCED_SECONDS
+    return _counts(state, view, name) or seconds < ANNOUNCED_SECONDS
 
 
 def _is_in_service(state: ClusterState, view: ClusterView, name: str) -> bool:
-    report = view.up(state, name)
-    return name in state.sync_set and name not in state.locked and report is not None and not report.unfit
+    is_up = standing(state, view.report(state, name)) >= Standing.UP
+    return name in state.sync_set and name not in state.locked and is_up
 
 
 def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
@@ -129,10 +129,11 @@ def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
     return name != state.primary and has_error and not receives(state, report)  # a failed applier still acknowledges
 
 
-def _works(state: ClusterState, view: ClusterView, name: str) -> bool:
+def _counts(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether commits can count on the member. During a change of primary, nobody has a role to fill."""
     is_there = _is_in_service(state, view, name) or stands_by(state, view, name)
-    return is_there and (state.phase is not Phase.STEADY or _fills_its_role(state, view, name))
+    has_role = state.phase is Phase.STEADY and name != state.primary
+    return is_there and (not has_role or standing(state, view.report(state, name)) is Standing.WORKING)
 
 
 def stands_by(state: ClusterState, view: ClusterView, name: str) -> bool:
@@ -142,15 +143,10 @@ def stands_by(state: ClusterState, view: ClusterView, name: str) -> bool:
     return state.engine.traits.counts_acks and is_out and is_wrong(report) and receives(state, report)
 
 
-def _fills_its_role(state: ClusterState, view: ClusterView, name: str) -> bool:
-    is_replica = view.mysql_state(state, name) is MySQLState.REPLICA
-    return name == state.primary or (is_replica and receives(state, view.up(state, name)))
-
-
 def _is_returning(state: ClusterState, view: ClusterView, name: str) -> bool:
     """Whether the member is on its way back, and nothing is known that would stop it. A new member was never there."""
     report = view.up(state, name)
-    if report is None or report.mysql is None or name in state.joining or _works(state, view, name):
+    if report is None or report.mysql is None or name in state.joining or _counts(state, view, name):
         return False
     channel = report.observation.channel if report.observation else None
     is_held = channel is not None and channel.receiver is ReceiverState.ON and not channel.applier_running
@@ -172,8 +168,7 @@ def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> EndStop 
     if state.phase is not Phase.STEADY:
         return None
     for name, stop in state.stops.items():
-        is_back = _works(state, view, name) if name in state.data_members else _fills_its_role(state, view, name)
-        if not is_back or (seen := view.observation(state, name)) is None:
+        if not _is_back(state, view, name) or (seen := view.observation(state, name)) is None:
             continue
         seconds = abs(now_ms - stop.at_ms) / 1000
         if seen.uptime_seconds + view.members[name].age + _UPTIME_ERROR_SECONDS < seconds:
@@ -184,3 +179,11 @@ def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> EndStop 
             continue
         return EndStop(member=name, announcement=stop.index, why=why)
     return None
+
+
+def _is_back(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether the member has come as far as it will. An errant or unfit one does not join the sync set again."""
+    report = view.up(state, name)
+    if report is not None and name not in state.sync_set and (report.errant or report.unfit):
+        return True
+    return _counts(state, view, name) if name in state.data_members else standing(state, report) is Standing.WORKING

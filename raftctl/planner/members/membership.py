@@ -248,6 +248,8 @@ class Membership:
         assert report.mysql is not None
         if report.mysql.observation is None:
             return [Refusal(Reason.NOT_REPORTING, f"{name}'s controller has not read the state of mysqld yet", name)]
+        if not is_accepted and (refusal := rebuilds.refuse_obstacle(report)):
+            return [refusal]
         uuid = report.mysql.observation.server_uuid
         why = f"requested by {by}" + (", as a copy of the primary" if from_primary else "")
         return BeginRebuild(

@@ -12,6 +12,7 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.observation import DIVERGED, OtherChannel
 
 
 def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal | None:
@@ -24,6 +25,37 @@ def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal 
         "but CLONE copies only within a series"
     )
     return Refusal(Reason.CANNOT_CLONE, text, name, "finish the upgrade of MySQL first")
+
+
+def is_candidate(state: ClusterState, report: MemberReport) -> bool:
+    """Whether the leader may ask for this member's rebuild by itself."""
+    has_reason = report.damage or is_stopped_by_conflict(report) or (report.differs and report.differs.is_certain)
+    return bool(has_reason) and state.primary not in ("", report.member) and report.member not in state.rebuilds
+
+
+def is_stopped_by_conflict(report: MemberReport) -> bool:
+    """Harmless transactions do not count. They explain no conflict, so the primary's rows may be the wrong ones."""
+    channel = report.observation.channel if report.observation else None
+    return bool(report.errant) and channel is not None and channel.applier_error_code in DIVERGED
+
+
+def refuse_obstacle(report: MemberReport) -> Refusal | None:
+    """A request takes the member out of the sync set. So the leader makes none that would then wait for a person."""
+    name, obstacle = report.member, report.mysql.rebuild_obstacle if report.mysql else ""
+    if obstacle is None:
+        return Refusal(Reason.NOT_REPORTING, f"{name} has yet to check whether it can be rebuilt", name)
+    return Refusal(Reason.CANNOT_CLONE, f"raftctl cannot rebuild {name}: {obstacle}", name) if obstacle else None
+
+
+def channels_in_the_way(reports: Mapping[str, MemberReport], name: str, donor: str) -> list[OtherChannel]:
+    """Return the DBA's channels that a CLONE would take away. A stopped one that `donor` has too is only a copy."""
+
+    def channels_of(member: str) -> tuple[OtherChannel, ...]:
+        report = reports.get(member)
+        return report.observation.by_hand.channels if report and report.observation else ()
+
+    theirs = {(one.name, one.source) for one in channels_of(donor)}
+    return [one for one in channels_of(name) if one.runs or (one.name, one.source) not in theirs]
 
 
 def _surplus_bytes(report: MemberReport) -> int:

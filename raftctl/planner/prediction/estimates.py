@@ -22,6 +22,9 @@ def size_text(size: int) -> str:
     return f"{size / 1024**power:.1f} {' KMGT'[power]}iB" if power else f"{size} B"
 
 
-def backlog_text(transactions: int, seconds: float | None) -> str:
+def backlog_text(transactions: int, seconds: float | None, statement: str | None = None) -> str:
+    """`statement`: the long one that the applier works on."""
     work = "at an unknown rate" if seconds is None else f"{about(seconds)} of work"
+    if statement:
+        work = f"now {statement}, " + ("and raftctl cannot tell how long that takes" if seconds is None else work)
     return f"{transactions:,} transaction{'' if transactions == 1 else 's'} left to apply, {work}"

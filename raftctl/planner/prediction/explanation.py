@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftctl.cluster.state import ClusterState
+from raftctl.planner.prediction.estimates import backlog_text
 from raftctl.planner.refusal import Reason, Refusal, not_now
 from raftctl.planner.view import BEHIND_SECONDS, CAUGHT_UP_SECONDS, ClusterView, receives
 from raftctl.reports.facts import MemberReport, MySQLState
@@ -126,6 +127,11 @@ def work_seconds(report: MemberReport) -> float | None:
     return 0.0 if lag is not None and lag < CAUGHT_UP_SECONDS else None
 
 
+def work_text(report: MemberReport) -> str:
+    count = report.observation.backlog.count() if report.observation else 0
+    return backlog_text(count, work_seconds(report), str(report.long_statement or ""))
+
+
 def why_not_ready(report: MemberReport) -> Refusal | None:
     """Return why writes would wait long for this member as the new primary, None if they would not.
 
@@ -142,5 +148,6 @@ def why_not_ready(report: MemberReport) -> Refusal | None:
         text = f"the applier of {name} is stopped with {backlog} transactions left{error}"
         return Refusal(Reason.APPLIER_STOPPED, text, name)
     if (lag := seen.apply_lag_seconds or 0.0) > BEHIND_SECONDS:
-        return Refusal(Reason.LAGGING, f"{name} is {lag:.0f} s behind, and must catch up first", name)
+        why = f"first finish {report.long_statement}" if report.long_statement else "catch up first"
+        return Refusal(Reason.LAGGING, f"{name} is {lag:.0f} s behind, and must {why}", name)
     return None

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from raftctl.cluster.state import ClusterState
 from raftctl.planner.engines import rules_for
-from raftctl.planner.prediction.estimates import about, backlog_text
-from raftctl.planner.prediction.explanation import Explanation, with_observations, work_seconds
+from raftctl.planner.prediction.estimates import about
+from raftctl.planner.prediction.explanation import Explanation, with_observations, work_seconds, work_text
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
 from raftctl.reports.facts import Forecast
 from raftctl.reports.observation import MySQLObservation
@@ -32,7 +32,7 @@ def forecast(state: ClusterState, view: ClusterView, lost: tuple[str, ...]) -> F
         if (seen := report.observation) is None:
             continue
         seconds = work_seconds(report)
-        cause = f"{name} has {backlog_text(seen.backlog.count(), seconds)}"
+        cause = f"{name} has {work_text(report)}"
         if seconds is None:
             waits.append(Forecast(None, cause, stood_seconds=max(seen.apply_lag_seconds or 0.0, detection)))
         else:

@@ -11,9 +11,10 @@ import msgspec
 
 from raftctl.cluster.commands import BeginSwitchover
 from raftctl.cluster.state import ClusterState, Phase
+from raftctl.planner.evidence.standing import Standing, standing
 from raftctl.planner.refusal import Reason, Refusal, not_automatic
 from raftctl.planner.requests import RequestPlan, plan_stop
-from raftctl.planner.view import ClusterView, Seen, receives
+from raftctl.planner.view import ClusterView, Seen
 from raftctl.reports.facts import MemberReport, MySQLState
 
 
@@ -50,19 +51,13 @@ def is_switching(state: ClusterState) -> bool:
     return state.phase in (Phase.PREPARING, Phase.SWITCHOVER, Phase.PROMOTING)
 
 
-def has_taken_its_role(state: ClusterState, report: MemberReport) -> bool:
+def may_leave(state: ClusterState, report: MemberReport) -> bool:
     """Whether the member's mysqld can do without its controller after a switchover.
 
-    The new primary's commits may wait for this member, and only its controller can make it a replica."""
-    mysql, seen = report.mysql, report.observation
-    if mysql is None or mysql.state is MySQLState.DOWN:
+    The new primary's commits may wait for this member, and only its controller can make it acknowledge."""
+    if report.mysql is None or report.mysql.state is MySQLState.DOWN:
         return True
-    if seen is None or not state.primary or report.epoch != state.epoch:
-        return False
-    if report.member == state.primary:
-        return mysql.state is MySQLState.PRIMARY
-    applies = seen.channel is None or seen.channel.applier_running
-    return mysql.state in (MySQLState.PRIMARY, MySQLState.REPLICA) and receives(state, report) and applies
+    return report.epoch == state.epoch and standing(state, report) is Standing.WORKING
 
 
 def _has_gone(seen: Seen) -> bool:

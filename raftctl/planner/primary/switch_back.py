@@ -14,10 +14,11 @@ from raftctl.cluster.commands import BeginSwitchover, PreferZone
 from raftctl.cluster.settings.zones import is_in_preferred_zone, rank
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.planner.evidence.rehearsal import failures_in
+from raftctl.planner.evidence.standing import Standing, standing
 from raftctl.planner.evidence.trust import refuse_switchover
 from raftctl.planner.members.membership import Membership
 from raftctl.planner.view import LAG_SECONDS_MAX, ClusterView
-from raftctl.reports.facts import MemberReport, MySQLState
+from raftctl.reports.facts import MemberReport
 
 WELL_SECONDS_MIN: Final = 10.0
 WELL_SECONDS_MAX: Final = 6 * 3600.0  # the wait doubles up to this
@@ -61,23 +62,19 @@ def why_off(state: ClusterState) -> str:
 # --- what the members report --------------------------------------------------------------------------
 
 
-def is_well(state: ClusterState, report: MemberReport) -> bool:
-    """Whether the member works. Lag and slowness count only in the preferred zone."""
-    mysql, seen = report.mysql, report.observation
-    if mysql is None:
-        return True
-    if seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA) or mysql.disk_stalled:
-        return False
-    is_preferred = is_in_preferred_zone(state, report.member)
-    lags = is_preferred and (seen.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX
-    if is_preferred and any(gauge.raised_seconds is not None for gauge in report.gauges):
-        return False
-    return not (lags or report.errant or report.damage or report.unfit or report.forgot)
+def is_untroubled(state: ClusterState, report: MemberReport) -> bool:
+    """Whether the member works, and has no fault. Lag and slowness count only in the preferred zone."""
+    seen = report.observation
+    if seen is not None and is_in_preferred_zone(state, report.member):
+        is_slow = any(gauge.raised_seconds is not None for gauge in report.gauges)
+        if is_slow or (seen.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX:
+            return False
+    return standing(state, report) is Standing.WORKING and not (report.errant or report.damage or report.forgot)
 
 
 def _why_doubtful(state: ClusterState, view: ClusterView, name: str, wait: float) -> str:
     report, seen = view.up(state, name), view.observation(state, name)
-    if report is None or seen is None or not is_well(state, report) or view.members[name].steady_seconds < wait:
+    if report is None or seen is None or not is_untroubled(state, report) or view.members[name].steady_seconds < wait:
         return f"{name} must be well for {wait:g} s"
     earlier = view.members[state.primary].earlier if state.primary in view.members else None
     source = earlier.observation if earlier else None
@@ -104,7 +101,7 @@ def _why_restless(state: ClusterState, view: ClusterView, target: str) -> str:
     is_patient = view.members[target].steady_seconds < BROKEN_WAITS * wait
     for name in state.members if is_patient else state.voting_members:
         if report := view.report(state, name):
-            seconds, is_awaited = view.members[name].steady_seconds, not is_well(state, report)
+            seconds, is_awaited = view.members[name].steady_seconds, not is_untroubled(state, report)
         else:
             seconds, is_awaited = view.silence_seconds(name), False
         if name not in state.drains and seconds < (BROKEN_WAITS * wait if is_awaited else wait):

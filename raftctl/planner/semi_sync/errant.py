@@ -15,10 +15,9 @@ from raftctl.cluster.state import ClusterState
 from raftctl.planner.evidence import witness
 from raftctl.planner.members.absences import refuse_absence
 from raftctl.planner.members.membership import Membership
-from raftctl.planner.members.rebuilds import is_left_to_a_person, may_request
+from raftctl.planner.members.rebuilds import is_left_to_a_person, is_stopped_by_conflict, may_request
 from raftctl.planner.semi_sync.sync_set import able_without
 from raftctl.planner.view import ClusterView
-from raftctl.reports.observation import DIVERGED
 
 
 def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) -> BeginRebuild | None:
@@ -26,22 +25,16 @@ def rebuild_errant(state: ClusterState, view: ClusterView, rules: Membership) ->
     if not may_request(state, view):
         return None
     for name in state.data_members:
-        if not _is_stopped_by_conflict(state, view, name) or is_left_to_a_person(state, name):
+        report = view.up(state, name)
+        if report is None or report.version != state.version:
+            continue
+        if not is_stopped_by_conflict(report) or is_left_to_a_person(state, name):
             continue
         decided = rules.request_rebuild(state, view, name, by="raftctl")
         if isinstance(decided, BeginRebuild) and _can_do_without(state, view, name):
             why = "it has errant transactions, and a conflict stops its applier"
             return msgspec.structs.replace(decided, why=why)
     return None
-
-
-def _is_stopped_by_conflict(state: ClusterState, view: ClusterView, name: str) -> bool:
-    """Harmless transactions do not count. They explain no conflict, so the primary's rows may be the wrong ones."""
-    report = view.up(state, name)
-    if report is None or report.observation is None or report.version != state.version:
-        return False
-    channel = report.observation.channel
-    return bool(report.errant) and channel is not None and channel.applier_error_code in DIVERGED
 
 
 def _can_do_without(state: ClusterState, view: ClusterView, name: str) -> bool:

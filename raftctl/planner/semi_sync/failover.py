@@ -273,12 +273,13 @@ def _wait_for_more(
 
     Only replicas that are already fenced join the new sync set. With too few of them, raftctl would have to lower the
     durability. To avoid that, wait a moment for the other replicas. Also wait a moment for a requested target,
-    for one that is not drained, or for one whose zone, older MySQL or smaller backlog matters.
+    for one that will stay, or for one whose zone, older MySQL or smaller backlog matters.
     Wait longer to promote the failed primary again: its fault may last, and no replica could replace it then."""
     late = [m for m in state.sync_set if m not in fenced and m != state.previous_primary and view.up(state, m)]
     is_same = made.target == state.previous_primary and not state.target
     needed = is_same or made.required_acks < state.required_acks or state.target in late
-    needed = needed or made.target in state.drains or any(_is_worth_a_wait(state, view, m, made.target) for m in late)
+    needed = needed or _is_avoided(state, made.target)
+    needed = needed or any(_is_worth_a_wait(state, view, m, made.target) for m in late)
     if not needed or not late or view.waited_seconds > (SUCCESSOR_SECONDS if is_same else MORE_REPORTERS_SECONDS):
         return None
     return [Refusal(Reason.NOT_FENCED, f"{m} is not fenced yet", m) for m in late]
@@ -405,8 +406,13 @@ def _pools(state: ClusterState, view: ClusterView, replicas: dict[str, MemberRep
 
 def _is_sound(state: ClusterState, view: ClusterView, report: MemberReport) -> bool:
     name = report.member
-    is_avoided = state.is_to_go(name) or name in state.drains or failures_in(state, view, name)
+    is_avoided = _is_avoided(state, name) or failures_in(state, view, name)
     return not (is_avoided or is_slow(state, view, name) or any(flaws(view, report)) or why_not_ready(report))
+
+
+def _is_avoided(state: ClusterState, name: str) -> bool:
+    """Whether the member is drained, or is about to be stopped, removed, rebuilt or made async."""
+    return state.is_to_go(name) or name in state.drains or name in state.stops
 
 
 def _testified(state: ClusterState, replicas: dict[str, MemberReport]) -> GTIDSet:
@@ -482,12 +488,12 @@ def _ineligible(
 def _preference(state: ClusterState, view: ClusterView, member: str) -> tuple[object, ...]:
     """Sort key for candidates with equal data. The lowest key wins.
 
-    The requested target wins. Next, avoid a member that is drained, or will be removed, rebuilt or made async. Next,
-    avoid the failed primary. During an upgrade, the oldest series of MySQL is next: all others can follow it.
+    The requested target wins. Next, avoid a member that will not stay, and then the failed primary.
+    During an upgrade, the oldest series of MySQL is next: all others can follow it.
     Then avoid a slow member, and take the one that is ready first. Last, zone and priority decide, and the name."""
     return (
         member != state.target,
-        state.is_to_go(member) or member in state.drains,
+        _is_avoided(state, member),
         member == state.previous_primary,
         view.series(member),
         is_slow(state, view, member),

@@ -17,7 +17,7 @@ from raftctl.planner.evidence.verdict import hearing
 from raftctl.planner.members.member_changes import keep_members
 from raftctl.planner.members.membership import Membership
 from raftctl.planner.plans import Verdict
-from raftctl.planner.prediction.explanation import work_seconds
+from raftctl.planner.prediction.explanation import work_seconds, work_text
 from raftctl.planner.primary.lease import better_leaders
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unattached
@@ -34,6 +34,7 @@ from raftctl.reports.observation import MySQLObservation
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
 FAILING_SECONDS: Final = 10.0  # the same for one whose controller cannot make it writable
 SLOW_SECONDS: Final = 10.0  # with so much left to apply, even a member outside the sync set may replace it
+LONG_SECONDS: Final = 15.0  # with so much left, or so long in one transaction, even one with unacknowledged writes may
 
 _Replacement = BeginFailover | CompletePromotion | GrowSyncSet
 
@@ -115,8 +116,8 @@ def reconsider_target(state: ClusterState, view: ClusterView) -> _Replacement | 
         return None
     if why := _why_stuck(state, view, report, seen):
         return _replace_stuck(state, view, seen, why)
-    if not seen.writable and (left := (seen.gtid_received - seen.gtid_executed).count()):
-        return _replace_applying(state, view, report, seen, left)
+    if not seen.writable and (seen.gtid_received - seen.gtid_executed):
+        return _replace_applying(state, view, report, seen)
     return None
 
 
@@ -132,18 +133,23 @@ def _replace_stuck(state: ClusterState, view: ClusterView, seen: MySQLObservatio
 
 
 def _replace_applying(
-    state: ClusterState, view: ClusterView, report: MemberReport, seen: MySQLObservation, left: int
+    state: ClusterState, view: ClusterView, report: MemberReport, seen: MySQLObservation
 ) -> _Replacement | None:
-    """Waiting would do, so only a flawless member is worth a second failover."""
-    has_much_left = (work_seconds(report) or 0.0) >= SLOW_SECONDS
-    is_slow = has_much_left and state.is_failover_automatic and not _rests(state, view)
+    """Waiting would do, so only a member with sound rows is worth a second failover.
+
+    An unknown time is not a short one: a single ALTER TABLE can take hours."""
+    seconds, stands = work_seconds(report), view.members[state.primary].closed_seconds
+    is_slow = stands >= APPLY_SECONDS if seconds is None else seconds >= SLOW_SECONDS
     is_overdue = state.phase is Phase.PROMOTING and view.waited_seconds >= APPLY_SECONDS
     if not (is_slow or is_overdue):
         return None
-    ready = [m for m in _ready_members(state, view) if _is_flawless(view, m, seen)]
+    is_long = max(seconds or 0.0, stands) >= LONG_SECONDS
+    ready = [m for m in _ready_members(state, view) if _is_worth_a_failover(view, m, seen, may_have_more=is_long)]
     if target := _in_sync_set(state, ready):
-        why = f"{state.primary} still has {left} received transactions to apply"
-        return None if infeasible(state, view) else _second_failover(state, target, why)
+        is_allowed = is_overdue or (state.is_failover_automatic and not _rests(state, view))
+        why = f"{state.primary} has {work_text(report)}"
+        return _second_failover(state, target, why) if is_allowed and not infeasible(state, view) else None
+    # It joins even while failover is paused, so that `raftctl failover --to` can name it.
     outside = [m for m in ready if _may_join(state, view, m, seen)]
     joined = msgspec.structs.replace(state, sync_set=(*state.sync_set, *outside))
     return _bring_in(state, outside) if is_slow and not infeasible(joined, view) else None
@@ -194,11 +200,11 @@ def _rests(state: ClusterState, view: ClusterView) -> bool:
     return state.failover_cause == Cause.PROMOTION_STUCK and view.failover_seconds < state.settings.failover_cooldown
 
 
-def _is_flawless(view: ClusterView, member: str, primary: MySQLObservation) -> bool:
-    """Whether a failover would choose this member, and then require no write that only this member has."""
+def _is_worth_a_failover(view: ClusterView, member: str, primary: MySQLObservation, *, may_have_more: bool) -> bool:
+    """Whether a failover would choose this member. `may_have_more`: even with writes that only it has."""
     report = view.members[member].report
     has_more = not report.transactions - report.harmless <= primary.holds
-    return not (has_more or report.forgot or any(flaws(view, report)))
+    return (may_have_more or not has_more) and not (report.forgot or any(flaws(view, report)))
 
 
 def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:

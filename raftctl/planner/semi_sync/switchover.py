@@ -189,9 +189,11 @@ def _not_following(state: ClusterState, report: MemberReport) -> Refusal | None:
     if not channel.applier_running:
         why = f": {channel.applier_error}" if channel.applier_error else " without an error"
         return Refusal(Reason.APPLIER_STOPPED, f"the applier of {member} has stopped{why}", member)
-    if channel.apply_lag_seconds is not None and channel.apply_lag_seconds > LAG_SECONDS_MAX:
-        return Refusal(Reason.LAGGING, f"{member} is {channel.apply_lag_seconds:.0f} s behind", member)
-    return None
+    lags, statement = (channel.apply_lag_seconds or 0.0) > LAG_SECONDS_MAX, report.long_statement
+    if statement is not None and (lags or statement.kind):
+        text = f"{member} applies {statement}: writes would wait for that, and raftctl cannot tell how long"
+        return Refusal(Reason.LAGGING, text, member)
+    return Refusal(Reason.LAGGING, f"{member} is {channel.apply_lag_seconds:.0f} s behind", member) if lags else None
 
 
 def prepare_switchover(state: ClusterState, view: ClusterView) -> StopWrites | AbortSwitchover | list[Refusal]:

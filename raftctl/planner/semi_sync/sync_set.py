@@ -21,6 +21,7 @@ from raftctl.cluster.settings.durability import acknowledges_ahead, may_lower_ac
 from raftctl.cluster.settings.zones import is_too_near, is_zoned, zones_of
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState, Phase
 from raftctl.planner.evidence import witness
+from raftctl.planner.evidence.standing import Standing, standing
 from raftctl.planner.evidence.trust import is_wrong
 from raftctl.planner.semi_sync.absence import acknowledging, excused, is_absent, is_connected
 from raftctl.planner.view import ClusterView, receives
@@ -95,17 +96,13 @@ def _last_known_data(report: MemberReport | None) -> MySQLObservation | None:
 
 def able_without(state: ClusterState, view: ClusterView, member: str) -> list[str]:
     """Return the replicas in the sync set, except `member`, that can acknowledge now."""
-    return [m for m in state.unlocked_acknowledgers if m != member and _works(state, view, m)]
+    others = (m for m in state.unlocked_acknowledgers if m != member)
+    return [m for m in others if standing(state, view.report(state, m)) >= Standing.ATTACHED]
 
 
 def acks_without(state: ClusterState, view: ClusterView, member: str) -> int:
     """Return how many acknowledgements a commit can get now without `member`: from replicas, and from the witness."""
     return len(able_without(state, view, member)) + witness.acknowledges(state, view)
-
-
-def _works(state: ClusterState, view: ClusterView, member: str) -> bool:
-    report = view.up(state, member)
-    return report is not None and receives(state, report) and not report.unfit
 
 
 def _leaves(state: ClusterState, view: ClusterView, member: str) -> Lockout | None:
@@ -181,7 +178,16 @@ def has_left(state: ClusterState, view: ClusterView, member: str) -> bool:
     """Whether the replica's grace is over, also on an idle primary, where no waiting commit shows its absence."""
     waited = _unreceiving_seconds(state, view, member)
     is_attaching = waited < ATTACHED_SECONDS and _has_attached_unobserved(state, view, member)
-    return waited >= GRACE_SECONDS and not is_attaching and _primary_can_go_on(state, view)
+    is_there = is_attaching or _goes_on_without_controller(state, view, member)
+    return waited >= GRACE_SECONDS and not is_there and _primary_can_go_on(state, view)
+
+
+def _goes_on_without_controller(state: ClusterState, view: ClusterView, member: str) -> bool:
+    """Whether only the replica's controller has ended. Its mysqld needs none, and a witness would (rule R14)."""
+    primary, seen = view.up(state, state.primary), view.members.get(member)
+    if seen is None or seen.hung_up_seconds is None or primary is None or primary.mysql is None:
+        return False
+    return is_connected(state, view, member) and not primary.mysql.commits_wait_seconds
 
 
 def _has_attached_unobserved(state: ClusterState, view: ClusterView, member: str) -> bool:
@@ -548,7 +554,8 @@ def _deactivate(state: ClusterState, view: ClusterView, member: str) -> Lockout 
 
 def _activate(state: ClusterState, view: ClusterView) -> GrowSyncSet | None:
     for member in state.passive:
-        if member not in state.locked and _works(state, view, member) and (why := _why_active(state, view, member)):
+        is_attached = standing(state, view.report(state, member)) >= Standing.ATTACHED
+        if member not in state.locked and is_attached and (why := _why_active(state, view, member)):
             why, in_one_zone = f"may acknowledge writes: {why}", is_too_near(state, member, state.primary)
             return GrowSyncSet(based_on=state.version, member=member, why=why, in_one_zone=in_one_zone)
     return None

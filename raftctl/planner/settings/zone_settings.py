@@ -14,8 +14,8 @@ from raftctl.cluster.settings.zones import (
     why_unsuitable,
 )
 from raftctl.cluster.state import ZONE_DURABILITY, ClusterState, Member, Phase, Settings
+from raftctl.planner.evidence.standing import Standing, standing
 from raftctl.planner.refusal import Reason, Refusal
-from raftctl.planner.view import UP_STATES
 from raftctl.reports.facts import MemberReport
 
 
@@ -60,8 +60,10 @@ def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -
         return "the primary is changing"
     if is_zoned(state) and not (commits_leave_zone(state) and state.unlocked_acknowledgers):
         return f"no replica outside zone {state.members[state.primary].zone} has taken over the acknowledgements"
+    up = {name: report for name, report in reports.items() if standing(state, report) >= Standing.UP}
+    awaited = {name: report for name, report in up.items() if not (report.errant or report.damage)}
     for name in state.lasting_data_members:
-        if name != state.primary and _works(reports.get(name)) and not state.is_to_go(name):
+        if name != state.primary and name in awaited and not state.is_to_go(name):
             if name not in state.sync_set or name in state.locked:
                 return f"{name} has not joined the sync set again"
             if (name in state.passive) != is_too_near(state, name, state.primary):
@@ -69,12 +71,6 @@ def why_not_in_force(state: ClusterState, reports: Mapping[str, MemberReport]) -
     wanted, told = wanted_acks(state, (state.primary, *state.acknowledgers)), reports.get(state.primary)
     if not wanted == state.required_acks == state.source_acks or told is None or told.source_acks != wanted:
         return f"commits on {state.primary} do not yet wait for {wanted} of the replicas"
-    seen = {name: reports[name].observation for name in state.acknowledgers if wanted and _works(reports.get(name))}
+    seen = {name: awaited[name].observation for name in state.acknowledgers if wanted and name in awaited}
     late = [name for name, observed in seen.items() if observed and not observed.semi_sync.replica_status]
     return f"{late[0]} does not acknowledge yet" if late else ""
-
-
-def _works(report: MemberReport | None) -> bool:
-    if report is None or report.mysql is None:
-        return False
-    return report.mysql.state in UP_STATES and not (report.unfit or report.errant or report.damage)

@@ -10,7 +10,7 @@ after a crash commits the unacknowledged transactions; the number of a removed t
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 
 from raftctl.cluster.gtid import GTIDSet, Interval
 from raftctl.cluster.names import RELAXED
@@ -76,6 +76,7 @@ class Dump:
 
 class Mysqld:
     login = ""  # the account of its replicas, where a decision reads that
+    endless: Container[Transaction] = ()  # its applier begins these, and does not finish them
 
     def __init__(self, name: str, address: str, acknowledged: Callable[[Mysqld, Transaction], None]) -> None:
         self.name = name
@@ -375,7 +376,7 @@ class Mysqld:
         if not self.relay or not self.applier_running:
             return
         transaction = self.relay[0]
-        if any(c.transaction.gtid == transaction.gtid for c in self.waiting):
+        if transaction in self.endless or any(c.transaction.gtid == transaction.gtid for c in self.waiting):
             return
         self.relay.pop(0)
         if self.tear is not None:

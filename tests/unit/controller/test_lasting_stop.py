@@ -17,12 +17,12 @@ from raftctl.controller.lasting_stop import LastingStop, stop_lasts
 from raftctl.errors import HostError
 from raftctl.member_files import restore_mark
 from raftctl.member_files.layout import HostLayout
-from raftctl.planner.primary.controller_stop import has_taken_its_role, plan_handover
+from raftctl.planner.primary.controller_stop import may_leave, plan_handover
 from raftctl.planner.refusal import Reason
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState
 from tests.support.builders.member_facts import healthy_group
-from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_state, a_view, applied
+from tests.support.builders.planner_builders import a_channel, a_replica, a_report, a_source, a_state, a_view, applied
 from tests.support.builders.settings import some_settings
 from tests.support.waiting import until
 
@@ -88,7 +88,7 @@ def test_no_handover_to_a_member_whose_controller_has_just_ended():
 def test_a_former_primary_needs_its_controller_until_it_replicates():
     def is_done(state=ON_DB2, mysql=None, **channel):
         seen = a_replica(channel=a_channel(**{"source": "db2"} | channel))
-        return has_taken_its_role(ON_DB2, a_report("db1", state=state, seen=seen, mysql=mysql))
+        return may_leave(ON_DB2, a_report("db1", state=state, seen=seen, mysql=mysql))
 
     assert is_done()
     assert is_done(mysql=MySQLState.DOWN)
@@ -97,11 +97,13 @@ def test_a_former_primary_needs_its_controller_until_it_replicates():
     assert not is_done(receiver="OFF")
     assert not is_done(applier_running=False)
     assert not is_done(source="db3")
+    silent = a_replica(channel=a_channel(source="db2"), semi_sync=a_source(acks=0).semi_sync)
+    assert not may_leave(ON_DB2, a_report("db1", state=ON_DB2, seen=silent))
 
 
 def test_a_new_primary_needs_its_controller_until_it_is_writable():
-    assert has_taken_its_role(ON_DB2, a_report("db2", state=ON_DB2))
-    assert not has_taken_its_role(ON_DB2, a_report("db2", state=ON_DB2, mysql=MySQLState.FENCED))
+    assert may_leave(ON_DB2, a_report("db2", state=ON_DB2))
+    assert not may_leave(ON_DB2, a_report("db2", state=ON_DB2, mysql=MySQLState.FENCED))
 
 
 # --- which stop lasts ---
@@ -188,6 +190,19 @@ async def test_a_replicas_controller_stays_for_a_switchover_that_is_under_way():
     db3.state, db3.report = ON_DB2, following_db2("db3")
     await db3.task
     assert db3.asked == []
+
+
+async def test_the_target_of_a_switchover_hands_the_primary_over_again(monkeypatch):
+    monkeypatch.setattr(lasting_stop, "TOGETHER_SECONDS", 0.1)
+    db2 = Stopping("db2", replace(STEADY, phase=Phase.PREPARING, target="db2"), True)
+    assert await db2.stays()
+    db2.state, db2.report = ON_DB2, a_report("db2", state=ON_DB2)
+    await until(lambda: db2.asked)
+    assert await db2.stays()
+    db2.state = replace(STEADY, epoch=3)
+    db2.report = a_report("db2", state=db2.state)
+    await db2.task
+    assert db2.asked == [PreStop(is_controller=True)]
 
 
 async def test_it_does_not_ask_in_a_pause_because_an_earlier_leader_would_agree():

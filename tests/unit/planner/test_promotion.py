@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Phase
 from raftctl.planner.evidence.reports import ReportBook
-from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, decide, reconsider_target
+from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, LONG_SECONDS, decide, reconsider_target
 from raftctl.reports.facts import Fitness, MySQLState, Stall
 from tests.support.builders.planner_builders import (
     a_channel,
@@ -105,7 +105,9 @@ def test_a_slow_primary_gives_way_only_to_a_flawless_member_and_not_twice_in_a_r
     slow = {"db2": AT_WORK, "closed": 0.0, "backlog_seconds": 120.0}
     view = view_of(**slow)
     assert reconsider_target(PROMOTING, view)
-    assert not gives_way(db1=replace(READY, gtid_executed=gtids("A:1-102")), **slow)
+    with_tail = replace(READY, gtid_executed=gtids("A:1-102"))
+    assert not gives_way(db1=with_tail, **slow | {"backlog_seconds": LONG_SECONDS - 1})
+    assert gives_way(db1=with_tail, **slow)
     old = view.members["db1"]
     flawed = replace(old, report=replace(old.report, fitness=Fitness(missing_rows="of a MyISAM table")))
     assert reconsider_target(PROMOTING, replace(view, members=view.members | {"db1": flawed})) is None

@@ -28,7 +28,7 @@ from raftctl.mysql.connection.client import Connection, connect
 from raftctl.mysql.connection.sessions import WATCHER
 from raftctl.mysql.observe.files import ServerFiles, innodb_paths
 from raftctl.mysql.replication import relay_log
-from raftctl.reports.facts import Kept, MySQLState
+from raftctl.reports.facts import Kept, MemberReport, MySQLState
 
 KEEP_SECONDS: Final = 7 * 24 * 3600  # for a copy that is only a precaution
 CHECK_SECONDS: Final = 2.0
@@ -129,19 +129,30 @@ class KeptDataWatch(Watcher):
         if earlier := REQUEST.load(self._directory):
             self.withdraw()
             raise OSError(earlier.error or "mysqld has started without raftctl's pre-start check")
-        files = pre_start_protocol.remembered(self._directory)
-        if files is None:
-            raise FileNotFoundError(f"the location of mysqld's files is not recorded in {self._directory}")
-        inside, outside = self._paths(files, with_logs=not is_precaution)
-        size = kept_files.size_of([*(Path(files.datadir, name) for name in inside), *outside])
-        place = kept_files.choose_place(self._directory, Path(files.datadir), size)
-        if place is None:
-            raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
+        inside, outside, size, place = self._lay_out(with_logs=not is_precaution)
         until = int(self._now()) + KEEP_SECONDS if is_precaution else 0
         copy = KeptCopy(str(place / _name("data", self._now())), size, why, until, is_missed, is_needed)
         secured = "" if is_precaution else str(gtids)  # a precaution may be deleted at any time
         REQUEST.save(self._directory, Request(copy, inside, tuple(map(str, outside)), secured, executed=str(gtids)))
         self.note = _copies(copy)
+
+    def require_room(self, report: MemberReport) -> None:
+        """Raise OSError if a rebuild would wait for room to keep this member's data. Raises MySQLError too."""
+        seen, is_written = report.observation, report.errant or report.differs or self.was_written()
+        if seen is not None and is_written and self.covered(report.errant) is None:
+            self._lay_out(with_logs=bool(report.errant & seen.gtid_purged or report.fitness.surplus))
+
+    def _lay_out(self, *, with_logs: bool) -> tuple[tuple[str, ...], list[Path], int, Path]:
+        """Return what `_paths` does, the size of a copy, and a directory that has room for it."""
+        files = pre_start_protocol.remembered(self._directory)
+        if files is None:
+            raise FileNotFoundError(f"the location of mysqld's files is not recorded in {self._directory}")
+        inside, outside = self._paths(files, with_logs=with_logs)
+        size = kept_files.size_of([*(Path(files.datadir, name) for name in inside), *outside])
+        place = kept_files.choose_place(self._directory, Path(files.datadir), size)
+        if place is None:
+            raise OSError(f"neither {self._directory} nor {files.datadir} has room for {size >> 20} MiB and a reserve")
+        return inside, outside, size, place
 
     def withdraw(self) -> None:
         self.note = ""
