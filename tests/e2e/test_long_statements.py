@@ -4,7 +4,6 @@ The ALTER TABLE is quick on the primary, whose table is empty, and takes the rep
 
 from __future__ import annotations
 
-import json
 import time
 
 import pytest
@@ -45,9 +44,9 @@ def test_a_primary_that_is_rebooted_takes_over_again(distribution, nodes, witnes
         with stage.writing() as writer:
             replicas = begin_long_statement(stage, primary)
             stage.wait(lambda s: any(STATEMENT in one.text for one in s.issues), "status names the statement")
-            assert STATEMENT in stage.raftctl("explain", primary).stdout
-            refused = stage.raftctl("-o", "json", "switchover", "--yes")
-            assert refused.returncode and STATEMENT in json.dumps(json.loads(refused.stdout))  # noqa: PT018
+            assert STATEMENT in " ".join(stage.raftctl("explain", primary).stdout.split())
+            refused = stage.raftctl("switchover", "--yes")
+            assert (refused.returncode != 0, STATEMENT in " ".join(refused.stderr.split())) == (True, True), refused
 
             stage.sandbox.stop(primary, Target.HOST)
             stage.wait(lambda status: status.primary in replicas, "a replica is promoted")

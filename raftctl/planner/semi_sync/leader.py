@@ -143,14 +143,14 @@ def _replace_applying(
     is_overdue = state.phase is Phase.PROMOTING and view.waited_seconds >= APPLY_SECONDS
     if not (is_slow or is_overdue):
         return None
-    is_long = max(seconds or 0.0, stands) >= LONG_SECONDS
-    ready = [m for m in _ready_members(state, view) if _is_worth_a_failover(view, m, seen, may_have_more=is_long)]
+    ready = [m for m in _ready_members(state, view) if _is_flawless(view, m)]
     if target := _in_sync_set(state, ready):
         is_allowed = is_overdue or (state.is_failover_automatic and not _rests(state, view))
         why = f"{state.primary} has {work_text(report)}"
         return _second_failover(state, target, why) if is_allowed and not infeasible(state, view) else None
     # It joins even while failover is paused, so that `raftctl failover --to` can name it.
-    outside = [m for m in ready if _may_join(state, view, m, seen)]
+    is_long = max(seconds or 0.0, stands) >= LONG_SECONDS
+    outside = [m for m in ready if _may_join(state, view, m, seen) and (is_long or not _has_more(view, m, seen))]
     joined = msgspec.structs.replace(state, sync_set=(*state.sync_set, *outside))
     return _bring_in(state, outside) if is_slow and not infeasible(joined, view) else None
 
@@ -200,11 +200,16 @@ def _rests(state: ClusterState, view: ClusterView) -> bool:
     return state.failover_cause == Cause.PROMOTION_STUCK and view.failover_seconds < state.settings.failover_cooldown
 
 
-def _is_worth_a_failover(view: ClusterView, member: str, primary: MySQLObservation, *, may_have_more: bool) -> bool:
-    """Whether a failover would choose this member. `may_have_more`: even with writes that only it has."""
+def _is_flawless(view: ClusterView, member: str) -> bool:
+    """Whether a failover would choose this member."""
     report = view.members[member].report
-    has_more = not report.transactions - report.harmless <= primary.holds
-    return (may_have_more or not has_more) and not (report.forgot or any(flaws(view, report)))
+    return not (report.forgot or any(flaws(view, report)))
+
+
+def _has_more(view: ClusterView, member: str, primary: MySQLObservation) -> bool:
+    """Whether its promotion would require writes that only this member has."""
+    report = view.members[member].report
+    return not report.transactions - report.harmless <= primary.holds
 
 
 def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import threading
 import weakref
@@ -23,7 +24,8 @@ from raftctl.controller.coordination.messages import Propose
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.process.tasks import start_task, until
 from raftctl.controller.watchers.base import Session, Watcher
-from raftctl.errors import RaftctlError
+from raftctl.controller.watchers.data.rewrites import RewriteWatch
+from raftctl.errors import MySQLError, RaftctlError
 from raftctl.inventory.backup_settings import parse_schedule
 from raftctl.member_files.state_file import StateFile
 from raftctl.migrations.log.edge import has_risen
@@ -130,6 +132,10 @@ class ComparisonWatch(Watcher):
             self._progress = progress
             FILE.try_save(self._context.directory, progress)
 
+    async def note_rewrites(self) -> None:
+        with contextlib.suppress(MySQLError):
+            await self._mysqld.watcher(RewriteWatch).check()
+
     def connect(self) -> Connection:
         """Raises MySQLError."""
         conn = Session(self._context, timeout=ANSWER_SECONDS / 2).another()
@@ -232,6 +238,8 @@ class _Host:
 
     def record(self, command: RecordComparison, /) -> None:
         async def propose() -> str:
+            if any(table.differing for table in command.tables):
+                await self._watch.note_rewrites()
             log, result = self._context.log, await self._context.ask_leader(Propose(command))
             if not result.applied:
                 return result.text

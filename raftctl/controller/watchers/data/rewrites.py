@@ -4,6 +4,7 @@ Every member asks for itself: a replica may apply the statement hours after the 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import Final
 
@@ -21,6 +22,7 @@ from raftctl.reports.facts import MySQLState
 FILE: Final = StateFile("table-times.json", Listing)
 LOOK_SECONDS: Final = 4.0
 _SHARE: Final = 0.005  # of its time, mysqld may list tables
+_TABLE_SECONDS_MAX: Final = 0.0005  # a listing that takes longer for each table has waited for something else
 
 
 class RewriteWatch(Watcher):
@@ -32,10 +34,16 @@ class RewriteWatch(Watcher):
 
     def set_up(self) -> None:
         self._session = Session(self._context)
+        self._looking = asyncio.Lock()
         self._listing = FILE.load(self._context.directory)
         self._listed: GTIDSet | None = None  # mysqld had these transactions before the last listing
 
     async def check(self) -> None:
+        """A comparison calls this too, so that it knows the occasion of a difference that it has found."""
+        async with self._looking:
+            await self._look()
+
+    async def _look(self) -> None:
         mysql, seen, state = self._report.mysql, self._report.observation, self._context.log.state
         if mysql is None or seen is None or mysql.state not in (MySQLState.PRIMARY, MySQLState.REPLICA):
             return
@@ -48,7 +56,8 @@ class RewriteWatch(Watcher):
             return
         began = self._context.clock()
         listing = await self._in_thread(self._list, earlier)
-        self.pause_seconds = max(LOOK_SECONDS, min(self._context.clock() - began, 1.0) / _SHARE)
+        took = min(self._context.clock() - began, len(listing.made) * _TABLE_SECONDS_MAX, 1.0)
+        self.pause_seconds = max(LOOK_SECONDS, took / _SHARE)
         found = {table for one in self._context.log.state.comparisons.differing.values() for table in one.tables}
         if earlier and not (
             await self._ask(listing.rewritten_since(earlier), Occasion.REWRITTEN)
