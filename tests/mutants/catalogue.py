@@ -369,6 +369,7 @@ MUTANTS += [
     Mutant(
         "R18: take turns without a cooldown", PROMOTION, "is_allowed and not _rests(state, view)", "is_allowed", STUCK
     ),
+    Mutant("R18: take an unknown time for none", PROMOTION, "stands >= APPLY_SECONDS if", "False if", STUCK),
     Mutant("R18: give way to a dead primary", PROMOTION, "if report.epoch != state.epoch:", "if False:", STUCK),
     Mutant("R18: never give way to the old primary", PROMOTION, "member == state.previous_primary", "False", STUCK),
     Mutant(
@@ -706,8 +707,10 @@ MUTANTS += [
     Mutant(
         "R23: keep what force-members gave up", CHANGES, "return set()", "return set(state.proven_replicas)", NO_HARM
     ),
-    Mutant("R23: rebuild an errant replica that applies", ERRANT, " in DIVERGED", " >= 0", NO_HARM),
-    Mutant("R23: rebuild for harmless transactions", ERRANT, "bool(report.errant) and ", "", NO_HARM),
+    Mutant("R23: rebuild an errant replica that applies", REBUILDS, " in DIVERGED", " >= 0", NO_HARM),
+    Mutant("R23: rebuild for harmless transactions", REBUILDS, "bool(report.errant) and ", "", NO_HARM),
+    Mutant("R23: ask for a rebuild that must wait", REBUILDS, " if obstacle else None", " if False else None", NO_HARM),
+    Mutant("R23: ask before the member has looked", REBUILDS, "if obstacle is None:", "if False:", NO_HARM),
     Mutant("R23: rebuild two errant replicas", REBUILDS, " or state.rebuilds or ", " or ", NO_HARM),
     Mutant("R23: rebuild an errant replica in a pause", REBUILDS, "state.paused is not None or ", "", NO_HARM),
     Mutant("R23: rebuild a drained errant replica", REBUILDS, "name in state.drains or ", "", NO_HARM),
@@ -816,7 +819,9 @@ MUTANTS += [
     Mutant("R23: plan with the policy available", ABSENCES, 'policy="strict"', 'policy="available"', BUDGET),
     Mutant("R23: hold back work on an absent member", ABSENCES, " or _is_away(state, view, name):", ":", BUDGET),
     Mutant("R23: end a stop before it has come", ABSENCES, "seconds > ANNOUNCED_SECONDS", "True", BUDGET),
-    Mutant("R23: end a stop before the return", ABSENCES, "if not is_back or (seen", "if (seen", BUDGET),
+    Mutant(
+        "R23: end a stop before the return", ABSENCES, "if not _is_back(state, view, name) or (seen", "if (seen", BUDGET
+    ),
     Mutant(
         "R23: plan two absences at once",
         LEADER,

@@ -182,8 +182,8 @@ def end_of_stop(state: ClusterState, view: ClusterView, now_ms: int) -> EndStop 
 
 
 def _is_back(state: ClusterState, view: ClusterView, name: str) -> bool:
-    """Whether the member has come as far as it will. An errant or unfit one does not join the sync set again."""
+    """Whether the member has come as far as it will. An errant or unfit one may never fill its role again."""
     report = view.up(state, name)
-    if report is not None and name not in state.sync_set and (report.errant or report.unfit):
-        return True
+    if report is not None and (report.errant or report.unfit):
+        return name not in state.sync_set or standing(state, report) >= Standing.ATTACHED
     return _counts(state, view, name) if name in state.data_members else standing(state, report) is Standing.WORKING

@@ -25,6 +25,7 @@ from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.members.absences import announcement, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request, plan_stop, plan_turn
+from raftctl.planner.semi_sync.failover import choose
 from raftctl.planner.view import ANNOUNCED_SECONDS
 from raftctl.reports.facts import MySQLState
 from tests.support.builders.instant_log import InstantLog
@@ -180,6 +181,25 @@ def test_the_end_of_a_stop(seconds, uptime, mysql, ends):
     end = end_of_stop(state, view_of(state, reports=[report]), round(1000 * seconds))
     assert (end is not None) is ends
     assert bool((then(state, end) if end else state).stops) is not ends
+
+
+def test_the_stop_of_an_errant_replica_ends_although_it_stays_outside_the_sync_set():
+    state = stopping(cluster(sync_set=("db1", "db3")), "db2")
+
+    def ends(errant):
+        report = a_report("db2", state=state, seen=a_replica(uptime_seconds=5), errant=errant)
+        return end_of_stop(state, view_of(state, reports=[report]), 20_000) is not None
+
+    assert (ends(""), ends("B:1")) == (False, True)
+
+
+def test_a_failover_avoids_the_member_that_is_being_stopped():
+    def promoted(state):
+        state = then(state, c.BeginFailover(based_on=state.version, cause=c.Cause.MYSQLD_DEAD))
+        fenced = [a_report(m, state=state, fenced=True, mysql=MySQLState.FENCED) for m in ("db2", "db3")]
+        return choose(state, view_of(state, reports=fenced, missing=["db1"])).target
+
+    assert (promoted(cluster()), promoted(stopping(cluster(), "db2", is_restart=False))) == ("db2", "db3")
 
 
 def test_a_late_end_does_not_end_the_next_stop():

@@ -201,6 +201,14 @@ def test_an_errant_replica_is_spared_otherwise(state, facts):
     assert not errant_replica_is_rebuilt(state, **facts)
 
 
+@pytest.mark.parametrize("obstacle", ["no room", None], ids=["it would wait", "not checked yet"])
+def test_no_rebuild_is_requested_that_could_not_begin_unless_a_person_asks(obstacle):
+    report = errant_replica(STEADY)[1]
+    view = a_view(STEADY, reports=[replace(report, mysql=replace(report.mysql, rebuild_obstacle=obstacle))])
+    assert decide(STEADY, view).command is None
+    assert isinstance(plan_request(STEADY, view, RebuildRequest(name="db2")).command, c.BeginRebuild)
+
+
 def test_an_errant_replica_is_not_taken_away_beside_another_member():
     assert not rebuild_by_the_leader(STEADY, missing=["db3"])
     assert not rebuild_by_the_leader(applied(STEADY, announcement("db3", by="ann", is_restart=True)))

@@ -6,10 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
-from raftctl.cluster.state import Phase
+from raftctl.cluster.state import Pause, Phase
 from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, LONG_SECONDS, decide, reconsider_target
-from raftctl.reports.facts import Fitness, MySQLState, Stall
+from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
+from raftctl.reports.facts import Fitness, LongStatement, MySQLState, Stall
 from tests.support.builders.planner_builders import (
     a_channel,
     a_replica,
@@ -111,8 +112,35 @@ def test_a_slow_primary_gives_way_only_to_a_flawless_member_and_not_twice_in_a_r
     old = view.members["db1"]
     flawed = replace(old, report=replace(old.report, fitness=Fitness(missing_rows="of a MyISAM table")))
     assert reconsider_target(PROMOTING, replace(view, members=view.members | {"db1": flawed})) is None
-    second = replace(PROMOTING, failover_cause=c.Cause.PROMOTION_STUCK.value)
+    joined = replace(PROMOTING, phase=Phase.STEADY, sync_set=("db1", "db2", "db3"), locked=())
+    second = replace(joined, failover_cause=c.Cause.PROMOTION_STUCK.value)
+    assert reconsider_target(second, view).target == "db1"
     assert reconsider_target(second, replace(view, failover_seconds=1.0)) is None
+
+
+IN_ALTER = replace(AT_WORK, channel=a_channel(receiver="OFF", apply_lag_seconds=40.0))
+
+
+@pytest.mark.parametrize(("closed", "is_replaced"), [(APPLY_SECONDS - 1, False), (APPLY_SECONDS, True)])
+def test_a_primary_in_one_statement_of_unknown_length_gives_way(closed, is_replaced):
+    assert gives_way(db2=IN_ALTER, closed=closed) == is_replaced
+
+
+def test_in_a_pause_the_ready_member_joins_and_a_person_can_name_it():
+    state = replace(PROMOTING, paused=Pause(by="ann", reason="", at_ms=0))
+    while command := decide(state, view_of(state, db2=IN_ALTER)).command:
+        state = applied(state, command)
+    assert (state.primary, "db1" in state.sync_set) == ("db2", True)
+    assert request_failover(state, view_of(state, db2=IN_ALTER), target="db1", by="ann").target == "db1"
+
+
+@pytest.mark.parametrize(("kind", "is_refused"), [("ALTER TABLE", True), ("", False)])
+def test_no_switchover_goes_to_a_member_that_has_just_begun_a_schema_change(kind, is_refused):
+    state = a_state()
+    report = a_report("db2", state=state)
+    report = replace(report, mysql=replace(report.mysql, long_statement=LongStatement("shop.orders", kind)))
+    decided = request_switchover(state, a_view(state, reports=[report]), target="db2", by="ann")
+    assert isinstance(decided, list) == is_refused
 
 
 def test_the_last_report_of_the_dead_primary_does_not_end_a_promotion():

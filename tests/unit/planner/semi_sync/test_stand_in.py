@@ -90,6 +90,16 @@ def test_a_witness_that_can_stands_in_for_a_replica_that_is_away(
     assert isinstance(step, c.BeginStandIn) == begins
 
 
+@pytest.mark.parametrize(("hung_up", "waits", "begins"), [(60.0, 0.0, False), (60.0, 0.5, True), (None, 0.0, True)])
+def test_it_does_not_replace_a_replica_that_acknowledges_without_its_controller(hung_up, waits, begins) -> None:
+    """Writes would then depend on two controllers (rule R14)."""
+    source = primary(IDLE, DB2)
+    source = replace(source, mysql=replace(source.mysql, commits_wait_seconds=waits))
+    gone = {"ages": {"db2": 60.0}, "receiving_ages": {"db2": 60.0}, "hung_up": {"db2": hung_up}}
+    view = view_of(IDLE, source, replica(IDLE), a_witness_report(IDLE), **gone)
+    assert isinstance(plan_stand_in(IDLE, view), c.BeginStandIn) == begins
+
+
 def test_it_stands_in_before_a_planned_stop_and_not_while_the_replica_works() -> None:
     view = view_of(IDLE, primary(IDLE, DB2), replica(IDLE), a_witness_report(IDLE))
     assert plan_stand_in(IDLE, view) is None
