@@ -32,6 +32,7 @@ ASKING_SECONDS: Final = 4.0  # many refusals last only a moment, and so does an 
 SWITCHOVER_SECONDS: Final = 35.0  # by then, the leader has cancelled a switchover that does not advance
 ROLE_SECONDS: Final = 10.0
 STOP_SECONDS: Final = 90  # for all of this, the hooks and the stop itself, instead of the unit's TimeoutStopSec
+_EXTENSION: Final = f"EXTEND_TIMEOUT_USEC={STOP_SECONDS * 1_000_000}"
 _POLL_SECONDS: Final = 0.05
 _ASKING_PAUSE_SECONDS: Final = 0.25
 
@@ -63,12 +64,12 @@ class LastingStop:
     ask: Callable[[MemberRequest, float], Awaitable[OperationResult]]
 
     def __post_init__(self) -> None:
-        self._deadline: Deadline | None = None  # for all switchovers that this stop waits for
+        self._deadline: Deadline | None = None  # for the switchovers that others begin during this stop
         self._has_asked = False  # for a switchover. One that was aborted is not tried again
 
     async def prepare(self) -> None:
         """Hand the primary over, if it is here. Return when the switchover has ended, or has taken too long."""
-        notify(f"EXTEND_TIMEOUT_USEC={STOP_SECONDS * 1_000_000}")
+        notify(_EXTENSION)
         epoch = self.state().epoch
         if self._has_the_primary():
             await self._hand_over()
@@ -82,6 +83,8 @@ class LastingStop:
             return
         await self._await_switchover()
         if self._has_the_primary() and not self._has_asked:
+            notify(_EXTENSION)
+            self._deadline = None
             await self._hand_over()
             await self._await_switchover()
 

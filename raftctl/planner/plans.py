@@ -168,7 +168,6 @@ class LocalContext(msgspec.Struct, frozen=True, kw_only=True):
     commits: Commits = Commits.FLOWING
     commits_wait_seconds: float = 0.0  # how long the same commits have been waiting for acknowledgements
     stall: Stall | None = None  # no write finishes
-    primary_applies: bool = False  # the primary is new, and has yet to apply its backlog
     just_opened: bool = False  # mysqld became writable a moment ago, so the first write is expected soon
     outside_acks: int = 0  # the acknowledgements that a commit needs besides `state.source_acks`, because of outsiders
     outsiders_in_the_way: tuple[int, ...] = ()  # commits wait for these sessions, although enough members have them

@@ -314,8 +314,7 @@ def _mysqld_issues(evidence: Evidence, row: MemberRow, mysql: MySQLRow) -> Itera
         text = f"{mysql.connections} connections, max_connections is {mysql.connections_max}: mysqld refuses clients"
         yield Issue(IssueCode.CONNECTIONS_USED_UP, row.name, text)
     if mysql.damage:
-        text = f"InnoDB reports damaged data: {mysql.damage}"
-        yield Issue(IssueCode.DATA_DAMAGED, row.name, text + evidence.why_not_rebuilt(row.name))
+        yield Issue(IssueCode.DATA_DAMAGED, row.name, f"InnoDB reports damaged data: {mysql.damage}")
     if mysql.errant:
         count = GTIDSet.parse(mysql.errant).count()
         text = f"has {count} transaction{'' if count == 1 else 's'} that the primary lacks: {mysql.errant}"

@@ -37,9 +37,10 @@ def begin_long_statement(stage, primary):
     return replicas
 
 
-@pytest.mark.parametrize(("nodes", "witnesses"), [(2, 1), (3, 0)], ids=["pair", "three"])
-def test_a_primary_that_is_rebooted_takes_over_again(distribution, nodes, witnesses, record_property):
-    with start_stage(nodes=nodes, witnesses=witnesses, settings=(*CALM, "failover.max_outage=5s")) as stage:
+@pytest.mark.parametrize(("nodes", "policy"), [(2, "strict"), (2, "available"), (3, "strict")])
+def test_a_primary_that_is_rebooted_takes_over_again(distribution, nodes, policy, record_property):
+    settings = (*CALM, "failover.max_outage=5s", f"durability_policy={policy}")
+    with start_stage(nodes=nodes, witnesses=3 - nodes, settings=settings) as stage:
         primary = stage.healthy_primary()
         with stage.writing() as writer:
             replicas = begin_long_statement(stage, primary)

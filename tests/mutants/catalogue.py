@@ -370,6 +370,13 @@ MUTANTS += [
         "R18: take turns without a cooldown", PROMOTION, "is_allowed and not _rests(state, view)", "is_allowed", STUCK
     ),
     Mutant("R18: take an unknown time for none", PROMOTION, "stands >= APPLY_SECONDS if", "False if", STUCK),
+    Mutant(
+        "R3: take a primary that has applied everything for one that never opened",
+        "planner/semi_sync/primary.py",
+        " and not state.required_gtids <= seen.gtid_executed",
+        "",
+        STUCK,
+    ),
     Mutant("R18: give way to a dead primary", PROMOTION, "if report.epoch != state.epoch:", "if False:", STUCK),
     Mutant("R18: never give way to the old primary", PROMOTION, "member == state.previous_primary", "False", STUCK),
     Mutant(

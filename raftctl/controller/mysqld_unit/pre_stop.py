@@ -73,9 +73,8 @@ def pre_stop(config_path: Path, *, stop: bool, timeout: float) -> Iterator[str]:
         return
     planned = _PlannedStop(config)
     deadline = Deadline(timeout)
-    awaited = planned.ask_for_turn()  # first, so that a failure of the successor does not bring the primary back here
     yield planned.try_switchover(deadline)  # at once: a cloud may give a host only half a minute to shut down
-    if awaited and (awaited := planned.ask_for_turn()):
+    if awaited := planned.ask_for_turn():
         yield f"waiting up to {TURN_SECONDS:g} s: {awaited}"
         if not planned.await_turn():
             yield "the other member is not back yet, so writes may have to wait for one of them"
@@ -150,6 +149,7 @@ class _PlannedStop:
             self._is_primary = False
             return f"{state.primary} is the primary: nothing to do"
         self._is_primary = _steps_down(state, me) or state.primary == me
+        self.ask_for_turn()  # once the stop is announced, a failure of the successor does not bring the primary back
 
         def ask() -> None:
             now = self._facts().state

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import enum
 
-from raftctl.cluster.state import ClusterState
+from raftctl.cluster.state import ClusterState, MemberRole
 from raftctl.planner.view import UP_STATES, receives
 from raftctl.reports.facts import MemberReport, MySQLState
 from raftctl.reports.observation import MySQLObservation
@@ -23,12 +23,13 @@ class Standing(enum.IntEnum):
 
 
 def standing(state: ClusterState, report: MemberReport | None) -> Standing:
-    """A witness works whenever it reports."""
+    """A witness works whenever it reports. Another member's first report has no facts of its mysqld either."""
     if report is None:
         return Standing.AWAY
     mysql, seen = report.mysql, report.observation
     if mysql is None:
-        return Standing.WORKING
+        is_witness = report.member in state.members and state.members[report.member].role is MemberRole.WITNESS
+        return Standing.WORKING if is_witness else Standing.AWAY
     if mysql.state not in UP_STATES or mysql.disk_stalled:
         return Standing.AWAY
     if report.unfit:

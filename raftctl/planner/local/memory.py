@@ -163,11 +163,6 @@ def _data(known: Circumstances) -> Data:
     return Data.UNVERIFIED if known.unverified else Data.WHOLE
 
 
-def _primary_applies(state: ClusterState, known: Circumstances) -> bool:
-    seen = known.heard[state.primary].observation if state.primary in known.heard else None
-    return seen is not None and seen.is_read_only and bool(seen.backlog)
-
-
 class Memory:
     """What a controller remembers about its mysqld. From this, it plans the next actions.
 
@@ -425,7 +420,6 @@ class Memory:
             spare_backlog=known.spare_backlog,
             held_up=self._lock_wait or self._applier.is_due(now),
             has_passed_backlog=self._reset.is_due(now),
-            primary_applies=_primary_applies(state, known),
             just_opened=now - self._opened_at < FIRST_WRITE_SECONDS,
             was_super_read_only=before is None or before.super_read_only,
             data=_data(known),
@@ -572,6 +566,7 @@ class Memory:
         if seen is None:
             word = probe.state or (before.state if before else MySQLState.UNKNOWN)
             facts = MySQLFacts(word, last, error=probe.error, disk_full=known.disk_full, incomplete=known.incomplete)
+            facts = msgspec.structs.replace(facts, rebuild_obstacle=known.rebuild_obstacle)
             if word is MySQLState.DOWN and known.note:
                 facts = msgspec.structs.replace(facts, starting=True)
             if (

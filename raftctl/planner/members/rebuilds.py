@@ -28,9 +28,12 @@ def refuse_series(state: ClusterState, view: ClusterView, name: str) -> Refusal 
 
 
 def is_candidate(state: ClusterState, report: MemberReport) -> bool:
-    """Whether the leader may ask for this member's rebuild by itself."""
-    has_reason = report.damage or is_stopped_by_conflict(report) or (report.differs and report.differs.is_certain)
-    return bool(has_reason) and state.primary not in ("", report.member) and report.member not in state.rebuilds
+    """Whether the leader would ask for this member's rebuild, once it knows that nothing is in the way."""
+    name, differs = report.member, report.differs
+    has_conflict = name in state.data_members and is_stopped_by_conflict(report)
+    has_reason = has_conflict or bool(differs and differs.is_certain and not report.fitness.unfit_as_data)
+    is_settled = name in state.rebuilds or is_left_to_a_person(state, name)
+    return has_reason and state.primary not in ("", name) and not is_settled
 
 
 def is_stopped_by_conflict(report: MemberReport) -> bool:
@@ -40,8 +43,10 @@ def is_stopped_by_conflict(report: MemberReport) -> bool:
 
 
 def refuse_obstacle(report: MemberReport) -> Refusal | None:
-    """A request takes the member out of the sync set. So the leader makes none that would then wait for a person."""
-    name, obstacle = report.member, report.mysql.rebuild_obstacle if report.mysql else ""
+    """A request takes the member out of the sync set. So the leader makes none that would then wait for a person.
+
+    A damaged member must leave anyway: it could otherwise be alone with the last writes."""
+    name, obstacle = report.member, report.mysql.rebuild_obstacle if report.mysql and not report.damage else ""
     if obstacle is None:
         return Refusal(Reason.NOT_REPORTING, f"{name} has yet to check whether it can be rebuilt", name)
     return Refusal(Reason.CANNOT_CLONE, f"raftctl cannot rebuild {name}: {obstacle}", name) if obstacle else None

@@ -24,6 +24,7 @@ from raftctl.planner.semi_sync.diagnosis import cannot_apply, infeasible, unatta
 from raftctl.planner.semi_sync.errant import rebuild_errant
 from raftctl.planner.semi_sync.failover import choose, consider_failover, flaws
 from raftctl.planner.semi_sync.forced import explain_deadlock
+from raftctl.planner.semi_sync.primary import has_never_opened
 from raftctl.planner.semi_sync.stand_in import begin_for_recovery, plan_stand_in
 from raftctl.planner.semi_sync.switchover import advance_switchover, prepare_switchover, request_switchover
 from raftctl.planner.semi_sync.sync_set import able_without, acks_without, admit, joins, maintain
@@ -34,7 +35,6 @@ from raftctl.reports.observation import MySQLObservation
 APPLY_SECONDS: Final = 5.0  # a new primary that takes longer to apply what it received may be replaced
 FAILING_SECONDS: Final = 10.0  # the same for one whose controller cannot make it writable
 SLOW_SECONDS: Final = 10.0  # with so much left to apply, even a member outside the sync set may replace it
-LONG_SECONDS: Final = 15.0  # with so much left, or so long in one transaction, even one with unacknowledged writes may
 
 _Replacement = BeginFailover | CompletePromotion | GrowSyncSet
 
@@ -126,16 +126,13 @@ def _replace_stuck(state: ClusterState, view: ClusterView, seen: MySQLObservatio
     ready = _ready_members(state, view)
     if not (target := _in_sync_set(state, ready)):
         return _bring_in(state, [m for m in ready if _may_join(state, view, m, seen)])
-    refusal = infeasible(state, view)
-    lacks_only_replicas = refusal is not None and refusal.reason in (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS)
-    # This primary answers, so it can prove its own end without fenced replicas.
-    return _second_failover(state, target, why) if refusal is None or lacks_only_replicas else None
+    return _second_failover(state, target, why) if _can_fail_over(state, view, proves_its_end=True) else None
 
 
 def _replace_applying(
     state: ClusterState, view: ClusterView, report: MemberReport, seen: MySQLObservation
 ) -> _Replacement | None:
-    """Waiting would do, so only a member with sound rows is worth a second failover.
+    """Waiting would do, so only a flawless member is worth a second failover.
 
     An unknown time is not a short one: a single ALTER TABLE can take hours."""
     seconds, stands = work_seconds(report), view.members[state.primary].closed_seconds
@@ -143,16 +140,25 @@ def _replace_applying(
     is_overdue = state.phase is Phase.PROMOTING and view.waited_seconds >= APPLY_SECONDS
     if not (is_slow or is_overdue):
         return None
-    ready = [m for m in _ready_members(state, view) if _is_flawless(view, m)]
+    is_automatic = state.is_failover_automatic and not _rests(state, view)
+    # With more than it was promoted with, a primary that testifies would be promoted again.
+    proves = is_slow and has_never_opened(state, seen) and seen.holds - report.harmless <= state.required_gtids
+    ready = [m for m in _ready_members(state, view) if _is_flawless(view, m, seen)]
     if target := _in_sync_set(state, ready):
-        is_allowed = is_overdue or (state.is_failover_automatic and not _rests(state, view))
-        why = f"{state.primary} has {work_text(report)}"
-        return _second_failover(state, target, why) if is_allowed and not infeasible(state, view) else None
-    # It joins even while failover is paused, so that `raftctl failover --to` can name it.
-    is_long = max(seconds or 0.0, stands) >= LONG_SECONDS
-    outside = [m for m in ready if _may_join(state, view, m, seen) and (is_long or not _has_more(view, m, seen))]
+        is_due = (is_overdue or is_automatic) and _can_fail_over(state, view, proves_its_end=proves)
+        return _second_failover(state, target, f"{state.primary} has {work_text(report)}") if is_due else None
+    # In a pause it joins too, so that `raftctl failover --to` can name it, unless that would end a fast catch-up.
+    if not is_slow or (report.relaxed and not is_automatic):
+        return None
+    outside = [m for m in ready if _may_join(state, view, m, seen)]
     joined = msgspec.structs.replace(state, sync_set=(*state.sync_set, *outside))
-    return _bring_in(state, outside) if is_slow and not infeasible(joined, view) else None
+    return _bring_in(state, outside) if _can_fail_over(joined, view, proves_its_end=proves) else None
+
+
+def _can_fail_over(state: ClusterState, view: ClusterView, *, proves_its_end: bool) -> bool:
+    """A primary that proves its own end needs no fenced replicas (rule R3)."""
+    refusal = infeasible(state, view)
+    return refusal is None or (proves_its_end and refusal.reason in (Reason.PRIMARY_ALONE, Reason.TOO_FEW_REPLICAS))
 
 
 def _ready_members(state: ClusterState, view: ClusterView) -> list[str]:
@@ -200,16 +206,13 @@ def _rests(state: ClusterState, view: ClusterView) -> bool:
     return state.failover_cause == Cause.PROMOTION_STUCK and view.failover_seconds < state.settings.failover_cooldown
 
 
-def _is_flawless(view: ClusterView, member: str) -> bool:
-    """Whether a failover would choose this member."""
-    report = view.members[member].report
-    return not (report.forgot or any(flaws(view, report)))
+def _is_flawless(view: ClusterView, member: str, primary: MySQLObservation) -> bool:
+    """Whether a failover would choose this member, and then require no write that only this member has.
 
-
-def _has_more(view: ClusterView, member: str, primary: MySQLObservation) -> bool:
-    """Whether its promotion would require writes that only this member has."""
+    The primary may open at any moment. Its first write and such a one could then never be in one history."""
     report = view.members[member].report
-    return not report.transactions - report.harmless <= primary.holds
+    has_more = not report.transactions - report.harmless <= primary.holds
+    return not (has_more or report.forgot or any(flaws(view, report)))
 
 
 def _is_ready(state: ClusterState, view: ClusterView, member: str) -> bool:

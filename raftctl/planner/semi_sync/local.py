@@ -20,7 +20,7 @@ from raftctl.planner.plans import Compare, Data, LocalContext, LocalPlan, Start,
 from raftctl.planner.semi_sync.catch_up import with_catch_up, without_own_settings
 from raftctl.planner.semi_sync.failover import choose, consider_failover
 from raftctl.planner.semi_sync.forgetting import for_relay_log
-from raftctl.planner.semi_sync.primary import plan_demotion, plan_primary
+from raftctl.planner.semi_sync.primary import has_never_opened, plan_demotion, plan_primary
 from raftctl.planner.semi_sync.replica import has_lost_its_data, plan_replica, plan_standby, points_to
 from raftctl.planner.view import ClusterView
 from raftctl.reports.facts import MySQLState
@@ -47,9 +47,14 @@ def _plan_role(state: ClusterState, me: str, seen: MySQLObservation, context: Lo
     if state.primary == me:
         return plan_primary(state, seen, context)
     if not state.primary:
-        was_primary = state.previous_primary == me
-        return plan_demotion(state, seen, context) if was_primary else plan_standby(state, me, seen, context)
+        has_served = _may_have_served(state, me, seen)
+        return plan_demotion(state, seen, context) if has_served else plan_standby(state, me, seen, context)
     return plan_replica(state, me, seen, context)
+
+
+def _may_have_served(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
+    """One that has never opened is fenced like a replica: the lock of `StopWriting` would wait for its applier."""
+    return state.previous_primary == me and not (state.phase is Phase.FAILOVER and has_never_opened(state, seen))
 
 
 def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> int:
@@ -63,7 +68,7 @@ def promised_epoch(state: ClusterState, me: str, seen: MySQLObservation, context
     is_excused = context.data is Data.INCOMPLETE and me != state.previous_primary and state.accepts_loss
     if (context.data is Data.INCOMPLETE or has_lost_its_data(state, me, seen)) and not is_excused:
         return 0
-    if state.previous_primary == me:
+    if _may_have_served(state, me, seen):
         return state.epoch if seen.is_quiet else 0
     if state.phase is not Phase.FAILOVER:
         return 0

@@ -236,6 +236,14 @@ def _flush_acks(state: ClusterState, seen: MySQLObservation, context: LocalConte
     return (do.DisconnectReaders(context.outsiders_in_the_way), *flush) if context.outsiders_in_the_way else flush
 
 
+def has_never_opened(state: ClusterState, seen: MySQLObservation) -> bool:
+    """Whether this read-only primary has yet to apply some of what it was promoted with.
+
+    No statement that opens it is sent before that is done (rule R4), so it has written nothing in its epoch."""
+    has_backlog = state.required_gtids <= seen.holds and not state.required_gtids <= seen.gtid_executed
+    return has_backlog and seen.has_no_client_waiting and not any(source.applies for source in seen.sources)
+
+
 def plan_demotion(state: ClusterState, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     """Stop writes on the previous primary, and prove that no commit is in progress."""
     if seen.is_quiet:

@@ -385,11 +385,8 @@ def _mend(
     # must have.
     known = held | state.required_gtids | state.copied_gtids | context.errant
     only_here = seen.gtid_executed - known
-    are_own = bool(only_here) and only_here == only_here.restrict(seen.server_uuid)
-    if are_own and me == state.previous_primary and context.primary_applies:
-        # No copy can begin yet (rule R5). If that takes long, this member takes over again with them (rule R18).
-        return LocalPlan(note=f"has unacknowledged transactions, and waits for {state.primary} to apply its backlog")
-    if are_own and me in state.proven_replicas and me not in state.joining:
+    has_stayed_a_replica = me in state.proven_replicas and me not in state.joining
+    if only_here and only_here == only_here.restrict(seen.server_uuid) and has_stayed_a_replica:
         # Somebody wrote them here. Once that is on record, it goes on as if they were found while it replicates (R23).
         return LocalPlan(note="records its errant transactions", errant=only_here, keeps_errant=True)
     is_held = bool(seen.by_hand.delay_seconds) or me in state.drains

@@ -157,7 +157,8 @@ def _lockout(state: ClusterState, view: ClusterView, member: str) -> Lockout | N
         # Writes wait for this member already, so removing it helps only if a rebuild can then begin.
         why = _given_up(state, view, member)
         return Lockout(based_on=state.version, member=member, why=why) if why else None
-    if _may_acknowledge(state, view, member):
+    is_needed = len(able_without(state, view, member)) < state.required_acks
+    if _may_acknowledge(state, view, member) or (is_needed and _goes_on_without_controller(state, view, member)):
         return None
     return Lockout(based_on=state.version, member=member, why=f"{member} does not receive from {state.primary}")
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from raftctl.cluster import commands as c
 from raftctl.cluster.request_bodies import SwitchoverRequest
 from raftctl.cluster.state import Phase
 from raftctl.planner.local import actions as do
@@ -103,13 +104,16 @@ class LongWork:
             return False
         if not (has.issuperset(self.acknowledged) and state.required_gtids <= mysqld.executed_set):
             return False
+        last = self.mysqlds[state.last_primary]
+        if not last.transactions.issuperset(has):
+            return False  # what could not be cut is in doubt (rules R9, R25)
         others = [one for one in self.mysqlds.values() if one is not mysqld and self._is_there(one.name)]
         # Outside the sync set, a relay log from before mysqld's start is applied first (rule R5).
         able = [one for one in others if one.name not in self._restarted]
         able = [one for one in able if has.issuperset(one.transactions - {self.conflicts.get(one.name)})]
         witnesses = sum(self._is_there(name) for name in self.controllers.keys() - self.mysqlds.keys())
-        is_fenceable = mysqld.name == state.primary or len(others) == len(self.mysqlds) - 1
-        return is_fenceable and len(able) + witnesses >= self.wanted_acks()
+        is_fenceable = self._is_there(state.last_primary) or len(others) == len(self.mysqlds) - 1
+        return is_fenceable and len(able) + witnesses >= (0 if self.config.available else self.wanted_acks())
 
     def _is_there(self, name: str) -> bool:
         mysqld = self.mysqlds.get(name)
@@ -158,6 +162,7 @@ class BusyWithoutWitness(LongWork, ZoneWorld):
 
 WORLDS = {
     "pair": (BusyPair, LAYOUTS["pair"]),
+    "available pair": (BusyPair, LAYOUTS["pair"] | {"available": True}),
     "4+witness": (BusyPair, LAYOUTS["4+witness"]),
     "three": (BusyWithoutWitness, {"members": 3, "zones": "abc"}),
     "five": (BusyWithoutWitness, {"members": 5, "zones": "abcde"}),
@@ -183,7 +188,7 @@ def _outlast(world) -> Iterator[None]:
     world.end_work()
 
 
-def primary_goes_during_long_work(world, how: str, *, after: float, away: float) -> Iterator[None]:
+def primary_goes_during_long_work(world, how: str, *, after: float, away: float, loses_another=False) -> Iterator[None]:
     """`after`: the seconds since the statement's commit. `away`: until the primary is started again."""
     yield from _begin(world)
     name = world.state.primary
@@ -205,7 +210,13 @@ def primary_goes_during_long_work(world, how: str, *, after: float, away: float)
             world.cut_power(name)
     yield from _seconds(away)
     world.boot(name)
+    others = sorted(world.mysqlds.keys() - {name, world.state.last_primary})
+    if loses_another and len(world.mysqlds) > 2 and world.state.primary:
+        yield from until(world, lambda: world.controllers[name].confirmed)
+        world.cut_power(others[0])
     yield from _outlast(world)
+    for other in others:
+        world.boot(other)
 
 
 def other_replica_dies_beside_a_conflict(world) -> Iterator[None]:
@@ -225,7 +236,10 @@ WAYS = ("switchover", "restart", "reboot", "crash", "power cut")
 def drawn_life(world, seed: int) -> Iterator[None]:
     rng = random.Random(f"long work {seed}")
     how, after, away = rng.choice(WAYS), rng.choice((0.0, 2.0, 8.0, 35.0)), rng.choice((0.5, 4.0, 20.0, 45.0))
-    for _ in primary_goes_during_long_work(world, how, after=after, away=away):
+    loses_another, ends_at = rng.random() < 0.3, rng.choice((None, None, c.GrowSyncSet, c.BeginFailover))
+    for _ in primary_goes_during_long_work(world, how, after=after, away=away, loses_another=loses_another):
+        if type(world.log[-1]) is ends_at and world.state.promoted_epoch > 1:
+            world.end_work()  # at the moment at which the leader gives up waiting for it
         if rng.random() < 0.004:  # a controller restarts at any step
             controller = rng.choice([one for one in world.controllers.values() if one.alive])
             world.trace(lambda name=controller.name: f"FAULT restart controller {name}")

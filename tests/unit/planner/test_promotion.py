@@ -8,11 +8,13 @@ from msgspec.structs import replace
 from raftctl.cluster import commands as c
 from raftctl.cluster.state import Pause, Phase
 from raftctl.planner.evidence.reports import ReportBook
-from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, LONG_SECONDS, decide, reconsider_target
+from raftctl.planner.semi_sync.leader import APPLY_SECONDS, FAILING_SECONDS, decide, reconsider_target
+from raftctl.planner.semi_sync.local import decide_local, promised_epoch
 from raftctl.planner.semi_sync.switchover import request_failover, request_switchover
 from raftctl.reports.facts import Fitness, LongStatement, MySQLState, Stall
 from tests.support.builders.planner_builders import (
     a_channel,
+    a_context,
     a_replica,
     a_report,
     a_source,
@@ -106,9 +108,7 @@ def test_a_slow_primary_gives_way_only_to_a_flawless_member_and_not_twice_in_a_r
     slow = {"db2": AT_WORK, "closed": 0.0, "backlog_seconds": 120.0}
     view = view_of(**slow)
     assert reconsider_target(PROMOTING, view)
-    with_tail = replace(READY, gtid_executed=gtids("A:1-102"))
-    assert not gives_way(db1=with_tail, **slow | {"backlog_seconds": LONG_SECONDS - 1})
-    assert gives_way(db1=with_tail, **slow)
+    assert not gives_way(db1=replace(READY, gtid_executed=gtids("A:1-102")), **slow)
     old = view.members["db1"]
     flawed = replace(old, report=replace(old.report, fitness=Fitness(missing_rows="of a MyISAM table")))
     assert reconsider_target(PROMOTING, replace(view, members=view.members | {"db1": flawed})) is None
@@ -132,6 +132,29 @@ def test_in_a_pause_the_ready_member_joins_and_a_person_can_name_it():
         state = applied(state, command)
     assert (state.primary, "db1" in state.sync_set) == ("db2", True)
     assert request_failover(state, view_of(state, db2=IN_ALTER), target="db1", by="ann").target == "db1"
+
+
+def test_no_member_joins_in_a_pause_if_that_would_end_a_fast_catch_up():
+    state = replace(PROMOTING, paused=Pause(by="ann", reason="", at_ms=0))
+    view = view_of(state, db2=AT_WORK, backlog_seconds=120.0)
+    relaxed = replace(view.members["db2"], report=replace(view.members["db2"].report, relaxed=True))
+    assert reconsider_target(state, replace(view, members=view.members | {"db2": relaxed})) is None
+
+
+@pytest.mark.parametrize(
+    ("seen", "is_fenced"),
+    [
+        pytest.param(IN_ALTER, True, id="it has yet to apply what it was promoted with"),
+        pytest.param(replace(IN_ALTER, gtid_executed=gtids("A:1-100")), False, id="it may have been opened"),
+        pytest.param(replace(IN_ALTER, gtid_owned=gtids("A:91,B:1")), False, id="it commits something of its own"),
+        pytest.param(replace(IN_ALTER, channel=a_channel()), False, id="it still receives"),
+    ],
+)
+def test_a_primary_that_has_never_opened_proves_its_end_while_it_applies(seen, is_fenced):
+    state = applied(PROMOTING, c.BeginFailover(based_on=PROMOTING.version, cause=c.Cause.PROMOTION_STUCK))
+    context = a_context(stopped_epoch=state.epoch, epoch_seconds=60.0)
+    assert bool(promised_epoch(state, "db2", seen, context)) == is_fenced
+    assert not (is_fenced and decide_local(state, "db2", seen, context).actions)
 
 
 @pytest.mark.parametrize(("kind", "is_refused"), [("ALTER TABLE", True), ("", False)])

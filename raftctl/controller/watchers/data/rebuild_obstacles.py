@@ -49,6 +49,4 @@ class RebuildObstacleWatch(Watcher):
             await self._in_thread(self._mysqld.watcher(KeptDataWatch).require_room, report)
         except OSError as error:
             return f"its data cannot be kept: {error}"
-        except MySQLError:
-            pass  # a damaged server may not answer that, and the rebuild decides again
         return await self._mysqld.clone_mismatch()

@@ -100,6 +100,13 @@ def test_it_does_not_replace_a_replica_that_acknowledges_without_its_controller(
     assert isinstance(plan_stand_in(IDLE, view), c.BeginStandIn) == begins
 
 
+@pytest.mark.parametrize(("readers", "is_locked_out"), [((SHIPPER, DB2), False), ((SHIPPER,), True)])
+def test_such_a_replica_also_keeps_its_place_beside_the_witness(readers, is_locked_out) -> None:
+    state, gone = a_pair(), {"ages": {"db2": 60.0}, "receiving_ages": {"db2": 60.0}, "hung_up": {"db2": 60.0}}
+    reports = primary(state, *readers), replica(state), a_witness_report(state, is_receiving=True)
+    assert isinstance(maintain(state, view_of(state, *reports, **gone)), c.Lockout) == is_locked_out
+
+
 def test_it_stands_in_before_a_planned_stop_and_not_while_the_replica_works() -> None:
     view = view_of(IDLE, primary(IDLE, DB2), replica(IDLE), a_witness_report(IDLE))
     assert plan_stand_in(IDLE, view) is None
