@@ -7,7 +7,6 @@ import os
 import socket
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -15,10 +14,12 @@ from raftctl.cluster.names import ADMIN_USER
 from raftctl.errors import HostError, UsageError
 from raftctl.hosts.reach import located, mysql_dialer
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, InventoryHost
+from raftctl.inventory.secret_files import read_private
 from raftctl.member_files.config import Secrets
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
 from raftctl.mysql.connection.errors import AccessDenied, LockWaitTimeout, ReadOnly
 from raftctl.secret import Secret
+from raftctl.text_files import NOT_TEXT, SAVE_AS_UTF8
 from raftctl.waiting import ANSWER_SECONDS
 
 CALL_SECONDS = 5.0  # for a statement. While it waits for a lock, applications may wait behind it
@@ -31,17 +32,16 @@ def admin_secret(login: AdminLogin) -> Secret:
 
     Empty if neither is set. Raises UsageError."""
     if (value := os.environ.get(ADMIN_PASSWORD_VARIABLE)) is not None:
+        if any("\ud800" <= character <= "\udfff" for character in value):  # how Python keeps other bytes
+            raise UsageError(f"{ADMIN_PASSWORD_VARIABLE} is not UTF-8 text", hint="set it in a shell that uses UTF-8")
         return Secret(value)
     if not login.password_file:
         return Secret("")
-    path = Path(login.password_file)
-    try:
-        if path.stat().st_mode & 0o077:
-            raise UsageError(f"{path}: other users can read this password", hint=f"chmod 600 {path}")
-        return Secret(path.read_text().rstrip("\n"))
-    except (OSError, UnicodeDecodeError) as error:
-        why = error.strerror if isinstance(error, OSError) else "the file is not valid text"
-        raise UsageError(f"cannot read the password from {path}: {why}") from None
+    what = f"mysql.admin_password_file ({login.password_file})"
+    password = read_private(login.password_file, what).rstrip("\r\n")
+    if "\0" in password or NOT_TEXT in password:
+        raise UsageError(f"{what} is not UTF-8 text", hint=SAVE_AS_UTF8)
+    return Secret(password)
 
 
 def own_endpoint(host: InventoryHost, secrets: Secrets) -> Endpoint:

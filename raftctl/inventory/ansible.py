@@ -18,7 +18,9 @@ from typing import Any, Final
 from raftctl import presence
 from raftctl.errors import UsageError
 from raftctl.inventory.groups import Origin
-from raftctl.inventory.yaml_file import UnsafeText, VaultText, read_bytes
+from raftctl.inventory.limits import FILE_BYTES_MAX
+from raftctl.inventory.yaml_file import UnsafeText, VaultText, as_typed
+from raftctl.text_files import decoded, read_bytes
 
 _SECONDS: Final = 60.0  # a dynamic inventory may call a slow cloud API
 
@@ -40,7 +42,7 @@ def listed(path: Path) -> dict[str, Any]:
     """Return what `ansible-inventory` finds in `path`, structured like a YAML inventory. Raises UsageError."""
     output = _run("ansible-inventory", ["--inventory", str(path), "--list", "--export"], path)
     try:
-        found = json.loads(output, object_hook=_tagged)
+        found = json.loads(output, object_hook=_tagged, parse_float=as_typed)
     except ValueError as error:
         raise UsageError(f"{path}: ansible-inventory printed no JSON", causes=[error]) from None
     variables = found.pop("_meta")["hostvars"]
@@ -110,7 +112,7 @@ def configured() -> dict[str, Origin]:
     parser = configparser.ConfigParser(inline_comment_prefixes=(";",), interpolation=None, strict=False)
     if (path := _find()) is not None:
         try:
-            parser.read_string(read_bytes(path).decode("utf-8-sig", errors="replace"), str(path))
+            parser.read_string(decoded(read_bytes(path, FILE_BYTES_MAX)), str(path))
         except configparser.Error as error:  # its text would quote the line, which may hold a secret
             hint = "`ansible-config dump` shows where"
             raise UsageError(f"{path} is not a valid INI file ({type(error).__name__})", hint=hint) from None

@@ -13,13 +13,15 @@ import difflib
 import enum
 import os
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NoReturn
 
 from raftctl.errors import UsageError
-from raftctl.inventory.yaml_file import UnsafeText, VaultText
+from raftctl.inventory.yaml_file import Repeated, UnsafeText, VaultText
+from raftctl.text_files import NOT_TEXT, SAVE_AS_UTF8
 
 _DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*(ms|s|m|h|d)")
+_WHOLE = re.compile(r"([+-]?[0-9](?:_?[0-9]){0,17})(?:\.0+)?|0x[0-9a-fA-F]{1,15}")
 _SWITCHES = {  # as in Ansible
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
@@ -31,10 +33,13 @@ SETTINGS_HINT = "correct it: docs/reference/settings.md explains all settings"
 COMMENT_HINT = "in an INI section [GROUP:vars], a comment becomes part of the value: move it to a line of its own"
 
 TEMPLATE: Final = re.compile(r"\{[{%#]")
-_EXPRESSION: Final = re.compile(r"\{\{\s*([^{}]*?)\s*\}\}")
+_EXPRESSION: Final = re.compile(r"\{\{([^{}]*+)\}\}")
 _VARIABLE: Final = re.compile(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*|\[('[\w.-]+'|\"[\w.-]+\")\])*")
 _ENVIRONMENT: Final = re.compile(r"""lookup\(\s*(['"])(?:ansible\.builtin\.)?env\1\s*,\s*(['"])(\w+)\2\s*\)""")
+_NO_TEXT: Final = re.compile(rf"[{NOT_TEXT}\ud800-\udfff]")  # the environment's stray bytes become surrogates
 _STEPS_MAX: Final = 300  # for one value: variables can refer to each other, and YAML aliases multiply
+_STEP_LENGTH: Final = 1000  # so many characters that a template inserts count as a step
+_QUOTE_HINT: Final = "put the value in quotes: without them, yes, no, on and off mean true or false"
 
 
 def is_unset(value: Any) -> bool:
@@ -48,7 +53,11 @@ def has_comment(value: Any) -> bool:
 
 def fault(path: tuple[str, ...], what: str, *, hint: str = SETTINGS_HINT) -> NoReturn:
     """Raise a UsageError that says what is wrong at `path`."""
-    raise UsageError(f"{' -> '.join(path)}: {what}", hint=hint)
+    raise error_at(path, what, hint=hint)
+
+
+def error_at(path: tuple[str, ...], what: str, *, hint: str = SETTINGS_HINT) -> UsageError:
+    return UsageError(f"{' -> '.join(path)}: {what}", hint=hint)
 
 
 def mapping(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:
@@ -57,6 +66,8 @@ def mapping(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:
     A key without a value (`vars:`) gives an empty mapping. Raises UsageError."""
     if value is None:
         return {}
+    if isinstance(value, Repeated):
+        raise value.error
     if not isinstance(value, Mapping):
         fault(path, f"must be a mapping (`key: value` lines), not {_kind(value)}")
     for key in value:
@@ -117,10 +128,11 @@ class Fields:
     def raw(self, key: str) -> Any:
         """Return the value as YAML gives it, None if it is missing.
 
-        Raises UsageError for values that only Ansible can read."""
-        self._known.append(key)
-        if (value := self._values.get(key)) is None:
+        Raises UsageError for values that only Ansible can read, and for bytes that are no text."""
+        if (value := self.unchecked(key)) is None:
             return None
+        if any(isinstance(one, str) and _NO_TEXT.search(one) for one in (value if type(value) is list else [value])):
+            self.fault(key, "has bytes that are not UTF-8 text", hint=SAVE_AS_UTF8)
         if isinstance(value, str) and TEMPLATE.search(value):
             hint = "write the value itself, or use only {{ VARIABLE }} of the inventory and {{ lookup('env', 'NAME') }}"
             self.fault(key, "is a template, which raftctl does not evaluate", hint=hint)
@@ -135,7 +147,9 @@ class Fields:
     def unchecked(self, key: str) -> Any:
         """Return the value as it is written, for a caller whose errors must not show it."""
         self._known.append(key)
-        return self._values.get(key)
+        if isinstance(value := self._values.get(key), Repeated):
+            raise value.error
+        return value
 
     def first_set(self, *keys: str) -> str:
         """Return the first of several spellings that has a value, else the last one."""
@@ -149,14 +163,14 @@ class Fields:
     def text(self, key: str, default: str, *, pattern: str = r"[^\x00-\x1f\x7f]+", form: str = "text") -> str:
         """Return a text that matches `pattern`; `form` describes it in errors.
 
-        Numbers are accepted, because YAML reads `zone: 1` as a number."""
+        A number is accepted: the readers make one only of a text that it prints as, such as `zone: 1`."""
         value = self.raw(key)
         if value is None:
             return default
         if isinstance(value, int | float) and not isinstance(value, bool):
             value = str(value)
         if not isinstance(value, str) or re.fullmatch(pattern, value) is None:
-            self.fault(key, f"must be {form}, not {_kind(value)}")
+            self.fault(key, f"must be {form}, not {_kind(value)}", hint=_QUOTE_HINT if type(value) is bool else None)
         return value
 
     def word(self, key: str, default: str, words: Collection[str]) -> str:
@@ -169,8 +183,8 @@ class Fields:
         value = self.raw(key)
         if value is None:
             return default
-        if isinstance(value, str | float) and (whole := re.fullmatch(r"([+-]?[0-9]{1,18})(\.0)?", str(value))):
-            value = int(whole[1])
+        if isinstance(value, str | float) and (whole := _WHOLE.fullmatch(str(value))):
+            value = int(whole[1]) if whole[1] else int(whole[0], 16)
         if not isinstance(value, int) or isinstance(value, bool):
             self.fault(key, f"must be a whole number, not {_kind(value)}")
         if not low <= value <= high:
@@ -261,19 +275,20 @@ class _Unknown(Exception):
     """Only Ansible can evaluate this."""
 
 
-def filled(value: Any, variables: Mapping[str, Any]) -> Any:
+def filled(value: Any, variable: Callable[[str], Any]) -> Any:
     """Return `value` with its templates filled in, also inside of mappings and lists.
 
     It knows the simplest of Jinja: `{{ variable }}`, `{{ variable.key }}` and `{{ lookup('env', 'NAME') }}`. A value
-    with any other template stays as it is, and `Fields.raw` refuses it if raftctl needs it."""
+    with any other template stays as it is, and `Fields.raw` refuses it if raftctl needs it.
+    `variable` returns the value for a name, or raises KeyError."""
     if isinstance(value, int) or (isinstance(value, str) and "{" not in value):  # nearly all of a large inventory
         return value
-    return _Filler(variables).try_to_fill(value)
+    return _Filler(variable).try_to_fill(value)
 
 
 class _Filler:
-    def __init__(self, variables: Mapping[str, Any]) -> None:
-        self._variables = variables
+    def __init__(self, variable: Callable[[str], Any]) -> None:
+        self._variable = variable
         self._steps = 0
 
     def try_to_fill(self, value: Any) -> Any:
@@ -293,24 +308,31 @@ class _Filler:
         if not isinstance(value, str) or isinstance(value, UnsafeText):
             return value
         if whole := _EXPRESSION.fullmatch(value):
-            return self._evaluate(whole[1])
+            return self._evaluate(whole[1].strip())
         if TEMPLATE.search(_EXPRESSION.sub("", value)):
             raise _Unknown
         return _EXPRESSION.sub(self._text, value)
 
     def _text(self, expression: re.Match[str]) -> str:
-        value = self._evaluate(expression[1])
+        value = self._evaluate(expression[1].strip())
         if not isinstance(value, str | int | float):
             raise _Unknown
-        return str(value)
+        self._steps += len(text := str(value)) // _STEP_LENGTH
+        if self._steps > _STEPS_MAX:
+            raise _Unknown
+        return text
 
     def _evaluate(self, expression: str) -> Any:
         if lookup := _ENVIRONMENT.fullmatch(expression):
             return os.environ.get(lookup[3], "")
         if not _VARIABLE.fullmatch(expression):
             raise _Unknown
-        value: Any = self._variables
-        for quoted, plain in re.findall(r"""['"]([\w.-]+)['"]|(\w+)""", expression):
+        (_, name), *keys = re.findall(r"""['"]([\w.-]+)['"]|(\w+)""", expression)
+        try:
+            value = self._variable(name)
+        except KeyError:
+            raise _Unknown from None
+        for quoted, plain in keys:
             if not isinstance(value, Mapping) or (quoted or plain) not in value:
                 raise _Unknown
             value = value[quoted or plain]

@@ -3,37 +3,31 @@
 The rules are those of Ansible's guides ("How variables are merged", "Understanding variable precedence"). From weak to
 strong: groups in the inventory, `group_vars`, the host in the inventory, `host_vars`. Among groups, a child wins over
 its parents, then the higher `ansible_group_priority`, then the later name in the alphabet. Mappings are merged only
-with `hash_behaviour = merge`."""
+with `hash_behaviour = merge`.
+
+Most hosts of an inventory belong to no cluster, so a host's groups and variables are worked out only on demand."""
 
 from __future__ import annotations
 
-import itertools
-import math
-import re
-import string
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any
+import functools
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
 
 import msgspec
 
 from raftctl.errors import UsageError
-from raftctl.inventory.fields import Fields, fault, mapping, suggestion
+from raftctl.inventory.fields import Fields, error_at, mapping, suggestion
+from raftctl.inventory.host_patterns import expand, without_port
+from raftctl.inventory.limits import ENTRIES_MAX, NESTING_MAX
+from raftctl.inventory.yaml_file import Repeated
+from raftctl.text_files import LimitError
 
-HOSTS_MAX = 1000  # per range: a typing error like db[1:30000000] must not fill the memory
-NESTING_MAX = 50
-
-_RANGE = re.compile(r"\[([^\[\]:]*):([^\[\]:]*)(?::([^\[\]:]*))?\]")
-_WITH_PORT = re.compile(r"(?:\[([^\[\]]*:[^\[\]]*:[^\[\]]*|[\w.-]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]{1,9})")
 FOR_ANCHORS = ("x-", ".", "_")  # keys that start like this only hold YAML anchors
 _GROUP_KEYS = ("hosts", "children", "vars")
 
 
 VariableFiles = Callable[[str, str], Iterable[Mapping[str, Any]]]
 """Given "group_vars" or "host_vars" and a name, returns the content of its files. Raises UsageError."""
-
-
-class OtherFileError(UsageError):
-    """A file of variables cannot be read, and nothing in it shows that it is meant for raftctl."""
 
 
 class ClusterFileError(UsageError):
@@ -47,22 +41,37 @@ class Origin(msgspec.Struct, frozen=True):
     path: tuple[str, ...]
 
 
-class Group(msgspec.Struct):
-    """One group, merged from all its occurrences.
+class GroupFault(NamedTuple):
+    """A part of `group` that cannot be read. It matters only to the clusters that use it: see `group_faults`.
 
-    `depth` is the length of the longest path to it from `all`. `faults` matter only if a cluster uses the group.
-    `errors` always matter: a part of the group is unknown. `seems_cluster`: that part mentions `raftctl`."""
+    `names`: the part lists hosts or groups, and has these words. None: it may hold the variables of the whole group.
+    `seems_cluster`: it mentions `raftctl`."""
+
+    group: str
+    error: UsageError
+    names: tuple[str, ...] | None = None
+    seems_cluster: bool = False
+
+
+class Group(msgspec.Struct):
+    """One group, merged from all its occurrences. `depth` is the length of the longest path to it from `all`."""
 
     name: str
     depth: int = 0
     priority: int = 1
     variables: dict[str, Origin] = {}
     from_files: dict[str, Origin] = {}
-    children: list[str] = []
+    children: dict[str, None] = {}
+    parents: list[str] = []
     hosts: dict[str, None] = {}
-    faults: list[UsageError] = []
-    errors: list[UsageError] = []
-    seems_cluster: bool = False
+
+
+class _Line(NamedTuple):
+    """Where a group lists a host, and the variables there. All hosts of a range share it."""
+
+    group: str
+    variables: Mapping[str, Any]
+    port: int | None
 
 
 class GroupTree:
@@ -70,50 +79,45 @@ class GroupTree:
 
     def __init__(self, *, defaults: Mapping[str, Origin] | None = None, merges: bool = False) -> None:
         """`defaults` are weaker than all variables. `merges`: Ansible's `hash_behaviour = merge`."""
-        self.groups = {"all": Group("all", children=["ungrouped"]), "ungrouped": Group("ungrouped")}
+        self.groups = {"all": Group("all", children={"ungrouped": None}), "ungrouped": Group("ungrouped")}
         self.warnings: list[str] = []
+        self.faults: list[GroupFault] = []
         self._defaults = defaults or {}
         self._merges = merges
-        self._own: dict[str, dict[str, Origin]] = {}  # host -> the variables on its lines
-        self._complete: dict[str, dict[str, Origin]] = {}
-        self._hosts: dict[str, dict[str, None]] = {}
-        self._above: dict[str, list[Group]] = {}  # host -> its groups, from weak to strong
+        self._lines: dict[str, list[_Line]] = {}  # by host
+        self._entries = 0
         self._files: VariableFiles = lambda _kind, _name: ()
         self._seen: set[tuple[str, int]] = set()
+        self._layers: dict[str, list[Mapping[str, Origin]]] = {}  # by host, from weak to strong
+        self._chosen: dict[tuple[int, object], dict[str, Origin]] = {}  # by the id of a layer, and what chose from it
+        self.hosts_of = functools.cache(self._hosts_of)
+        self.groups_of = functools.cache(self._groups_of)
 
     def add(self, document: Any, *, name: str) -> None:
-        """Read a document from the file `name`. Raises UsageError if it is not an inventory."""
+        """Read a document from the file `name`. Raises UsageError if it is not an inventory, or has too many hosts."""
         if document is None:
             raise UsageError(f"{name} is empty", hint="inventory.example.yaml shows the format")
         self._seen.clear()
         for group, body in mapping(document, ("the inventory",)).items():
             self._read(group, body, ())
-            if group != "all" and group not in self.groups["all"].children:
-                self.groups["all"].children.append(group)
+            if group != "all":
+                self.groups["all"].children[group] = None
 
     def finish(self, files: VariableFiles | None = None) -> None:
-        """Work out which hosts each group has, and read `group_vars`. Raises UsageError."""
-        self._measure("all", 0, ())
-        named = [group for name, group in self.groups.items() if name not in ("all", "ungrouped")]
-        grouped = {host for group in named for host in group.hosts}
-        self.groups["ungrouped"].hosts = {host: None for host in self._own if host not in grouped}
-        self._hosts = {
-            name: dict.fromkeys(host for below in self._below(name) for host in self.groups[below].hosts)
-            for name in self.groups
+        """Order the groups, and read `group_vars`."""
+        self._measure()
+        self.groups["ungrouped"].hosts = {
+            host: None
+            for host, lines in self._lines.items()
+            if lines[0].group in ("all", "ungrouped") and all(line.group in ("all", "ungrouped") for line in lines)
         }
-        for group in sorted(self.groups.values(), key=lambda group: (group.depth, group.priority, group.name)):
-            for host in self._hosts[group.name]:
-                self._above.setdefault(host, []).append(group)
         self._files = files or self._files
         for name, group in self.groups.items():
             try:
                 for variables in self._files("group_vars", name):
                     self._set(group.from_files, _origins(variables, (name, "vars")))
-            except OtherFileError as error:
-                group.faults.append(error)
             except UsageError as error:
-                group.errors.append(error)
-                group.seems_cluster |= isinstance(error, ClusterFileError)
+                self.faults.append(GroupFault(name, error, seems_cluster=isinstance(error, ClusterFileError)))
 
     def variables_of_group(self, name: str) -> dict[str, Origin]:
         """Return the variables that the group itself sets."""
@@ -121,48 +125,53 @@ class GroupTree:
         self._set(result, self.groups[name].from_files)
         return result
 
-    def faults_of(self, clusters: Collection[str]) -> dict[str, UsageError]:
-        """Return, for each of `clusters` that uses a faulty group, the first fault. Other faults become warnings.
+    def below(self, group: str) -> list[str]:
+        """Return the group and all groups below it, level by level."""
+        return _reached([group], lambda name: self.groups[name].children)
 
-        Raises UsageError if there is no cluster, or if it is unknown whom an error concerns."""
-        found: dict[str, UsageError] = {}
-        faulty = [group for group in self.groups.values() if group.errors or group.faults]
-        for group in sorted(faulty, key=lambda group: not group.errors):
-            first, users = [*group.errors, *group.faults][0], self._users(group.name, clusters)
-            if not users and (group.errors or not clusters):
-                raise first
-            if not users:
-                self.warnings.append(f"skipped, because no cluster uses the group: {first}")
-            for name in users:
-                found.setdefault(name, first)
-        return found
+    def above(self, groups: Iterable[str]) -> list[str]:
+        """Return the groups and all groups above them."""
+        return _reached(["all", *groups], lambda name: self.groups[name].parents)
 
-    def _users(self, group: str, clusters: Collection[str]) -> list[str]:
-        """Return the clusters that the group is a part of. If there is none, those whose hosts it gives variables."""
-        owners = [name for name in clusters if group in self._below(name)]
-        below = set(self._below(group))
-        if owners:
-            return [name for name in clusters if name in owners or name in below]
-        return [
-            name for name in clusters if name in below or not self._hosts[name].keys().isdisjoint(self._hosts[group])
-        ]
-
-    def hosts_of(self, group: str) -> list[str]:
+    def _hosts_of(self, group: str) -> list[str]:
         """Return the hosts of the group and its subgroups, in the order of the file."""
-        return list(self._hosts[group])
+        return list(dict.fromkeys(host for below in self.below(group) for host in self.groups[below].hosts))
 
-    def variables_of(self, host: str) -> Mapping[str, Origin]:
-        """Return the host's variables, each with the place where its value is defined. Raises UsageError."""
-        if host not in self._complete:
-            above = self._above[host]
-            result = dict(self._defaults)
-            for layer in (*(group.variables for group in above), *(group.from_files for group in above)):
-                self._set(result, layer)
-            self._set(result, self._own[host])
-            for variables in self._files("host_vars", host):
-                self._set(result, _origins(variables, ("host_vars", host)))
-            self._complete[host] = result
-        return self._complete[host]
+    def _groups_of(self, host: str) -> list[Group]:
+        """Return the groups that give the host their variables, from weak to strong."""
+        is_ungrouped = host in self.groups["ungrouped"].hosts
+        own = ["ungrouped"] if is_ungrouped else [one.group for one in self._lines[host] if one.group != "ungrouped"]
+        groups = (self.groups[name] for name in self.above(own))
+        return sorted(groups, key=lambda group: (group.depth, group.priority, group.name))
+
+    def variables_of(self, host: str, is_wanted: Callable[[str], bool] = bool) -> Mapping[str, Origin]:
+        """Return the host's variables whose names are wanted, each with the place of its value. Raises UsageError."""
+        result: dict[str, Origin] = {}
+        for layer in self._layers_of(host):
+            if (key := (id(layer), is_wanted)) not in self._chosen:
+                self._chosen[key] = {name: origin for name, origin in layer.items() if is_wanted(name)}
+            self._set(result, self._chosen[key])
+        return result
+
+    def variable_of(self, host: str, name: str) -> Origin | None:
+        """Return one of the host's variables. Raises UsageError."""
+        result: dict[str, Origin] = {}
+        for layer in self._layers_of(host):
+            if name in layer:
+                self._set(result, {name: layer[name]})
+        return result.get(name)
+
+    def _layers_of(self, host: str) -> list[Mapping[str, Origin]]:
+        if host not in self._layers:
+            above, first = self.groups_of(host), self._lines[host][0]
+            # As in Ansible, `host:port` counts only where a host occurs first.
+            own = _origins({} if first.port is None else {"ansible_port": first.port}, (first.group, host))
+            for line in self._lines[host]:
+                self._set(own, _origins(line.variables, (line.group, host)))
+            files = [_origins(variables, ("host_vars", host)) for variables in self._files("host_vars", host)]
+            layers = (self._defaults, *(one.variables for one in above), *(one.from_files for one in above), own)
+            self._layers[host] = [layer for layer in (*layers, *files) if layer]
+        return self._layers[host]
 
     def _set(self, variables: dict[str, Origin], stronger: Mapping[str, Origin]) -> None:
         for name, new in stronger.items():
@@ -173,85 +182,125 @@ class GroupTree:
                 self.warnings.append(f"{' -> '.join(new.path)} -> raftctl: is set twice, and only one of them counts")
             variables[name] = new
 
-    def _below(self, group: str) -> list[str]:
-        """Return the group and all groups below it, level by level."""
-        names, known = [group], {group}
-        for name in names:  # the list grows meanwhile
-            names += [child for child in self.groups[name].children if child not in known]
-            known.update(self.groups[name].children)
-        return names
-
     def _read(self, name: str, body: Any, above: tuple[str, ...]) -> None:
         path = (*above, name)
-        group = self.groups.setdefault(name, Group(name))
-        if (name, id(body)) in self._seen:  # a YAML alias: read it only once
+        if name not in self.groups:
+            self.groups[name] = Group(name)
+        if body is None or (name, id(body)) in self._seen:  # a YAML alias: read it only once
             return
         self._seen.add((name, id(body)))
+        if isinstance(body, Repeated):
+            self.faults.append(GroupFault(name, body.error))
+            for one in body.values:  # they say whom the fault concerns
+                self._read(name, one, above)
+            return
         try:
             sections = mapping(body, path)
         except UsageError as error:
-            group.faults += [] if name.startswith(FOR_ANCHORS) else [error]
+            self.faults += [] if name.startswith(FOR_ANCHORS) else [GroupFault(name, error)]
             return
         for key, content in sections.items():
             if key in _GROUP_KEYS:
-                try:
-                    self._read_section(group, key, content, path)
-                except UsageError as error:
-                    group.errors.append(error)
-                    group.seems_cluster |= key == "vars" and _mentions_settings(content)
+                self._read_section(self.groups[name], key, content, path)
             elif not key.startswith(FOR_ANCHORS) and not name.startswith(FOR_ANCHORS):
                 hint = suggestion(key, _GROUP_KEYS) + " (variables go under vars)"
-                unknown = UsageError(f"{' -> '.join((*path, key))}: is not a section of a group", hint=hint)
+                unknown = error_at((*path, key), "is not a section of a group", hint=hint)
                 has_settings = key == "raftctl" or (isinstance(content, Mapping) and "raftctl" in content)
                 is_cluster = has_settings and ("hosts" in sections or "children" in sections)
-                (group.errors if is_cluster else group.faults).append(unknown)
-                group.seems_cluster |= is_cluster
+                self.faults.append(GroupFault(name, unknown, seems_cluster=is_cluster))
 
     def _read_section(self, group: Group, key: str, content: Any, path: tuple[str, ...]) -> None:
-        if key == "vars":
-            variables = dict(mapping(content, (*path, key)))
-            priority = Fields(variables, (*path, key))
-            group.priority = priority.integer("ansible_group_priority", group.priority, low=-(1 << 63), high=1 << 63)
-            self._set(group.variables, _origins(variables, (group.name, key)))
-        elif key == "hosts":
-            for pattern, own in _named(content, (*path, key)).items():
-                self._read_hosts(group, pattern, mapping(own, (*path, pattern)), (*path, key))
-        else:
-            for child, child_body in _named(content, (*path, key)).items():
-                if child not in group.children:
-                    group.children.append(child)
-                self._read(child, child_body, path)
-
-    def _read_hosts(self, group: Group, pattern: str, variables: Mapping[str, Any], path: tuple[str, ...]) -> None:
-        """Add the hosts of a pattern. As in Ansible, `host:port` counts only where a host occurs first."""
-        port = {}
-        if found := _WITH_PORT.fullmatch(pattern):
-            pattern, port = found[1] or found[2], {"ansible_port": int(found[3])}
-        for host in expand(pattern, path):
-            group.hosts[host] = None
-            own = self._own.setdefault(host, _origins(port, (group.name, host)))
-            self._set(own, _origins(variables, (group.name, host)))
-
-    def _measure(self, name: str, depth: int, above: tuple[str, ...]) -> None:
-        """Set the depth of the group and of all groups below it, and refuse cycles.
-
-        A group that occurs several times in the file can create a cycle."""
-        if name in above:
-            fault((*above, name), "a group cannot contain itself")
-        group = self.groups[name]
-        if depth and depth <= group.depth:
+        where = (*path, key)
+        try:
+            # For `hosts` and `children`, Ansible also accepts a single name.
+            entries = {content: None} if isinstance(content, str) and key != "vars" else mapping(content, where)
+            if key == "vars":
+                self._set(group.variables, _origins(entries, (group.name, key)))
+                own = Fields({"ansible_group_priority": entries.get("ansible_group_priority")}, where)
+                group.priority = own.integer("ansible_group_priority", group.priority, low=-(1 << 63), high=1 << 63)
+                return
+        except UsageError as error:
+            words = tuple(dict.fromkeys(_words(content)))
+            is_cluster = key == "vars" and any(word.partition("=")[0].strip(" :") == "raftctl" for word in words)
+            self.faults.append(GroupFault(group.name, error, None if key == "vars" else words, is_cluster))
+            # A cluster must not vanish with the fault: only a file in `group_vars` may show that a child is one.
+            for part in _parts(content) if key == "children" else ():
+                self._read_section(group, key, part, path)
             return
-        if depth > NESTING_MAX:
-            fault((name,), f"groups are nested more than {NESTING_MAX} deep")
-        group.depth = depth
-        for child in group.children:
-            self._measure(child, depth + 1, (*above, name))
+        for name, body in entries.items():
+            if key == "hosts":
+                self._read_hosts(group, name, body, path)
+            else:
+                group.children[name] = None
+                self._read(name, body, path)
+
+    def _read_hosts(self, group: Group, written: str, variables: Any, path: tuple[str, ...]) -> None:
+        pattern, port = without_port(written)
+        try:
+            line = _Line(group.name, mapping(variables, (*path, written)), port)
+            hosts = expand(pattern, (*path, "hosts"))
+        except UsageError as error:
+            self.faults.append(GroupFault(group.name, error.with_traceback(None), (written,)))
+            return
+        self._entries += len(hosts)
+        if self._entries > ENTRIES_MAX:
+            what = f"the groups list more than {ENTRIES_MAX:,} hosts together"
+            raise LimitError(f"{' -> '.join((*path, 'hosts', pattern))}: {what}", hint="check the ranges and aliases")
+        for host in hosts:
+            group.hosts[host] = None
+            self._lines.setdefault(host, []).append(line)
+
+    def _measure(self) -> None:
+        """Set the depth and the parents of each group.
+
+        A group that is too deep, or in or below a cycle, is faulty and loses its children. Those are faulty too."""
+        for name, group in self.groups.items():
+            for child in group.children:
+                self.groups[child].parents.append(name)
+        waiting = {name: len(group.parents) for name, group in self.groups.items()}  # for the depth of so many parents
+        ready = [] if waiting["all"] else [self.groups["all"]]
+        for group in ready:  # the list grows meanwhile
+            del waiting[group.name]
+            for child in map(self.groups.__getitem__, group.children):
+                child.depth = max(child.depth, group.depth + 1)
+                waiting[child.name] -= 1
+                ready += [] if waiting[child.name] else [child]
+        too_deep = f"groups are nested more than {NESTING_MAX} deep"
+        errors = {one.name: error_at((one.name,), too_deep) for one in ready if one.depth > NESTING_MAX}
+        for name in waiting:
+            trail: dict[str, None] = {}
+            while name not in trail and name not in errors:
+                trail[name] = None
+                name = next(parent for parent in self.groups[name].parents if parent in waiting)
+            cycle = (name, *reversed([*trail][[*trail].index(name) :])) if name in trail else ()
+            errors |= dict.fromkeys(trail, errors.get(name) or error_at(cycle, "a group cannot contain itself"))
+        for name, error in errors.items():
+            self.faults.append(GroupFault(name, error))
+            self.groups[name].children = {}
+            self.groups[name].parents = []
 
 
-def _mentions_settings(variables: Any) -> bool:
-    """Whether `raftctl` stands in a section `vars` that is wrong: as a key, or in a text or a list instead of keys."""
-    items = variables if isinstance(variables, list) else [variables]
-    return any(isinstance(item, str | Mapping) and "raftctl" in item for item in items)
+def _reached(starts: Iterable[str], following: Callable[[str], Iterable[str]]) -> list[str]:
+    names = list(dict.fromkeys(starts))
+    known = set(names)
+    for name in names:  # the list grows meanwhile
+        new = [other for other in following(name) if other not in known]
+        names += new
+        known.update(new)
+    return names
+
+
+def _parts(value: Any) -> list[Any]:
+    """Return the items of a list, or the values of a repeated key."""
+    return value.values if isinstance(value, Repeated) else value if isinstance(value, list) else []
+
+
+def _words(value: Any) -> Iterator[str]:
+    """Yield all keys and texts in `value`."""
+    if isinstance(value, str | int | float):
+        yield str(value)
+    for part in (*value, *value.values()) if isinstance(value, Mapping) else _parts(value):
+        yield from _words(part)
 
 
 def _origins(variables: Mapping[str, Any], path: tuple[str, ...]) -> dict[str, Origin]:
@@ -260,45 +309,5 @@ def _origins(variables: Mapping[str, Any], path: tuple[str, ...]) -> dict[str, O
 
 def _merged(weak: Any, strong: Any) -> Any:
     if not isinstance(weak, Mapping) or not isinstance(strong, Mapping):
-        return strong
+        return weak if isinstance(weak, Repeated) and isinstance(strong, Mapping) else strong
     return {**weak, **{key: _merged(weak.get(key), value) for key, value in strong.items()}}
-
-
-def _named(value: Any, path: tuple[str, ...]) -> Mapping[str, Any]:
-    """Read a group's `hosts` or `children` key. Ansible accepts a mapping or a single name."""
-    return {value: None} if isinstance(value, str) else mapping(value, path)
-
-
-def expand(pattern: str, path: tuple[str, ...]) -> list[str]:
-    """Expand a host pattern: db[1:3], db[01:12], db[a:c], db[0:10:2], r[1:2]-db[1:3]."""
-    parts: list[list[str]] = []
-    end = 0
-    for match in _RANGE.finditer(pattern):
-        parts += [[pattern[end : match.start()]], list(_range(match, pattern, path))]
-        end = match.end()
-    parts.append([pattern[end:]])
-    if math.prod(map(len, parts)) > HOSTS_MAX:
-        fault((*path, pattern), f"expands to more than {HOSTS_MAX} hosts")
-    return ["".join(pieces) for pieces in itertools.product(*parts)]
-
-
-def _range(match: re.Match[str], pattern: str, path: tuple[str, ...]) -> Iterator[str]:
-    first, last, step_text = match[1] or "0", match[2], match[3] or "1"
-    letters = string.ascii_letters
-    step = int(step_text) if re.fullmatch(r"[0-9]{1,9}", step_text) else 0
-    if step and re.fullmatch(r"[0-9]{1,9}", first) and re.fullmatch(r"[0-9]{1,9}", last):
-        numbers = range(int(first), int(last) + 1, step)
-        width = len(first) if first.startswith("0") and len(first) > 1 else 0
-        if width and len(last) != width:
-            fault((*path, pattern), "both ends of a zero-padded range must have the same number of digits")
-        names = (str(number).zfill(width) for number in numbers)
-    elif step and len(first) == len(last) == 1 and first in letters and last in letters:
-        numbers = range(letters.index(first), letters.index(last) + 1, step)
-        names = (letters[number] for number in numbers)
-    else:
-        fault((*path, pattern), "contains an invalid range", hint="write db[1:3], db[01:12] or db[a:c]")
-    if len(numbers) == 0:
-        fault((*path, pattern), "the end of the range is before its start")
-    if len(numbers) > HOSTS_MAX:
-        fault((*path, pattern), f"expands to more than {HOSTS_MAX} hosts")
-    return names

@@ -26,7 +26,7 @@ from raftctl.cluster.settings.variables import PREFIX
 from raftctl.cluster.settings.vip import INTERFACE_NAME, parse_address
 from raftctl.cluster.state import BANDWIDTH_MAX, DEFAULT_ENGINE, GRACE_SECONDS_MAX, Engine, MemberRole, Settings
 from raftctl.errors import UsageError
-from raftctl.inventory import mistakes, model, relations
+from raftctl.inventory import isolation, mistakes, model
 from raftctl.inventory.ansible import is_safe
 from raftctl.inventory.backup_settings import backup_settings, written_backup
 from raftctl.inventory.checksum_settings import checksum_settings
@@ -40,9 +40,10 @@ from raftctl.inventory.fields import (
     mapping,
     suggestion,
 )
+from raftctl.inventory.group_faults import faults_of_groups
 from raftctl.inventory.group_settings import CHANGEABLE, group_settings, refuse_group_setting
 from raftctl.inventory.groups import FOR_ANCHORS, GroupTree, Origin
-from raftctl.inventory.isolation import faults_among
+from raftctl.inventory.limits import MEMBERS_MAX
 from raftctl.inventory.model import (
     AdminLogin,
     ClusterInventory,
@@ -57,7 +58,7 @@ from raftctl.inventory.notify_settings import masked, notify_settings
 from raftctl.inventory.publish_settings import publish_settings, written_publish
 from raftctl.inventory.sources import read_inventory
 from raftctl.inventory.ssh_access import ssh_access
-from raftctl.inventory.yaml_file import parse_yaml
+from raftctl.inventory.yaml_file import Repeats, parse_yaml
 
 # The settings that `raftctl config` can change: name in the inventory -> field of Settings.
 SETTINGS = {
@@ -164,20 +165,24 @@ def parse_inventory(data: bytes, path: str | Path = "inventory.yaml") -> Invento
 
     `path` names the file in errors. Raises UsageError."""
     tree = GroupTree()
-    tree.add(parse_yaml(data, name=str(path)), name=str(path))
+    tree.add(parse_yaml(data, name=str(path), repeats=Repeats.MARKED), name=str(path))
     tree.finish()
     return _inventory_from(tree, Path(path)).faultless()
 
 
 def _inventory_from(tree: GroupTree, path: Path) -> Inventory:
     """Build the model from the groups read from `path`. Raises UsageError."""
-    names = [name for name, group in tree.groups.items() if group.seems_cluster or _is_cluster(name, tree)]
-    faults = tree.faults_of(names)
-    misspelled = mistakes.misspelled_clusters(tree, names)
+    seeming = {one.group for one in tree.faults if one.seems_cluster}
+    names = [name for name in tree.groups if name in seeming or _is_cluster(name, tree)]
+    if tree.faults and not names:
+        raise tree.faults[0].error
+    faults, skipped = faults_of_groups(tree, names)
+    misspelled = mistakes.misspelled_clusters(tree, set(names))
     near = [text for texts in misspelled.values() for text in texts]
     if not names:
         raise UsageError(
             f"{path} contains no cluster: no group has `raftctl:` in its vars",
+            causes=tree.warnings[:3],
             hint=near[0] if near else "inventory.example.yaml shows the format; in INI: raftctl={} under [GROUP:vars]",
         )
     clusters, warnings = {}, near
@@ -188,8 +193,8 @@ def _inventory_from(tree: GroupTree, path: Path) -> Inventory:
             faults[name] = error
         else:
             warnings += own_warnings
-    faults |= faults_among(clusters)
-    unique = tuple(dict.fromkeys([*tree.warnings, *warnings]))
+    faults |= isolation.faults_among(clusters)
+    unique = tuple(dict.fromkeys([*tree.warnings, *skipped, *warnings]))
     found = {
         name: FaultyCluster.of(name, path, faults[name])
         if name in faults
@@ -210,6 +215,9 @@ def _is_cluster(group: str, tree: GroupTree) -> bool:
 
 def _checked_cluster(name: str, tree: GroupTree, path: Path) -> tuple[ClusterInventory, list[str]]:
     """Return the cluster, and warnings about the variables of its hosts. Raises UsageError."""
+    if (count := len(tree.hosts_of(name))) > MEMBERS_MAX:
+        hint = "check its ranges and child groups: each group with `raftctl:` in its vars is one cluster"
+        fault((name,), f"has {count:,} hosts, and a cluster can have at most {MEMBERS_MAX}", hint=hint)
     section = _section(name, tree, path)
     top = Fields(section or {}, (name, "raftctl"))
     cluster = _cluster(name, tree, path, top)
@@ -217,10 +225,10 @@ def _checked_cluster(name: str, tree: GroupTree, path: Path) -> tuple[ClusterInv
     if isinstance(backup := top.unchecked("backup"), Mapping) and backup and backup.get("repository") is None:
         warnings.append(f"{name} -> raftctl -> backup: has no repository, so backups are off")
     beside: dict[str, Origin] = {}
+    known = sorted(top.known)
     for host in cluster.hosts:
-        variables = tree.variables_of(host.name)
-        warnings += mistakes.without_effect(variables)
-        beside |= {key: origin for key, origin in variables.items() if key in top.known}
+        warnings += mistakes.without_effect(tree.variables_of(host.name, mistakes.is_of_interest))
+        beside |= {key: origin for key in known if (origin := tree.variable_of(host.name, key))}
     warnings += mistakes.misplaced(
         cluster, section, beside, lambda other: _cluster(name, tree, path, Fields(other, (name, "raftctl")))
     )
@@ -242,12 +250,21 @@ def _section(cluster: str, tree: GroupTree, path: Path) -> Mapping[str, Any] | N
     return None if first is None else mapping(first, where)
 
 
-def _values(host: str, tree: GroupTree, path: Path) -> dict[str, Any]:
-    """Return the variables that the host's templates can use."""
-    is_address = re.fullmatch(r"[0-9.]+|.*:.*", host)
-    values = {variable: origin.value for variable, origin in tree.variables_of(host).items()}
-    values |= {"inventory_hostname": host, "inventory_hostname_short": host if is_address else host.partition(".")[0]}
-    return values | {"inventory_dir": os.path.abspath(path if presence.is_dir(path) else path.parent)}  # noqa: PTH100
+def _values(host: str, tree: GroupTree, path: Path) -> Callable[[str], Any]:
+    """Return a function that looks up a variable for the host's templates, and raises KeyError for an unknown one."""
+
+    def value(name: str) -> Any:
+        if name == "inventory_dir":
+            return os.path.abspath(path if presence.is_dir(path) else path.parent)  # noqa: PTH100
+        if name == "inventory_hostname":
+            return host
+        if name == "inventory_hostname_short":
+            return host if re.fullmatch(r"[0-9.]+|.*:.*", host) else host.partition(".")[0]
+        if (origin := tree.variable_of(host, name)) is None:
+            raise KeyError(name)
+        return origin.value
+
+    return value
 
 
 def changed_settings(path: Path, cluster: str, running: Settings, changes: Mapping[str, Any]) -> Settings:
@@ -284,7 +301,7 @@ def changed_settings(path: Path, cluster: str, running: Settings, changes: Mappi
             fault((*where, *name.split(".")), "has no value")
         _put(section, name, value, where)
     checked = _cluster(cluster, tree, path, Fields(section, where))
-    relations.check({cluster: checked})
+    isolation.check(checked)
     after = msgspec.structs.replace(running, **{field: getattr(checked.settings, field) for field in known.values()})
     if [*map(format_duration, times_of(after))] == [*map(format_duration, times_of(running))]:
         return with_times(after, *times_of(running))  # writing and reading a time may change its last digit
@@ -489,11 +506,11 @@ def _acknowledge_from(top: Fields, engine: Engine) -> str:
 def _host(name: str, cluster: str, tree: GroupTree, path: Path, mysql: _MySQLDefaults) -> InventoryHost:
     if not is_valid(name):
         fault((cluster, name), f"a host name must be {NAME_RULE}")
-    variables = tree.variables_of(name)
+    variables = tree.variables_of(name, mistakes.is_of_interest)
     known = _values(name, tree, path)
     values = {
-        variable: filled(value, known)
-        for variable, value in known.items()
+        variable: filled(origin.value, known)
+        for variable, origin in variables.items()
         if variable.startswith(("ansible_", "raftctl_")) and variable not in mistakes.PLAYBOOK_VARIABLES
     }
     # The path in an error names the cluster, unless the value is defined in the vars of another group.

@@ -52,6 +52,14 @@ _UNUSED: Final = {
 }
 
 
+def is_of_interest(variable: str) -> bool:
+    """Whether raftctl uses a host's variable with this name, or may take it for a mistake. Groups have thousands."""
+    prefix = variable.lower().replace("raft_ctl", "raftctl").partition("_")[0]
+    if variable == "role" or variable.startswith(("ansible_", "raftctl")) or variable.endswith("private_key_file"):
+        return True
+    return resembles_raftctl(prefix) or _meant_for_the_connection(variable) is not None
+
+
 def check_names(host: str, variables: Mapping[str, Origin], settings: Collection[str]) -> None:
     """Raise UsageError for a misspelled or misplaced `raftctl`. `settings`: the names of a host's own settings."""
     for variable, origin in variables.items():
@@ -82,7 +90,7 @@ def misspelled_clusters(tree: GroupTree, clusters: Collection[str]) -> dict[str,
 
 @functools.cache  # hundreds of hosts have the same variables
 def resembles_raftctl(word: str) -> bool:
-    return bool(difflib.get_close_matches(word.lower(), ["raftctl"], cutoff=0.8))
+    return 5 <= len(word) <= 10 and bool(difflib.get_close_matches(word.lower(), ["raftctl"], cutoff=0.8))
 
 
 def misplaced(
@@ -139,5 +147,7 @@ def without_effect(variables: Mapping[str, Origin]) -> Iterator[str]:
 
 @functools.cache
 def _meant_for_the_connection(name: str) -> str | None:
+    if not re.search("an|sib|le_", name.lower()):  # difflib is slow, and two typing errors leave one of these
+        return None
     near = difflib.get_close_matches(name.lower(), _CONNECTION, n=1, cutoff=0.9)
     return f"did you mean {near[0]}?" if near else None

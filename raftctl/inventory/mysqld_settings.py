@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -32,12 +33,17 @@ def changed_variables(running: Mapping[str, str], changes: Mapping[str, Any], wh
             continue
         if not isinstance(value, str | int | float):
             fault((*where, key), "must be one value", hint="write a list as MySQL does, with commas")
-        after[name] = ("OFF", "ON")[value] if isinstance(value, bool) else str(value)
+        after[name] = ("OFF", "ON")[value] if isinstance(value, bool) else _without_separators(str(value))
         if after[name] != running.get(name) and (why := why_refused(name, after[name])):
             fault((*where, key), why, hint=_HINT)
     if len(after) > COUNT_MAX:
         fault(where, f"has more than {COUNT_MAX} variables", hint="keep the others in my.cnf")
     return dict(sorted(after.items()))
+
+
+def _without_separators(text: str) -> str:
+    """YAML lets people write 10_000, and MySQL does not."""
+    return text.replace("_", "") if re.fullmatch(r"[0-9]{1,3}(_[0-9]{3})+", text) else text
 
 
 def hint_for_variable(key: str) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 import shlex
@@ -12,6 +11,7 @@ from typing import Final
 from raftctl.errors import UsageError
 from raftctl.inventory.fields import Fields
 from raftctl.secret import Secret
+from raftctl.text_files import NOT_TEXT, SAVE_AS_UTF8, decoded, within_limit
 
 FILE_BYTES_MAX: Final = 1 << 16
 # What Go's strings.TrimSpace removes. Python's `strip` removes four control characters more.
@@ -34,28 +34,24 @@ def secret_file(section: Fields, key: str) -> str:
 
 
 def read_private(path: str, what: str) -> str:
-    """Return the text of a file that only its owner may read. `what` names it. Raises UsageError.
-
-    As in restic, a byte order mark decides between UTF-8 and UTF-16. Invalid bytes of UTF-8 become surrogates."""
+    """Return the text of a file that only its owner may read. `what` names it. Raises UsageError."""
     try:
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             if os.fstat(file.fileno()).st_mode & 0o077:
                 raise UsageError(f"other users can read or change {what}", hint=f"chmod 600 {shlex.quote(path)}")
             data = file.read(FILE_BYTES_MAX + 1) or b""
     except OSError as error:
-        hint = "the file must be on this machine: `raftctl bootstrap` copies its content to the hosts"
+        hint = "the file must be on this machine, not on the hosts"
         raise UsageError(f"cannot read {what}: {error.strerror}", hint=hint) from None
-    if len(data) > FILE_BYTES_MAX:
-        raise UsageError(f"{what} is larger than {FILE_BYTES_MAX // 1024} KiB", hint="check that it is the right file")
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", errors="replace")
-    return data.decode("utf-8-sig", errors="surrogateescape")
+    return decoded(within_limit(data, FILE_BYTES_MAX, name=what))
 
 
 def lines_of(path: str, what: str) -> Iterator[tuple[int, str]]:
     """Yield the lines with their numbers, except comments and empty ones. Raises UsageError."""
     for number, line in enumerate(map(str.strip, read_private(path, what).splitlines()), start=1):
         if line and not line.startswith("#"):
+            if NOT_TEXT in line:
+                raise UsageError(f"line {number} of {what} is not UTF-8 text", hint=SAVE_AS_UTF8)
             yield number, line
 
 
@@ -64,7 +60,7 @@ def read_password(path: str, what: str) -> Secret:
     password = read_private(path, what).strip(_SPACES)
     if not password:
         raise UsageError(f"{what} is empty", hint="write the password into it; `openssl rand -base64 32` makes one")
-    if re.search(r"[\0\ud800-\udfff]", password):
+    if "\0" in password or NOT_TEXT in password:
         hint = "use a password that is text; `restic key add` gives an existing repository a second one"
         raise UsageError(f"{what} is not UTF-8 text", hint=hint)
     return Secret(password)

@@ -5,16 +5,11 @@ errors can name the line. `raftctl.inventory.ansible` reads the rest."""
 
 from __future__ import annotations
 
-import ast
-import codecs
-import contextlib
 import functools
 import json
 import os
 import re
-import shlex
-import warnings
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,20 +18,21 @@ from raftctl.errors import UsageError
 from raftctl.inventory import ansible
 from raftctl.inventory.ansible import HASH_BEHAVIOUR, configured
 from raftctl.inventory.fields import mapping
-from raftctl.inventory.groups import ClusterFileError, GroupTree, OtherFileError
-from raftctl.inventory.yaml_file import parse_yaml, read_bytes
+from raftctl.inventory.groups import ClusterFileError, GroupFault, GroupTree
+from raftctl.inventory.ini_file import SECTION, IniFile
+from raftctl.inventory.limits import FILE_BYTES_MAX
+from raftctl.inventory.yaml_file import Repeats, parse_text
+from raftctl.text_files import NOT_TEXT, SAVE_AS_UTF8, LimitError, decoded, read_start, within_limit
 
 _YAML: Final = (".yml", ".yaml", ".json")  # in the order in which Ansible looks for them
 _NO_SOURCE: Final = re.compile(
     r"\..*|group_vars|host_vars|vars_plugins|.*(~|\.(pyc|pyo|swp|bak|rpm|md|txt|rst|orig|cfg|retry))"
 )
 _STARTS_LIKE_YAML: Final = re.compile(r"---|%YAML|\{|[^\s=]+\s*:(\s|$)")
-_SETTINGS_KEY: Final = re.compile(rb"""(?m)^[\s{"']*raftctl\b""")
+_FIRST_LINE: Final = re.compile(r"(?:\s*+[#;][^\r\n]*+)*+\s*+([^\r\n]*)")  # after the comments
+_SETTINGS_KEY: Final = re.compile(r"""(?m)(^|[{,])[ \t"']*raftctl\b""")
+_ESCAPED_PAIR: Final = re.compile(r"(?i)(?<!\\)\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2}")
 _DEPTH_MAX: Final = 20  # of directories: a symbolic link may form a loop
-
-_INI_SECTION: Final = re.compile(r"\[([^:\]\s]+)(?::(\w+))?\]\s*(?:[#;].*)?")
-_INI_CHILD: Final = re.compile(r"([^:\]\s]+)\s*(?:[#;].*)?")
-_INI_HINT: Final = "sections are [GROUP], [GROUP:vars] and [GROUP:children]; write variables as name=value"
 
 
 def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
@@ -48,17 +44,20 @@ def read_inventory(path: Path, *, skips_unreadable: bool = False) -> GroupTree:
     tree = GroupTree(defaults=defaults, merges=behaviour is not None and behaviour.value == "merge")
     is_directory = presence.is_dir(path)
     for source in _files(path, _is_source):
-        data = read_bytes(source)
+        data = read_start(source, FILE_BYTES_MAX + 1)
         try:
-            documents = _documents(source, data, frozenset(tree.groups))
+            documents, faults = _documents(source, data, tree.groups)
+            if faults and is_directory and not _seems_inventory(source, data):
+                raise faults[0].error
         except UsageError as error:
-            if not is_directory or source.suffix in (*_YAML, ".ini") or re.search(rb"(?i)raftctl|ansible|^#!", data):
+            if not is_directory or _seems_inventory(source, data):
                 raise
             tree.warnings.append(f"skipped a file that is no inventory: {error}")
             continue
         for document in documents:
             if document is not None or not is_directory:
                 tree.add(document, name=str(source))
+        tree.faults += faults
     base = path if is_directory else path.parent
     directories = {kind: base / kind for kind in ("group_vars", "host_vars") if presence.is_dir(base / kind)}
     tree.finish(functools.partial(_variables, directories, skips_unreadable=skips_unreadable))
@@ -69,18 +68,28 @@ def _is_source(entry: Path) -> bool:
     return not _NO_SOURCE.fullmatch(entry.name) and (presence.is_dir(entry) or presence.is_file(entry))
 
 
-def _documents(path: Path, data: bytes, groups: frozenset[str]) -> list[Any]:
+def _seems_inventory(path: Path, data: bytes) -> bool:
+    """Whether an unreadable file in the inventory's directory may hold a cluster. A dump may mention anything."""
+    if path.suffix in (*_YAML, ".ini"):
+        return True
+    if len(data) > FILE_BYTES_MAX or path.suffix == ".sql":
+        return not path.suffix
+    text = decoded(data).lower()
+    return "raftctl" in text or "ansible" in text or text.startswith("#!")
+
+
+def _documents(path: Path, data: bytes, groups: Collection[str]) -> tuple[list[Any], list[GroupFault]]:
     """Return the content of one source. Its first line decides between YAML and INI, if the suffix does not."""
     if path.suffix == ".toml" or (data.startswith((b"#!", b"\x7fELF")) and os.access(path, os.X_OK)):
-        return [ansible.listed(path)]
-    data = _plain(path, data)
-    text = data.decode(errors="replace")
-    first = next((line for line in map(str.strip, text.splitlines()) if line and line[0] not in "#;"), "")
-    if not _INI_SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
-        document = _structure(path, data) if first else None
+        return [ansible.listed(path)], []
+    text = _text(path, data)
+    first = found[1].strip() if (found := _FIRST_LINE.match(text)) else ""
+    if not SECTION.fullmatch(first) and (path.suffix in _YAML or not first or _STARTS_LIKE_YAML.match(first)):
+        document = _structure(path, text, Repeats.MARKED) if first else None
         is_plugin = isinstance(document, Mapping) and isinstance(document.get("plugin"), str)
-        return [ansible.listed(path) if is_plugin else document]
-    return _parse_ini(text, name=str(path), known=groups)
+        return [ansible.listed(path) if is_plugin else document], []
+    file = IniFile(text, name=str(path), known=groups)
+    return file.documents, file.faults
 
 
 def _variables(
@@ -89,22 +98,23 @@ def _variables(
     """Yield the content of each file that `group_vars` or `host_vars` (`kind`) has for `name`, if that exists."""
     if (directory := directories.get(kind)) is None:
         return
+    if NOT_TEXT in name:
+        raise UsageError(f"the name {name} has bytes that are not UTF-8 text", hint=SAVE_AS_UTF8)
     places = (f"{directory}/{name}{suffix}" for suffix in ("", *_YAML))
     found = next((Path(place) for place in places if os.access(place, os.F_OK)), None)
     if found is None and not os.access(directory, os.X_OK):
         raise UsageError(f"cannot read {directory}", hint="run this as a user that may read the directory")
     for path in _files(found, _holds_variables) if found and "/" not in name else ():
-        data = b""
+        text = ""
         try:
-            data = _plain(path, read_bytes(path))
-            yield mapping(_structure(path, data, repeats=b"raftctl" not in data), (str(path),))
+            text = _text(path, read_start(path, FILE_BYTES_MAX + 1))
+            repeats = Repeats.MARKED if "raftctl" in text else Repeats.LAST_WINS
+            yield mapping(_structure(path, text, repeats), (str(path),))
         except UsageError as error:
-            if _SETTINGS_KEY.search(data):
+            if _SETTINGS_KEY.search(text):
                 raise ClusterFileError(error.what, causes=error.causes, hint=error.hint) from None
-            if b"raftctl" in data:
+            if "raftctl" in text or not skips_unreadable:
                 raise
-            if not skips_unreadable:
-                raise OtherFileError(error.what, causes=error.causes, hint=error.hint) from None
 
 
 def _holds_variables(entry: Path) -> bool:
@@ -128,95 +138,20 @@ def _files(path: Path, is_wanted: Callable[[Path], bool], depth: int = 0) -> Ite
         yield from _files(entry, is_wanted, depth + 1)
 
 
-def _plain(path: Path, data: bytes) -> bytes:
-    """Return a file's content decrypted, in UTF-8, and without a byte order mark."""
-    if data.startswith(b"$ANSIBLE_VAULT"):
-        data = ansible.decrypted(path)
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", errors="replace").encode()
-    # Whole lines of comment may have any encoding.
-    return re.sub(
-        rb"(?m)^[ \t]*[#;].*",
-        lambda line: line[0].decode(errors="replace").encode(),
-        data.removeprefix(codecs.BOM_UTF8),
-    )
+def _text(path: Path, data: bytes) -> str:
+    """Return the text of a file with the content `data`, decrypted if need be."""
+    within_limit(data, FILE_BYTES_MAX, name=str(path))
+    return decoded(ansible.decrypted(path) if data.startswith(b"$ANSIBLE_VAULT") else data)
 
 
-def _structure(path: Path, data: bytes, *, repeats: bool = False) -> Any:
-    """Parse YAML or JSON. Unlike PyYAML's parser, Ansible accepts tabs in JSON, and after a key or value."""
-    parse = functools.partial(parse_yaml, name=str(path), repeats=repeats)
+def _structure(path: Path, text: str, repeats: Repeats) -> Any:
+    """Parse YAML or JSON. Ansible accepts more than PyYAML: tabs after a key or value, and all of JSON."""
+    if is_json := text.lstrip().startswith("{"):
+        text = _ESCAPED_PAIR.sub(lambda pair: json.loads(f'"{pair[0]}"'), text)
     try:
-        return parse(data)
-    except UsageError:
-        if b"\t" not in data:
+        return parse_text(text, name=str(path), repeats=repeats)
+    except UsageError as error:
+        if "\t" not in text or isinstance(error, LimitError):
             raise
-        with contextlib.suppress(ValueError, RecursionError):
-            json.loads(data)
-            return parse(data.replace(b"\t", b" "))
-        return parse(re.sub(rb"(?m)(?<=[:,])[ \t]+|[ \t]+(?=#|\r?$)", b" ", data))
-
-
-# --- the INI format -----------------------------------------------------------------------------------
-
-
-def _parse_ini(text: str, *, name: str, known: frozenset[str] = frozenset()) -> list[dict[str, Any]]:
-    """Return one document for each line, structured like a YAML inventory. Raises UsageError.
-
-    `name` is the file name for errors. `known`: the groups that earlier files have defined."""
-    documents: list[dict[str, Any]] = []
-    group, kind = "ungrouped", "hosts"
-    defined = {"all", "ungrouped", *known}
-    used: dict[str, int] = {}
-    for number, line in enumerate(map(str.strip, text.splitlines()), start=1):
-        if not line or line[0] in "#;":
-            continue
-        body: dict[str, Any] = {}
-        try:
-            if section := _INI_SECTION.fullmatch(line):
-                group, kind = section[1], section[2] or "hosts"
-                if kind not in ("hosts", "vars", "children"):
-                    raise ValueError(f"there is no section of the kind :{kind}")
-                if kind == "vars":
-                    used.setdefault(group, number)
-                else:
-                    defined.add(group)
-            else:
-                body[kind] = _entry(kind, line)
-                used |= {child: number for child in body.get("children", ()) if child not in used}
-        except ValueError as error:
-            raise UsageError(f"{name}: line {number}: {error}", hint=_INI_HINT) from None
-        documents.append({group: body})
-    for group, number in used.items():
-        if group not in defined:
-            hint = f"correct the name, or add a section [{group}]"
-            raise UsageError(f"{name}: line {number}: there is no group {group}", hint=hint)
-    return documents
-
-
-def _entry(kind: str, line: str) -> dict[str, Any]:
-    """Read a line of a section. Raises ValueError, without the line's text: that may hold a password."""
-    if line.startswith("[") and re.fullmatch(r"\[[^]]*\]?", line):
-        raise ValueError("this is no valid section: it must have both brackets, and no spaces")
-    if kind == "vars":
-        return dict([_assignment(line)])
-    if kind == "children":
-        if (child := _INI_CHILD.fullmatch(line)) is None:
-            raise ValueError("expected the name of a group")
-        return {child[1]: None}
-    host, *words = shlex.split(line, comments=True)
-    if "=" in host:
-        raise ValueError("expected a host. A variable belongs on its host's line, or in a section [GROUP:vars]")
-    comment = next((at for at, word in enumerate(words) if word.startswith(";")), None)
-    return {host: dict(map(_assignment, words[:comment]))}
-
-
-def _assignment(text: str) -> tuple[str, Any]:
-    """Read `name=value`. As in Ansible, a value is a Python literal if it can be one, and otherwise text."""
-    name, equals, value = map(str.strip, text.partition("="))
-    if not equals or not name:
-        raise ValueError("expected name=value. On a host's line, put values with spaces in quotes")
-    try:
-        with warnings.catch_warnings(action="ignore"):
-            return name, ast.literal_eval(value)
-    except ValueError, SyntaxError, TypeError, MemoryError, RecursionError:
-        return name, value
+    tabs = r"\t" if is_json else r"(?m)(?<=[:,])[ \t]+|(?<![ \t])[ \t]++(?=#|\r?$)"
+    return parse_text(re.sub(tabs, " ", text), name=str(path), repeats=repeats)

@@ -1,23 +1,42 @@
-"""Read a YAML file strictly.
+"""Read YAML as it was typed, and within the limits.
 
-Repeated keys, unknown tags and oversized files are errors. The message gives the line number if known.
-Plain PyYAML would silently keep the last of two equal keys, and turn `2026-01-01` into a date."""
+PyYAML parses, and this module builds the values from its events. PyYAML's own constructor would read `1.10` as 1.1 and
+`+10:00` as 600, silently keep the last of two equal keys, and need a kilobyte of memory for each value."""
 
 from __future__ import annotations
 
 import contextlib
+import enum
 import re
-from collections.abc import Hashable
-from pathlib import Path
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NoReturn
 
 import yaml
 
 from raftctl.errors import UsageError
+from raftctl.inventory.limits import (
+    DEPTH_MAX,
+    EXPANDED_BYTES_MAX,
+    FILE_BYTES_MAX,
+    SPLIT_HINT,
+    VALUE_BYTES,
+    VALUES_MAX,
+)
+from raftctl.text_files import LimitError, decoded, within_limit
 
-SIZE_MAX = 1 << 20  # bytes; the pure Python parser reads about 100 kB per second
-# PyYAML's scalar constructors raise these for `0x_`, numbers of 5,000 digits, `!!bool maybe`.
-_BAD_VALUE = (ValueError, KeyError, OverflowError, AttributeError, TypeError)
+_EXPLAINED_MAX: Final = 1 << 18  # characters; the parser in Python reads about 200 kB a second
+_TAG: Final = "tag:yaml.org,2002:"
+_MERGE: Final = object()  # the key `<<`
+_WORDS: Final[dict[str, bool | None]] = {
+    spelling: value
+    for words, value in (("yes true on", True), ("no false off", False), ("null ~ ", None))
+    for word in words.split(" ")
+    for spelling in (word, word.title(), word.upper())
+}
+_NUMBER: Final = re.compile(r"-?[0-9]{1,30}(\.[0-9]{1,30})?")
+_SCALARS: Final = yaml.SafeLoader("")  # for the types that `_Builder` leaves to PyYAML
+# PyYAML's scalar constructors raise these for `!!int 0x_`, numbers of 5,000 digits, `!!bool maybe`.
+_BAD_VALUE: Final = (ValueError, LookupError, OverflowError, AttributeError, TypeError)
 
 
 class VaultText:
@@ -33,97 +52,199 @@ class UnsafeText(str):
     __slots__ = ()
 
 
-class _Loader(yaml.SafeLoader):
-    """PyYAML's loader in pure Python: deep nesting raises RecursionError.
+class Repeated:
+    """The `values` of a key that a mapping has twice. Whoever needs the value raises `error`."""
 
-    With the faster loader of libyaml, deep nesting would crash the process."""
-
-
-class _LenientLoader(_Loader):
-    """Keeps the last of two equal keys, as Ansible does."""
+    def __init__(self, error: UsageError, *values: Any) -> None:
+        self.error, self.values = error, list(values)
 
 
-def _mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Any, Any]:
-    loader.flatten_mapping(node)  # merge keys: `<<: *defaults`
-    result: dict[Any, Any] = {}
-    own_keys: set[Any] = set()
-    for key_node, value_node in node.value:
-        key = loader.construct_object(key_node, deep=True)
-        if not isinstance(key, Hashable):
-            raise yaml.constructor.ConstructorError(None, None, "a key must be text", key_node.start_mark)
-        written_here = node.start_mark.index <= key_node.start_mark.index < node.end_mark.index
-        if written_here and key in own_keys and not isinstance(loader, _LenientLoader):
-            raise yaml.constructor.ConstructorError(
-                None, None, f"the key {key!r} is defined twice", key_node.start_mark
-            )
-        if written_here:
-            own_keys.add(key)
-        result[key] = loader.construct_object(value_node, deep=True)
-    return result
+class Repeats(enum.Enum):
+    """What happens to a key that a mapping has twice."""
+
+    REFUSED = enum.auto()
+    MARKED = enum.auto()  # its value is a `Repeated`
+    LAST_WINS = enum.auto()  # as in Ansible
 
 
-def _unsafe(loader: _Loader, node: Any) -> Any:
-    if not isinstance(node, yaml.ScalarNode):
-        return (
-            _mapping(loader, node) if isinstance(node, yaml.MappingNode) else loader.construct_sequence(node, deep=True)
-        )
-    return UnsafeText(loader.construct_scalar(node))
+def as_typed(text: str) -> int | float | str:
+    """Return a number only if it prints as `text` again. So `1.10`, `01` and `14:30` stay text."""
+    if (found := _NUMBER.fullmatch(text)) is None:
+        return text
+    number = float(text) if found[1] else int(text)
+    return number if str(number) == text else text
 
 
-_Loader.add_constructor("tag:yaml.org,2002:map", _mapping)
-_Loader.add_constructor("!unsafe", _unsafe)
-_Loader.add_constructor("!vault-encrypted", lambda _loader, _node: VaultText())
-_Loader.add_constructor("!vault", lambda _loader, _node: VaultText())
-# No setting is a date, so `2026-01-01` stays a string. So does a single `=`.
-_Loader.yaml_implicit_resolvers = {
-    first: [(tag, pattern) for tag, pattern in resolvers if not tag.endswith((":timestamp", ":value"))]
-    for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
-}
-# So does a time of day: YAML 1.1 reads `14:30` as the number 870.
-for _digit in "123456789":
-    _Loader.yaml_implicit_resolvers[_digit].insert(0, ("tag:yaml.org,2002:str", re.compile(r"[0-9]{1,2}:[0-5][0-9]$")))
+def parse_yaml(data: bytes, *, name: str, repeats: Repeats = Repeats.REFUSED, is_generated: bool = False) -> Any:
+    """Like `parse_text`, for the content of a file."""
+    text = decoded(within_limit(data, FILE_BYTES_MAX, name=name))
+    return parse_text(text, name=name, repeats=repeats, is_generated=is_generated)
 
 
-def _quickly(text: str) -> Any:
-    """Parse with libyaml, which is many times faster. Python still builds the tree, so deep nesting cannot crash."""
-    events, loader = yaml.CSafeLoader(text), _Loader("")
-    vars(loader).update(check_event=events.check_event, peek_event=events.peek_event, get_event=events.get_event)
-    return loader.get_single_data()
+def parse_text(text: str, *, name: str, repeats: Repeats = Repeats.REFUSED, is_generated: bool = False) -> Any:
+    """Return the document in `text`, None if it is empty. Keys are always text. Raises UsageError.
 
+    `name` is the file name for errors. `is_generated`: PyYAML has written the file, so its numbers are YAML's."""
 
-def read_bytes(path: Path) -> bytes:
-    """Return the content of the file. Raises UsageError."""
+    def parsed(parser: Any) -> Any:
+        try:
+            return _Builder(parser(text).get_event, name, repeats, _resolved if is_generated else as_typed).document()
+        except yaml.MarkedYAMLError as error:
+            if "nesting depth" in str(error.problem):  # libyaml reads ahead, and has a higher limit of its own
+                raise _too_deep(name, error.problem_mark) from None
+            raise
+
     try:
-        return path.read_bytes()
-    except OSError as error:
-        hint = "run this as a user that may read the file" if isinstance(error, PermissionError) else "check the path"
-        raise UsageError(f"cannot read {path}: {error.strerror or error}", hint=hint) from None
-
-
-def parse_yaml(data: bytes, *, name: str, repeats: bool = False) -> Any:
-    """Return the document in `data`, None if it is empty.
-
-    `name` is the file name for errors. `repeats`: allow repeated keys. Raises UsageError, with the line if known."""
-    if len(data) > SIZE_MAX:
-        raise UsageError(f"{name} is larger than {SIZE_MAX // 1024} KiB")
-    if yaml.__with_libyaml__:
-        with contextlib.suppress(yaml.YAMLError, RecursionError, *_BAD_VALUE):  # the other parser explains it better
-            return _quickly(data.decode())
-    try:
-        return yaml.load(data.decode(), Loader=_LenientLoader if repeats else _Loader)  # noqa: S506  (a SafeLoader)
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{name} is not UTF-8 text (byte {error.start})") from None
+        if yaml.__with_libyaml__:
+            if len(text) > _EXPLAINED_MAX:
+                return parsed(yaml.CSafeLoader)
+            with contextlib.suppress(yaml.YAMLError):  # the other parser accepts more, and explains errors better
+                return parsed(yaml.CSafeLoader)
+        return parsed(yaml.SafeLoader)
     except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
         hint = "check the indentation, colons and quotes there"
-        if "\N{NO-BREAK SPACE}".encode() in data:
+        if "\N{NO-BREAK SPACE}" in text:
             hint += "; the text also contains a no-break space (U+00A0), which YAML does not take for a space"
         parts = [part for part in (error.context, error.problem) if part and not part.startswith("while ")]
-        raise UsageError(f"{name}: {where}{', '.join(parts)}", hint=hint) from None
+        where = _place(name, error.problem_mark or error.context_mark)
+        raise UsageError(f"{where}: {', '.join(parts)}", hint=hint) from None
     except yaml.reader.ReaderError as error:
-        raise UsageError(f"{name} contains a character that YAML does not allow: {error.reason}") from None
-    except RecursionError:
-        raise UsageError(f"{name} is nested too deeply") from None
-    except _BAD_VALUE as error:
-        raise UsageError(f"{name} contains an invalid value: {error}") from None
+        raise UsageError(
+            f"{name} contains a character that YAML does not allow: {error.reason}", hint="save it as text in UTF-8"
+        ) from None
+    except ValueError:  # of the parser in Python, for an escape beyond Unicode
+        raise UsageError(f"{name} contains an invalid escape sequence") from None
+
+
+def _place(name: str, mark: Any) -> str:
+    return f"{name}: line {mark.line + 1}, column {mark.column + 1}" if mark else name
+
+
+def _too_deep(name: str, mark: Any) -> LimitError:
+    what = f"{_place(name, mark)}: is nested too deeply: more than {DEPTH_MAX} levels"
+    return LimitError(what, hint="check the brackets and aliases")
+
+
+def _resolved(text: str) -> Any:
+    tag = _SCALARS.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
+    return _constructed(tag, text) if tag in (f"{_TAG}int", f"{_TAG}float") else text
+
+
+def _constructed(tag: str, text: str) -> Any:
+    return _SCALARS.yaml_constructors[tag](_SCALARS, yaml.ScalarNode(tag, text))
+
+
+class _Builder:
+    """Builds one document. An alias shares its anchor's value, but counts as a copy: later steps may walk it."""
+
+    def __init__(self, next_event: Callable[[], Any], name: str, repeats: Repeats, plain: Callable[[str], Any]) -> None:
+        self._next, self._name, self._repeats, self._plain = next_event, name, repeats, plain
+        self._anchors: dict[str, tuple[Any, int, int] | None] = {}  # value, bytes and height; None until its end
+        self._values = self._bytes = self._deepest = 0
+
+    def document(self) -> Any:
+        self._next()
+        if type(self._next()) is yaml.StreamEndEvent:
+            return None
+        value = self._value(self._next(), 0)
+        self._next()
+        if type(event := self._next()) is not yaml.StreamEndEvent:
+            self._refuse(event, "expected a single document in the stream, but found another document")
+        return value
+
+    def _value(self, event: Any, depth: int, *, is_key: bool = False) -> Any:
+        self._values += 1
+        if self._values > VALUES_MAX:
+            raise LimitError(f"{self._name} has more than {VALUES_MAX:,} keys and values", hint=SPLIT_HINT)
+        kind, anchor = type(event), event.anchor
+        if kind is yaml.AliasEvent:
+            return self._alias(event, depth)
+        if anchor is None:
+            return self._scalar(event, is_key) if kind is yaml.ScalarEvent else self._collection(event, depth + 1)
+        before, deepest, self._deepest, self._anchors[anchor] = self._bytes, self._deepest, depth, None
+        value = self._scalar(event, is_key) if kind is yaml.ScalarEvent else self._collection(event, depth + 1)
+        self._anchors[anchor] = (value, self._bytes - before, self._deepest - depth)
+        self._deepest = max(deepest, self._deepest)
+        return value
+
+    def _alias(self, event: Any, depth: int) -> Any:
+        if (found := self._anchors.get(event.anchor)) is None:
+            what = "an alias inside of its own anchor" if event.anchor in self._anchors else "undefined alias"
+            self._refuse(event, f"found {what} {event.anchor!r}")
+        value, size, height = found
+        self._reach(event, depth + height)
+        self._bytes += size
+        if self._bytes > EXPANDED_BYTES_MAX:
+            what = f"with its aliases written out, the file is larger than {EXPANDED_BYTES_MAX // 10**6} MB"
+            hint = "look for aliases that repeat other aliases, and set what many hosts share in the vars of a group"
+            raise LimitError(f"{_place(self._name, event.start_mark)}: {what}", hint=hint)
+        return value
+
+    def _reach(self, event: Any, depth: int) -> None:
+        if depth > DEPTH_MAX:
+            raise _too_deep(self._name, event.start_mark)
+        self._deepest = max(self._deepest, depth)
+
+    def _scalar(self, event: Any, is_key: bool) -> Any:
+        text, tag = event.value, event.tag
+        self._bytes += VALUE_BYTES + len(text)
+        if is_key:
+            return _MERGE if text == "<<" and event.implicit[0] else text
+        if event.implicit[0]:  # neither quotes nor a tag
+            return _WORDS[text] if text in _WORDS else self._plain(text)
+        if tag in (None, "!", f"{_TAG}str"):
+            return text
+        if tag == "!unsafe":
+            return UnsafeText(text)
+        if tag in ("!vault", "!vault-encrypted"):
+            return VaultText()
+        if tag.removeprefix(_TAG) not in ("int", "float", "bool", "null", "binary", "timestamp"):
+            self._refuse(event, f"found the unknown tag {tag!r}")
+        with contextlib.suppress(*_BAD_VALUE, yaml.YAMLError):
+            if tag == f"{_TAG}binary" or len(text) < 100:  # a long `!!int 1:1:1...` takes quadratic time
+                return _constructed(tag, text)
+        return self._refuse(event, f"found an invalid value for the tag {tag!r}")
+
+    def _collection(self, start: Any, depth: int) -> Any:
+        if depth > self._deepest:
+            self._reach(start, depth)
+        self._bytes += VALUE_BYTES
+        if start.tag and start.tag.removeprefix(_TAG) not in ("!", "!unsafe", "map", "seq", "set", "omap", "pairs"):
+            self._refuse(start, f"found the unknown tag {start.tag!r}")
+        if type(start) is yaml.MappingStartEvent:
+            return self._mapping(depth)
+        items = []
+        while type(event := self._next()) is not yaml.SequenceEndEvent:
+            items.append(self._value(event, depth))
+        return items
+
+    def _mapping(self, depth: int) -> dict[str, Any]:
+        own: dict[str, Any] = {}
+        merged: dict[str, Any] = {}
+        while type(event := self._next()) is not yaml.MappingEndEvent:
+            key, value = self._value(event, depth, is_key=True), self._value(self._next(), depth)
+            if key is _MERGE:
+                for one in reversed(value) if isinstance(value, list) else [value]:
+                    if not isinstance(one, Mapping):
+                        self._refuse(event, "expected a mapping or a list of mappings after <<")
+                    merged |= one
+            elif not isinstance(key, str):
+                self._refuse(event, "a key must be text")
+            else:
+                own[key] = self._again(event, key, own[key], value) if key in own else value
+        return merged | own if merged else own
+
+    def _again(self, event: Any, key: str, earlier: Any, value: Any) -> Any:
+        if self._repeats is Repeats.LAST_WINS:
+            return value
+        if isinstance(earlier, Repeated):
+            earlier.values.append(value)
+            return earlier
+        what = f"{_place(self._name, event.start_mark)}: the key {key!r} is defined twice"
+        error = UsageError(what, hint="keep one of them")
+        if self._repeats is Repeats.REFUSED:
+            raise error
+        return Repeated(error, earlier, value)
+
+    def _refuse(self, event: Any, what: str) -> NoReturn:
+        raise UsageError(f"{_place(self._name, event.start_mark)}: {what}", hint="correct the YAML there")

@@ -17,9 +17,11 @@ from raftctl.cluster.codec import first_look
 from raftctl.cluster.state import DEFAULT_ENGINE, Engine, Member
 from raftctl.errors import EarlierFormatError, UsageError
 from raftctl.formats import require_readable
-from raftctl.inventory.yaml_file import parse_yaml, read_bytes
+from raftctl.inventory.limits import FILE_BYTES_MAX
+from raftctl.inventory.yaml_file import parse_yaml
 from raftctl.migrations.files import is_format_1_config, is_format_1_secrets, todays_config
 from raftctl.secret import Secret, derive_password
+from raftctl.text_files import read_bytes
 
 
 class RaftConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -123,7 +125,7 @@ class Secrets(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 def load(path: str | Path) -> ControllerConfig:
     """Read `controller.yaml`. Raises UsageError, which names the wrong setting."""
-    return parse_config(read_bytes(Path(path)), name=str(path))
+    return parse_config(read_bytes(Path(path), FILE_BYTES_MAX), name=str(path))
 
 
 def dump(config: ControllerConfig) -> bytes:
@@ -166,7 +168,7 @@ def dump_secrets(secrets: Secrets) -> bytes:
 
 def parse_config(data: bytes, *, name: str) -> ControllerConfig:
     """Parse `controller.yaml`. `name` is for error messages. Raises UsageError."""
-    document = parse_yaml(data, name=name)
+    document = parse_yaml(data, name=name, is_generated=True)
     require_readable(document, name=name)
     if is_format_1_config(document):
         raise EarlierFormatError(name)

@@ -252,7 +252,7 @@ def _config(data: bytes, *, name: str) -> tuple[today.ControllerConfig, bool]:
     """Parse a `controller.yaml` of either format. Also return whether 0.1.0 wrote it."""
     with contextlib.suppress(EarlierFormatError):
         return today.parse_config(data, name=name), False
-    document: dict[str, Any] = parse_yaml(data, name=name)
+    document: dict[str, Any] = parse_yaml(data, name=name, is_generated=True)
     if mysql := document.get("mysql"):
         if mysql.pop("user", "raftctl") != "raftctl":
             raise UsageError(f"{name}: mysql -> user must be raftctl", hint="run `raftctl bootstrap` of raftctl 0.1.0")

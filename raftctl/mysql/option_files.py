@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-_DEPTH_MAX: Final = 10  # mysqld skips includes that are nested deeper
+DEPTH_MAX: Final = 10  # mysqld skips includes that are nested deeper
 _DIRECTIVE: Final = re.compile(r"!\s*(includedir|include)\s+(.+)")
 _ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "s": " ", '"': '"', "'": "'", "\\": "\\"}
 # In all other names, `skip_` negates the rest.
@@ -24,6 +24,21 @@ class Option(NamedTuple):
     value: str
     path: str = ""
     line: int = 0
+
+
+class Line(NamedTuple):
+    """A line that is neither empty nor a comment. `group` is None before the file's first header."""
+
+    text: str
+    group: str | None
+    path: str
+    number: int
+    depth: int  # of includes
+
+    @property
+    def directive(self) -> tuple[str, str] | None:
+        """`include` or `includedir`, and its target."""
+        return (found[1], found[2]) if (found := _DIRECTIVE.fullmatch(self.text)) else None
 
 
 def server_groups(version: tuple[int, int, int], suffix: str = "") -> frozenset[str]:
@@ -66,29 +81,42 @@ def of_argument(argument: str) -> Option:
     return option(name, value if equals else None)
 
 
+def walk(
+    path: str, read: Callable[[str], bytes | None], included: Callable[[Line], Iterable[str]], depth: int = 0
+) -> Iterator[Line]:
+    """Yield the lines in mysqld's order. `included` returns the files that a line with `!` names.
+
+    Such a line comes after the lines of these files, because its own file's group goes on from there."""
+    group = None
+    for number, raw in enumerate((read(path) or b"").split(b"\n"), 1):
+        text = raw.decode(errors="replace").strip()
+        if not text or text[0] in "#;":
+            continue
+        if text[0] == "[":
+            group = text[1:].partition("]")[0].strip().lower()
+        line = Line(text, group, path, number, depth)
+        for other in included(line) if text[0] == "!" else ():
+            yield from walk(other, read, included, depth + 1) if depth < DEPTH_MAX else ()
+        yield line
+
+
+def files_named(kind: str, target: str, list_directory: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return the files of a `Line.directive`, in mysqld's order."""
+    if kind == "include":
+        return [target]
+    return [f"{target.rstrip('/')}/{name}" for name in sorted(list_directory(target)) if name.endswith(".cnf")]
+
+
 def _as_written(
     path: str,
     groups: Collection[str],
     read: Callable[[str], bytes | None],
     list_directory: Callable[[str], Iterable[str]],
-    depth: int = 0,
 ) -> Iterator[tuple[str, str | None, str, int]]:
-    is_wanted = False
-    for number, raw in enumerate((read(path) or b"").split(b"\n"), 1):
-        text = raw.decode(errors="replace").strip()
-        if directive := _DIRECTIVE.fullmatch(text):
-            kind, target = directive.groups()
-            paths = [target]
-            if kind == "includedir":
-                names = sorted(name for name in list_directory(target) if name.endswith(".cnf"))
-                paths = [f"{target.rstrip('/')}/{name}" for name in names]
-            for included in paths if depth < _DEPTH_MAX else ():
-                yield from _as_written(included, groups, read, list_directory, depth + 1)
-        elif text.startswith("["):
-            is_wanted = text[1:].partition("]")[0].strip().lower() in groups
-        elif is_wanted and text and text[0] not in "#;!":
-            name, equals, value = _without_comment(text).partition("=")
-            yield name.strip(), _unquoted(value.strip()) if equals else None, path, number
+    for line in walk(path, read, lambda line: files_named(*line.directive, list_directory) if line.directive else ()):
+        if line.group in groups and line.text[0] not in "[!":
+            name, equals, value = _without_comment(line.text).partition("=")
+            yield name.strip(), _unquoted(value.strip()) if equals else None, line.path, line.number
 
 
 def option(name: str, value: str | None, path: str = "", line: int = 0) -> Option:

@@ -4,7 +4,6 @@ They are read once, with all that they include. The sandbox keeps the text and n
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 import stat
@@ -16,10 +15,10 @@ import msgspec
 
 from raftctl.bootstrap.install.mysqld_options import FILE_NAME
 from raftctl.errors import UsageError
+from raftctl.mysql.option_files import DEPTH_MAX, Line, files_named, walk
+from raftctl.text_files import NOT_TEXT, SAVE_AS_UTF8, decoded, read_bytes
 
 _BYTES_MAX: Final = 1 << 20
-_DEPTH_MAX: Final = 10
-_DIRECTIVE: Final = re.compile(r"!\s*(includedir|include)\s+(.+)")
 _SERVER_GROUP: Final = re.compile(r"mysqld|server|mysqld-\d+\.\d+")
 
 
@@ -35,48 +34,42 @@ def read_argument(argument: str, warn: Callable[[str], None]) -> OptionFile:
     named = None if os.path.lexists(argument) else re.fullmatch(r"([\w-]+):(.+)", argument)
     member, name = named.groups() if named else ("", argument)
     path = Path(os.path.expanduser(name)).absolute()  # noqa: PTH111 (Path.expanduser raises for an unknown user)
-    lines = list(_server_lines(path, warn, depth=0))
+    lines = list(_server_lines(path, warn))
     if not lines:
         raise UsageError(f"{path} has no [mysqld] group", hint="put a line [mysqld] above the server's options")
     return OptionFile("\n".join(lines) + "\n", member)
 
 
-def _server_lines(path: Path, warn: Callable[[str], None], *, depth: int) -> Iterator[str]:
+def _server_lines(path: Path, warn: Callable[[str], None]) -> Iterator[str]:
     """Yield the headers and options of mysqld's groups, in the order in which mysqld reads them."""
-    group = None
-    for number, raw in enumerate(re.split(r"\r\n|\r|\n", _text(path)), 1):
-        line, where = raw.strip(), f"{path}, line {number}"
-        if not line or line[0] in "#;":
-            continue
-        if line[0] == "!":
-            if depth == _DEPTH_MAX:
-                raise UsageError(f"{where}: includes are nested too deeply", hint="does a file include itself?")
-            for included in _included(line, path.parent, where, warn):
-                yield from _server_lines(included, warn, depth=depth + 1)
-        elif line[0] == "[":
-            if "]" not in line:
-                raise UsageError(f"{where}: the group's name lacks its ]")
-            group = line[1:].partition("]")[0].strip().lower()
-        elif group is None:
-            raise UsageError(f"{where}: an option stands before the first group", hint="put a line [mysqld] above it")
-        if group and _SERVER_GROUP.fullmatch(group):
-            if line[0] in "![":  # after an include, this file's group goes on
-                yield f"[{group}]"
-            elif "\ufffd" in line.partition("#")[0]:
-                raise UsageError(f"{where}: the option is not UTF-8 text", hint="save the file as UTF-8")
-            else:
-                yield line
+    for line in walk(str(path), _content, lambda line: _included(line, warn)):
+        is_option = line.text[0] not in "!["
+        if line.text[0] == "[" and "]" not in line.text:
+            raise UsageError(f"{_where(line)}: the group's name lacks its ]")
+        if is_option and line.group is None:
+            what = f"{_where(line)}: an option stands before the first group"
+            raise UsageError(what, hint="put a line [mysqld] above it")
+        if line.group and _SERVER_GROUP.fullmatch(line.group):
+            if is_option and NOT_TEXT in line.text.partition("#")[0]:
+                raise UsageError(f"{_where(line)}: the option is not UTF-8 text", hint=SAVE_AS_UTF8)
+            yield line.text if is_option else f"[{line.group}]"
 
 
-def _included(line: str, directory: Path, where: str, warn: Callable[[str], None]) -> list[Path]:
+def _where(line: Line) -> str:
+    return f"{line.path}, line {line.number}"
+
+
+def _included(line: Line, warn: Callable[[str], None]) -> list[str]:
     """Return the files that a directive includes, except for raftctl's own."""
-    directive = _DIRECTIVE.fullmatch(line)
-    if directive is None:
+    where = _where(line)
+    if line.depth == DEPTH_MAX:
+        raise UsageError(f"{where}: includes are nested too deeply", hint="does a file include itself?")
+    if line.directive is None:
         raise UsageError(f"{where}: expected `!include FILE` or `!includedir DIRECTORY`")
-    target = directory / directive[2]
+    kind, name = line.directive
+    target = Path(line.path).parent / name
     try:
-        paths = sorted(target.iterdir()) if directive[1] == "includedir" else [target]
-        paths = [path for path in paths if (path == target or path.name.endswith(".cnf")) and path.name != FILE_NAME]
+        paths = [path for path in map(Path, files_named(kind, str(target), os.listdir)) if path.name != FILE_NAME]
     except FileNotFoundError:
         paths = [target]
     except OSError as error:
@@ -91,22 +84,15 @@ def _included(line: str, directory: Path, where: str, warn: Callable[[str], None
         except OSError as error:
             raise UsageError(f"{where}: cannot read {path}: {error.strerror}") from None
         if stat.S_ISREG(mode) and not mode & stat.S_IWOTH:
-            found.append(path)
+            found.append(str(path))
         else:
             warn(f"{where}: skipped {path}, as mysqld does: it is world-writable or not a regular file")
     return found
 
 
-def _text(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            data = file.read(_BYTES_MAX + 1)
-    except OSError as error:
-        raise UsageError(
-            f"cannot read {path}: {error.strerror}", hint="name an option file that you can read"
-        ) from None
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
-    if len(data) > _BYTES_MAX or "\0" in text:
+def _content(path: str) -> bytes:
+    """Return the file in UTF-8 with Unix line ends, however an editor saved it."""
+    text = decoded(read_bytes(Path(path), _BYTES_MAX))
+    if "\0" in text:
         raise UsageError(f"{path} is not an option file", hint="name a text file such as my.cnf")
-    return text
+    return re.sub(r"\r\n?", "\n", text).encode()

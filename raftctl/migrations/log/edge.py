@@ -14,6 +14,7 @@ from raftctl.cluster import commands as c
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.codec import unpack
 from raftctl.cluster.commands import Rejection
+from raftctl.cluster.history import with_short_texts
 from raftctl.cluster.state import (
     CLUSTER_VERSION,
     DEFAULT_ENGINE,
@@ -99,6 +100,8 @@ def write_entry(state: ClusterState, command: c.AnyCommand) -> bytes | Rejection
 
     Even a rejected entry stays in the log, and ends each program that cannot read it. So what the cluster's version
     cannot hold must not be written at all."""
+    if isinstance(command, c.PauseFailover | c.DrainMember):
+        command = with_short_texts(command)  # an earlier version's rules would keep 1,000 reasons whole
     if has_risen(state):
         return wrap(command)
     is_founding = isinstance(command, c.InitCluster)

@@ -6,7 +6,6 @@ Only an explicit `ssl-mode = REQUIRED` turns that off."""
 from __future__ import annotations
 
 import base64
-import codecs
 import contextlib
 import os
 import re
@@ -24,6 +23,7 @@ from raftctl.mysql.connection.client import Connection, Endpoint, connect, unver
 from raftctl.mysql.connection.errors import UnknownServer
 from raftctl.mysql.option_files import read_options
 from raftctl.secret import Secret
+from raftctl.text_files import NOT_TEXT, decoded, read_bytes
 
 PASSWORD_BYTES_MAX: Final = 32  # of SOURCE_PASSWORD
 _FILE_BYTES_MAX: Final = 1 << 19
@@ -175,16 +175,8 @@ def _authorities(path: Path, name: str) -> str:
 
 def _read(path: str) -> bytes:
     """Return the file in UTF-8 with Unix line ends, however an editor saved it."""
-    try:
-        with Path(path).open("rb") as file:
-            data = file.read(_FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise UsageError(f"cannot read {path}: {error.strerror}", hint="the file must be on this machine") from None
-    if len(data) > _FILE_BYTES_MAX:
-        raise UsageError(f"{path} is larger than {_FILE_BYTES_MAX // 1024} KiB", hint="check that it is the right file")
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
-    return re.sub(r"\r\n?", "\n", text).replace("\0", "\ufffd").encode()
+    text = decoded(read_bytes(Path(path), _FILE_BYTES_MAX))
+    return re.sub(r"\r\n?", "\n", text).replace("\0", NOT_TEXT).encode()
 
 
 def _list(directory: str) -> list[str]:

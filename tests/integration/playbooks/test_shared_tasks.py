@@ -77,6 +77,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
         "db1.example.com": {"raftctl": None},
         "named": {"raftctl": '{"mysql": {"socket": "named.sock"}}', "raftctl_mysql_service": "named.service"},
         "file": password_file(directory / "closed", SECRET),
+        "from-windows": password_file(directory / "windows", f"\ufeff{SECRET}\r"),
         "open": password_file(directory / "readable", SECRET, 0o644),
         "missing": {"raftctl": {"mysql": {"admin_password_file": str(directory / "absent")}}},
         "denied": password_file(directory / "wrong", SECRET),
@@ -92,8 +93,9 @@ def test_the_inventory_comes_first(run: tuple[Path, str]) -> None:
     assert asked(run[0], "named") >= {"--socket=named.sock", "unit=named.service"}
 
 
-def test_the_password_comes_from_the_file_and_is_never_shown(run: tuple[Path, str]) -> None:
-    assert asked(run[0], "file") >= {IN_OPTION_FILE, "--defaults-file=/dev/stdin"}
+@pytest.mark.parametrize("host", ["file", "from-windows"])
+def test_the_password_comes_from_the_file_and_is_never_shown(run: tuple[Path, str], host: str) -> None:
+    assert asked(run[0], host) >= {IN_OPTION_FILE, "--defaults-file=/dev/stdin"}
     assert "s3cret" not in run[1]
 
 

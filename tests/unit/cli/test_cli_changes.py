@@ -273,6 +273,13 @@ def test_a_bad_duration_changes_nothing(ready, raftctl, command, duration):
     assert (raftctl(*command, f"--for={duration}").returncode, ready.posts()) == (2, [])
 
 
+@pytest.mark.parametrize("command", [("pause",), ("member", "drain", "db3")])
+def test_a_reason_in_another_encoding_changes_nothing(ready, raftctl, command):
+    done = raftctl(*command, "--reason", "Z\udcfcrich")  # the byte of Latin-1
+    assert (done.returncode, ready.posts()) == (2, [])
+    assert "--reason has bytes that are not UTF-8" in done.stderr
+
+
 def test_resume(orders, raftctl):
     paused = with_state(healthy(), paused=Pause(reason="disk swap", by="bob@x", at_ms=1))
     orders.serve(paused)

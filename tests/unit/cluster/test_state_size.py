@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from raftctl.cluster import commands as c
@@ -24,7 +25,7 @@ from raftctl.cluster.state import (
     SourceLogin,
     ToldIssue,
 )
-from raftctl.migrations.log import edge
+from raftctl.migrations.log import edge, previous_release
 from raftctl.raftnode.connection import MAX_MESSAGE_BYTES
 from raftctl.raftnode.raft_node import MAX_COMMAND_BYTES, MAX_SNAPSHOT_BYTES
 from tests.support.builders.planner_builders import HEALTHY, a_state, gtids
@@ -125,6 +126,28 @@ def test_the_entry_that_raises_the_version_fits_into_the_log_and_leaves_a_bounde
     log.commit(RISE)
     assert (len(log.state.stops), len(log.state.losses), bool(log.state.notified)) == (MEMBERS, 11, True)
     assert max(len(entry.why.encode()) + len(entry.by.encode()) for entry in log.state.history) <= ENTRY_BYTES_MAX
+
+
+@pytest.mark.parametrize("version", [CLUSTER_VERSION - 1, CLUSTER_VERSION])
+def test_a_thousand_of_the_longest_reasons_fit_into_a_snapshot(version: int) -> None:
+    log = Log(version)
+    for _ in range(5):
+        log.commit(c.PauseFailover(reason=WIDE * 10_000))
+        log.commit(c.ResumeFailover())
+        log.commit(c.DrainMember(**log.on, member="db9", reason=WIDE * 10_000))
+        log.commit(c.Undrain(member="db9"))
+    longest = max(log.state.history, key=lambda entry: len(pack(entry)))
+    assert longest.why.startswith(WIDE * 500)
+    assert len(edge.write_snapshot(replace(log.state, history=(longest,) * HISTORY_LIMIT))) <= MAX_SNAPSHOT_BYTES
+
+
+def test_long_reasons_in_an_earlier_releases_log_are_kept_until_the_rise() -> None:
+    log = Log(CLUSTER_VERSION - 1)
+    entry = previous_release.entry(log.state, c.PauseFailover(reason=WIDE * 10_000))
+    log.state, _ = edge.apply_entry(log.state, entry, 1)
+    assert edge.read_snapshot(edge.write_snapshot(log.state)).history[-1].why == WIDE * 10_000
+    log.commit(RISE)
+    assert max(len(pack(entry)) for entry in log.state.history) <= ENTRY_BYTES_MAX
 
 
 def test_a_usual_text_is_kept_whole() -> None:

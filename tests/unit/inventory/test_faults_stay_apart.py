@@ -74,10 +74,32 @@ def test_a_faulty_group_concerns_the_clusters_that_get_its_variables(tmp_path: P
     assert faulty(written(tmp_path, groups)) == {"billing", "stock"}
 
 
-def test_an_error_that_may_concern_anybody_stops_all(tmp_path: Path, groups: Groups) -> None:
+def test_an_unreadable_list_of_hosts_concerns_the_clusters_that_it_names(tmp_path: Path, groups: Groups) -> None:
     groups["rack"] = {"hosts": ["billing-db1"], "vars": {"raftctl_zone": "a"}}
-    with pytest.raises(UsageError, match="rack"):
-        load_with_faults(written(tmp_path, groups))
+    groups["row"] = {"hosts": {"stock-db[3:1]": {}, "shop-[2:1]-web": {}}}
+    groups["hall"] = {"children": ["shop-1"]}
+    assert faulty(written(tmp_path, groups)) == {"billing", "stock", "shop-1"}
+
+
+def test_a_cluster_in_an_unreadable_list_of_children_does_not_vanish(tmp_path: Path, groups: Groups) -> None:
+    groups["hall"] = {"children": [{"stock": {"hosts": groups.pop("stock")["hosts"]}}]}
+    (tmp_path / "group_vars").mkdir()
+    (tmp_path / "group_vars/stock.yml").write_text("raftctl: {}")
+    assert faulty(written(tmp_path, groups)) == {"stock"}
+
+
+def test_a_cycle_concerns_the_clusters_in_it_and_below_it(tmp_path: Path, groups: Groups) -> None:
+    groups |= {"a": {"children": {"b": None}}, "b": {"children": {"a": None, "stock": None}}}
+    groups["billing"]["children"] = {"billing": None}
+    assert faulty(written(tmp_path, groups)) == {"billing", "stock"}
+
+
+def test_a_directory_concerns_every_cluster_that_has_one_below_it(tmp_path: Path, groups: Groups) -> None:
+    for number, (name, directory) in enumerate(zip(NAMES, ("/w/1", "/w/2", "/other", "/w"), strict=True)):
+        ports = {"raftctl_raft_port": 9000 + number, "raftctl_api_port": 9100 + number}
+        groups[name]["hosts"][f"{name}-db3"] = {"ansible_host": "w", "raftctl_role": "witness", **ports}
+        groups[name]["hosts"][f"{name}-db3"]["raftctl_dir"] = directory
+    assert faulty(written(tmp_path, groups)) == {"shop-1", "shop-2", "stock"}
 
 
 def test_a_clash_concerns_the_clusters_that_clash(tmp_path: Path, groups: Groups) -> None:

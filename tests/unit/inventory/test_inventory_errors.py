@@ -66,7 +66,7 @@ all:
         ("{ansible_host: db1}", "orders -> db2 -> raftctl_raft_port: db1:8007 is taken by db1's raftctl_raft_port"),
         ("{raftctl_raft_port: 8008}", "orders -> db2 -> raftctl_api_port: db2:8008 is also this host's"),
         ("[]", "all -> orders -> db2: must be a mapping (`key: value` lines), not a list"),
-        ("{1: 2}", "all -> orders -> db2: the key 1 must be text"),
+        ("{raftctl_zone: no}", "orders -> db2 -> raftctl_zone: must be text of at most 255 characters, not false"),
     ],
 )
 def test_faults_at_a_host(db2: str, message: str) -> None:
@@ -155,14 +155,14 @@ def test_an_error_names_the_group_that_defines_the_value() -> None:
         ("orders: {}\nweb: {}\norders: {}", "line 3, column 1: the key 'orders' is defined twice"),
         ("o: {vars: {raftctl: {durability: all, durability: async}}}", "the key 'durability' is defined twice"),
         ("? [a]\n: b", "a key must be text"),
-        ("a: !!python/object/apply:os.system ['true']", "could not determine a constructor"),
+        ("a: !!python/object/apply:os.system ['true']", "line 1, column 4: found the unknown tag"),
         ("a: *b", "found undefined alias 'b'"),
-        ("&a [*a]", "the inventory: must be a mapping"),
-        ("all: {children: &c {orders: {children: *c}}}", "found unconstructable recursive node"),
+        ("&a [*a]", "found an alias inside of its own anchor"),
+        ("all: {children: &c {orders: {children: *c}}}", "found an alias inside of its own anchor"),
         ("a: {children: {b: }}\nb: {children: {a: }}", "a group cannot contain itself"),
         ("a: {children: {all: }}", "a group cannot contain itself"),
-        ("o: {hosts: {'db[1:99999999]': }}", "expands to more than 1000 hosts"),
-        ("o: {hosts: {'d[0:99]b[0:99]': }}", "expands to more than 1000 hosts"),
+        ("o: {hosts: {'db[1:99999999]': }}", "expands to more than 100,000 hosts"),
+        ("o: {hosts: {'d[0:999]b[0:999]': }}", "expands to more than 100,000 hosts"),
         ("o: {hosts: {'db[3:1]': }}", "the end of the range is before its start"),
         ("o: {hosts: {'db[1:b]': }}", "contains an invalid range"),
         ("o: {hosts: {'db[1:9:0]': }}", "contains an invalid range"),
@@ -187,12 +187,12 @@ def test_an_error_names_the_group_that_defines_the_value() -> None:
             "o: {vars: {raftctl: }, hosts: {d1: {ansible_host: 127.0.0.1, ansible_port: 2222}, d2: , d3: }}",
             "o -> d1: the other members cannot reach it at 127.0.0.1",
         ),
-        ("x: 0x_", "contains an invalid value"),
-        ("x: " + "9" * 5000, "contains an invalid value"),
+        ("x: !!int 0x_", "found an invalid value"),
+        ("x: !!int " + "9" * 5000, "found an invalid value"),
         ("[" * 5000, "is nested too deeply"),
-        (b"\xff\xfe\xff", "is not UTF-8 text (byte 0)"),
+        (b"o: {vars: {raftctl: , raftctl_zone: Z\xfcrich}, hosts: d}", "zone: has bytes that are not UTF-8 text"),
         (b"a: \x00", "contains a character that YAML does not allow"),
-        (b"#" * 2_000_000, "is larger than 1024 KiB"),
+        pytest.param(b"#" * 17_000_000, "is larger than 16 MiB", id="large"),
     ],
 )
 def test_faults_of_the_file(text: str | bytes, message: str) -> None:
@@ -207,7 +207,8 @@ def test_a_deep_chain_of_groups_is_refused() -> None:
 def test_nested_aliases_do_not_take_exponential_time() -> None:
     levels = ["a0: &a0 {hosts: db1}"]
     levels += [f"a{n}: &a{n} {{children: {{x{n}: *a{n - 1}, y{n}: *a{n - 1}}}}}" for n in range(1, 25)]
-    assert "contains no cluster" in str(refusal("\n".join(levels)))
+    assert "contains no cluster" in str(refusal("\n".join(levels[:18])))
+    assert "with its aliases written out" in str(refusal("\n".join(levels)))
 
 
 def test_an_unreadable_file_is_a_usage_error(tmp_path: Path) -> None:

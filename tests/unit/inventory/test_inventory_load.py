@@ -10,7 +10,7 @@ import pytest
 from raftctl.cluster.rules.membership import what_is_wrong
 from raftctl.cluster.state import Engine, Member, MemberRole, Settings
 from raftctl.errors import UsageError
-from raftctl.inventory.groups import expand
+from raftctl.inventory.host_patterns import expand
 from raftctl.inventory.load import changeable, find_inventory, load_inventory, parse_inventory
 from raftctl.inventory.model import ClusterInventory, ConnectionType
 

@@ -48,7 +48,7 @@ MAY_IMPORT = {
     "migrations": {*_REACH, "runner", "bootstrap", "cluster", "status", "consensus", "raftnode"},
     "sandbox": {*_DECISIONS, *_REACH, "migrations", "bootstrap"},
 }
-EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting", "presence"}
+EVERYBODY = {"errors", "formats", "secret", "backoff", "waiting", "presence", "text_files"}
 # The migrations stand above bootstrap. These parts of theirs stand below the readers of stored data, which ask them.
 # Each has the rooms that it imports, and those that import it.
 EDGES = {
@@ -70,6 +70,7 @@ DOORS = {
     "aiohttp": {"controller"},
     "apprise": {"controller"},
     "dns": {"publish"},
+    "webencodings": {"text_files"},
     "prometheus_client": {"controller"},
     "cryptography": {"backup", "bootstrap", "controller", "hosts"},
 }
