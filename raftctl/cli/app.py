@@ -81,23 +81,10 @@ def _note_clusters(command: Any, ctx: Any, args: list[str]) -> None:
         ctx.meta.setdefault(GIVEN_CLUSTERS, []).extend(parser.parse_args(list(args))[0].get(option.name) or ())
 
 
-def _require_text(command: Any, ctx: Any) -> None:
-    """Refuse bytes that are not UTF-8, which Python hands on as surrogates. Only a path may have them."""
-    for parameter in command.params:
-        given = ctx.params.get(parameter.name)
-        for value in given if isinstance(given, list | tuple) else [given]:
-            if isinstance(value, str) and parameter.type.name != "path" and re.search(r"[\ud800-\udfff]", value):
-                name = parameter.opts[0] if parameter.param_type_name == "option" else "an argument"
-                ctx.fail(f"{name} has bytes that are not UTF-8 text: set your terminal or script to UTF-8")
-
-
 class Command(typer.core.TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         _note_clusters(self, ctx, args)
-        rest = super().parse_args(ctx, args)
-        if not ctx.resilient_parsing:
-            _require_text(self, ctx)
-        return rest
+        return super().parse_args(ctx, args)
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:  # noqa: ARG002
         """Return `[OPTIONS] NAME...`, with optional arguments in brackets."""

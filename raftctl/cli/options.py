@@ -18,6 +18,7 @@ import dataclasses
 import functools
 import inspect
 import os
+import re
 import shlex
 import sys
 from collections.abc import Callable, Sequence
@@ -29,7 +30,7 @@ import typer
 from raftctl.cli.app import COMMON, GIVEN_CLUSTERS, Output
 from raftctl.cli.views import advised, render
 from raftctl.client.selection import CREDENTIALS_VARIABLE, Selection, Via
-from raftctl.errors import RaftctlError
+from raftctl.errors import RaftctlError, UsageError
 lazy from raftctl.cli.mishaps import telling_mishaps
 lazy from raftctl.client.credential import expiry_warning, named_grant
 lazy from raftctl.client.lookup import known_clusters
@@ -163,6 +164,7 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
     Typer reads all options from the signature of the function that this returns."""
 
     def run(ctx: typer.Context, **given: Any) -> None:
+        _require_text(ctx, given)
         ctx.obj = merge(ctx.obj, **{name: given.pop(name) for name in _COMMON})
         advised.remember(ctx.obj.inventory, ctx.obj.cluster)
         name = ctx.command_path.removeprefix(f"{ctx.find_root().command_path} ")
@@ -193,6 +195,15 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
     run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     run.__annotations__ = {p.name: p.annotation for p in parameters}
     return run
+
+
+def _require_text(ctx: Any, given: dict[str, Any]) -> None:
+    """Refuse bytes that are not UTF-8, which Python hands on as surrogates. Only a Path may have them."""
+    for parameter in ctx.command.params:
+        values = value if isinstance(value := given.get(parameter.name), list | tuple) else [value]
+        if any(isinstance(one, str) and re.search(r"[\ud800-\udfff]", one) for one in values):
+            name = parameter.opts[0] if parameter.param_type_name == "option" else "an argument"
+            raise UsageError(f"{name} has bytes that are not UTF-8 text", hint="set your terminal or script to UTF-8")
 
 
 def _warn_of_repeats(command: str, given: Sequence[str]) -> None:

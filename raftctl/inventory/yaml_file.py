@@ -161,6 +161,7 @@ class _Builder:
             return self._alias(event, depth)
         if anchor is None:
             return self._scalar(event, is_key) if kind is yaml.ScalarEvent else self._collection(event, depth + 1)
+        self._values += 1  # an anchor costs as much as a value
         before, deepest, self._deepest, self._anchors[anchor] = self._bytes, self._deepest, depth, None
         value = self._scalar(event, is_key) if kind is yaml.ScalarEvent else self._collection(event, depth + 1)
         self._anchors[anchor] = (value, self._bytes - before, self._deepest - depth)
