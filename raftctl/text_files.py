@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-import webencodings
+import webencodings  # type: ignore[import-untyped]
 
 from raftctl.errors import UsageError
 

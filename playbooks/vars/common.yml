@@ -56,7 +56,7 @@ mysql_login: |
   [client]
   {% set secret = mysql_admin_password | string if mysql_password_source == 'variable'
      else lookup('env', 'RAFTCTL_MYSQL_PASSWORD') if mysql_password_source == 'environment'
-     else lookup('file', mysql_settings.admin_password_file, rstrip=false) | regex_replace('^\ufeff|[\r\n]+$', '') if mysql_password_source == 'file'
+     else lookup('file', mysql_settings.admin_password_file, rstrip=false) | regex_replace('^\ufeff|[\r\n][\r\n\t ]*$', '') if mysql_password_source == 'file'
      else '' %}
   {% if secret != '' %}
   password={{ secret | to_json(ensure_ascii=false) }}

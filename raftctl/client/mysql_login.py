@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -38,7 +39,8 @@ def admin_secret(login: AdminLogin) -> Secret:
     if not login.password_file:
         return Secret("")
     what = f"mysql.admin_password_file ({login.password_file})"
-    password = read_private(login.password_file, what).rstrip("\r\n")
+    # Empty lines may follow. A space before the line's end can be part of a MySQL password.
+    password = re.sub(r"[\r\n]\s*\Z", "", read_private(login.password_file, what))
     if "\0" in password or NOT_TEXT in password:
         raise UsageError(f"{what} is not UTF-8 text", hint=SAVE_AS_UTF8)
     return Secret(password)

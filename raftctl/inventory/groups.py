@@ -255,8 +255,8 @@ class GroupTree:
 
         A group that is too deep, or in or below a cycle, is faulty and loses its children. Those are faulty too."""
         for name, group in self.groups.items():
-            for child in group.children:
-                self.groups[child].parents.append(name)
+            for below in group.children:
+                self.groups[below].parents.append(name)
         waiting = {name: len(group.parents) for name, group in self.groups.items()}  # for the depth of so many parents
         ready = [] if waiting["all"] else [self.groups["all"]]
         for group in ready:  # the list grows meanwhile

@@ -126,7 +126,7 @@ def _too_deep(name: str, mark: Any) -> LimitError:
 
 
 def _resolved(text: str) -> Any:
-    tag = _SCALARS.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
+    tag = _SCALARS.resolve(yaml.ScalarNode, text, (True, False))
     return _constructed(tag, text) if tag in (f"{_TAG}int", f"{_TAG}float") else text
 
 

@@ -154,7 +154,7 @@ def test_the_dbas_password_is_the_same_from_every_editor(write, monkeypatch):
 
     monkeypatch.delenv(ADMIN_PASSWORD_VARIABLE, raising=False)
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
-        assert {read(f" pä ss{end}".encode(encoding)) for end in ("", "\n", "\r\n", "\n\n")} == {" pä ss"}
+        assert {read(f" pä ss{end}".encode(encoding)) for end in ("", "\n", "\r\n", "\n  \n")} == {" pä ss"}
     with pytest.raises(UsageError, match="not UTF-8"):
         read("pä".encode("cp1252"))
     monkeypatch.setenv(ADMIN_PASSWORD_VARIABLE, os.fsdecode(b"p\xe4"))
