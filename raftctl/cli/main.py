@@ -6,6 +6,7 @@ of the modules that need one."""
 from __future__ import annotations
 
 import copy
+import io
 import sys
 from importlib.util import find_spec
 from typing import Annotated, Any
@@ -182,6 +183,8 @@ if find_spec("raftctl.sandbox"):  # missing on hosts: `bootstrap` does not copy 
 
 def main() -> None:
     """Run the command and exit with its code."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # the locale of a cron job may lack the letters of a zone or a reason
+        sys.stdout.reconfigure(encoding="utf-8", errors="surrogateescape")
     run_and_exit(_run)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,13 @@ def path(tmp_path: Path) -> Path:
     )
     (tmp_path / "hosts.yml").write_text(INVENTORY)
     return tmp_path / "hosts.yml"
+
+
+def test_output_is_utf8_in_any_locale(path: Path) -> None:
+    path.write_text(INVENTORY.replace("raftctl_zone: a", "raftctl_zone: Zürich"))
+    environment = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    done = run_program("inventory", "-i", str(path), "-o", "json", env=environment, timeout=120)
+    assert json.loads(done.stdout)["clusters"][0]["hosts"][0]["zone"] == "Zürich"
 
 
 def test_json(path: Path) -> None:
