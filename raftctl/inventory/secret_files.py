@@ -35,6 +35,10 @@ def secret_file(section: Fields, key: str) -> str:
 
 def read_private(path: str, what: str) -> str:
     """Return the text of a file that only its owner may read. `what` names it. Raises UsageError."""
+    return decoded(_private_bytes(path, what))
+
+
+def _private_bytes(path: str, what: str) -> bytes:
     try:
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             if os.fstat(file.fileno()).st_mode & 0o077:
@@ -43,7 +47,7 @@ def read_private(path: str, what: str) -> str:
     except OSError as error:
         hint = "the file must be on this machine, not on the hosts"
         raise UsageError(f"cannot read {what}: {error.strerror}", hint=hint) from None
-    return decoded(within_limit(data, FILE_BYTES_MAX, name=what))
+    return within_limit(data, FILE_BYTES_MAX, name=what)
 
 
 def lines_of(path: str, what: str) -> Iterator[tuple[int, str]]:
@@ -57,10 +61,11 @@ def lines_of(path: str, what: str) -> Iterator[tuple[int, str]]:
 
 def read_password(path: str, what: str) -> Secret:
     """Return what `restic --password-file` reads: all lines, without the space around them. Raises UsageError."""
-    password = read_private(path, what).strip(_SPACES)
+    data = _private_bytes(path, what)
+    password = decoded(data).strip(_SPACES)
     if not password:
         raise UsageError(f"{what} is empty", hint="write the password into it; `openssl rand -base64 32` makes one")
-    if "\0" in password or NOT_TEXT in password:
+    if "\0" in password or password.count(NOT_TEXT) > data.count(NOT_TEXT.encode()):  # restic takes that character too
         hint = "use a password that is text; `restic key add` gives an existing repository a second one"
         raise UsageError(f"{what} is not UTF-8 text", hint=hint)
     return Secret(password)

@@ -13,6 +13,7 @@ from raftctl.errors import UsageError
 from raftctl.inventory import groups, ini_file, limits, yaml_file
 from raftctl.inventory.load import load_inventory, load_with_faults
 from raftctl.inventory.model import ADMIN_PASSWORD_VARIABLE, AdminLogin, FaultyCluster
+from raftctl.inventory.secret_files import read_password
 from raftctl.inventory.yaml_file import parse_yaml
 from raftctl.text_files import LimitError
 
@@ -243,3 +244,10 @@ def test_work_grows_linearly_with_the_mistakes_of_other_clusters(write, mistake)
 
     calls(2)  # fills the caches
     assert calls(60) < 4 * calls(15)
+
+
+def test_a_repositorys_password_may_have_the_replacement_character_itself(tmp_path):
+    path = tmp_path / "password"
+    path.touch(mode=0o600)
+    path.write_text("a\ufffdb\n", encoding="utf-8")
+    assert read_password(str(path), "the password").reveal() == "a\ufffdb"
