@@ -32,6 +32,7 @@ BACKLOG: Final = 4096  # connections that wait in the kernel while the loop is b
 PAUSE_SECONDS: Final = 0.5
 _BATCH: Final = 32  # connections to accept before the loop does other work
 _HOSTS_KNOWN_MAX: Final = 100
+_IP_FREEBIND: Final = 15
 _EXHAUSTED: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
 
@@ -48,6 +49,18 @@ def listen_at(host: str, port: int) -> socket.socket:
     """Return a listening socket. The IP address `::` stands for every address of both families. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     return socket.create_server((host, port), family=family, dualstack_ipv6=host == "::")
+
+
+def listen_ahead_at(ip: str, port: int) -> socket.socket:
+    """Return a listening socket for an address that this host may get later, or lose. Raises OSError."""
+    with contextlib.ExitStack() as undo:
+        listening = undo.enter_context(socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET))
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listening.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)  # it holds for IPv6 too
+        listening.bind((ip, port))
+        listening.listen()
+        undo.pop_all()
+    return listening
 
 
 def unmapped(host: str) -> str:

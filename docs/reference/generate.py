@@ -42,6 +42,8 @@ _PATHS: Final = {
     "10 s behind (beyond its delay), else 503. `?lag=5s` sets another limit",
     "/health": "200 if this controller knows a leader, else 503",
     "/role": "its role, for [HAProxy](../operate/applications.md#haproxy). `?seen=TAG&wait=1s` waits for a change",
+    "/throttle": "200 while all replicas are within `?lag=2s` (by default 10 s), else 503. For "
+    "[gh-ost and batch jobs](../operate/schema-changes.md#throttle-by-lag)",
     "/metrics": "[metrics](metrics.md) for Prometheus, unless `monitoring.enabled` is false",
     "/v1/member": "what this member knows",
     "/v1/status": "the cluster, as `raftctl status -o json` shows it",

@@ -468,7 +468,7 @@ class _Bootstrap:
 
         def work(host: InventoryHost) -> None:
             self._progress(f"{host.name}: writing a new certificate")
-            set_up.renew(host, facts[host.name], authority, now=self._now)
+            set_up.renew(self._cluster, host, facts[host.name], authority, now=self._now)
 
         runner.run([Step(partial(waiting.on_all, work, hosts))], self._progress)
         api = api_of(self._cluster)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -14,13 +14,14 @@ from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials import cluster_ca
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
 from raftctl.bootstrap.credentials.files import Credentials
+from raftctl.bootstrap.credentials.member_names import shared_names
 from raftctl.bootstrap.install import system
 from raftctl.bootstrap.install.system import HostFile, SystemPlan, missing_files, plan_system
 from raftctl.bootstrap.install.units import flusher_orders
 from raftctl.bootstrap.publishing import publish_files
 from raftctl.bootstrap.receivers import receiver_files
 from raftctl.bootstrap.server_plan import ServerPlan
-from raftctl.bootstrap.vip_on_host import interface_files
+from raftctl.bootstrap.vip_on_host import interface_files, noted_address
 from raftctl.client.mysql_login import CALL_SECONDS, admin_endpoint, despite_brief_locks, log_in
 from raftctl.cluster.names import ADMIN_USER, is_address
 from raftctl.cluster.settings.timers import with_times
@@ -107,7 +108,8 @@ def plan_host(
         services = msgspec.structs.replace(config.services, controller_unit=found.platform.installation.unit)
         config = msgspec.structs.replace(config, services=services)
     settings_files = [*receiver_files(cluster, host), *publish_files(cluster, host), *backup_files(cluster, host)]
-    files = missing_files(reach(host), [*settings_files, *_files(config, host, credentials, now=now)])
+    shared = shared_names(cluster, host, (settings or cluster.settings).vip_address)
+    files = missing_files(reach(host), [*settings_files, *_files(config, host, credentials, shared, now=now)])
     system = plan_system(host, reach(host), found.platform, found.service.needs if found.service else None)
     is_outdated = bool(files or system.replaces_controller or found.restart_pending)
     return HostPlan(
@@ -182,10 +184,15 @@ def _services(host: InventoryHost) -> c.ServicesConfig:
 
 
 def _files(
-    config: c.ControllerConfig, host: InventoryHost, credentials: Credentials, *, now: dt.datetime
+    config: c.ControllerConfig,
+    host: InventoryHost,
+    credentials: Credentials,
+    shared: Sequence[str],
+    *,
+    now: dt.datetime,
 ) -> list[HostFile]:
     layout = HostLayout(host.directory)
-    pair = _certificate(host, config.member.uid, credentials.authority, now=now)
+    pair = _certificate(host, config.member.uid, credentials.authority, shared, now=now)
     secrets = [HostFile(layout.secrets, c.dump_secrets(credentials.secrets), 0o600)] if host.has_mysql else []
     return [
         *secrets,
@@ -197,15 +204,19 @@ def _files(
     ]
 
 
-def _certificate(host: InventoryHost, uid: str, authority: KeyPair, *, now: dt.datetime) -> KeyPair:
+def _certificate(
+    host: InventoryHost, uid: str, authority: KeyPair, shared: Sequence[str], *, now: dt.datetime
+) -> KeyPair:
     """Return the host's certificate and key if they are still good, else new ones.
 
     The key is stored only on the host."""
     machine, layout = reach(host), HostLayout(host.directory)
     pair = KeyPair(machine.read_file(layout.certificate) or b"", machine.read_file(layout.key) or b"")
-    if cluster_ca.is_current(pair, authority.certificate, now=now, member=host.name, address=host.address, uid=uid):
+    if cluster_ca.is_current(
+        pair, authority.certificate, now=now, member=host.name, address=host.address, uid=uid, shared=shared
+    ):
         return pair
-    return cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid)
+    return cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid, shared=shared)
 
 
 def _needs_ipv6(cluster: ClusterInventory, found: HostFacts) -> bool:
@@ -377,7 +388,9 @@ def hosts_to_renew(
     return found
 
 
-def renew(host: InventoryHost, seen: HostFacts, authority: KeyPair, *, now: dt.datetime) -> None:
+def renew(
+    cluster: ClusterInventory, host: InventoryHost, seen: HostFacts, authority: KeyPair, *, now: dt.datetime
+) -> None:
     """Give the host a new certificate for the same member identity. It needs no restart. Raises HostError."""
     assert seen.config is not None
     uid = cluster_ca.uid_in(seen.certificate)
@@ -386,7 +399,9 @@ def renew(host: InventoryHost, seen: HostFacts, authority: KeyPair, *, now: dt.d
     if seen.authorities != authority.certificate:
         path = HostLayout(host.directory).authority
         reach(host).write_file(path, authority.certificate, mode=0o644)
-    write_pair(host, cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid))
+    noted = noted_address(host)  # no controller can tell the cluster's settings yet
+    shared = shared_names(cluster, host, noted[0] if noted else "")
+    write_pair(host, cluster_ca.issue_node(authority, host.name, host.address, now=now, uid=uid, shared=shared))
 
 
 def write_pair(host: InventoryHost, pair: KeyPair) -> None:

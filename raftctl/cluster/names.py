@@ -82,3 +82,8 @@ def join_address(host: str, port: int) -> str:
 SHIPPER_UUID: Final = "72616674-6374-6c00-0000-736869707065"
 SHIPPER_SERVER_ID: Final = 4294967294
 FEED_USER: Final = "raftctl_witness_log"  # with this name, a member's receiver gets that log from its own controller
+
+
+def consul_service(cluster: str) -> str:
+    """Return the service in Consul that leads to the primary."""
+    return f"{cluster}-primary"

@@ -12,8 +12,9 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from raftctl.cluster.events import Event
+from raftctl.cluster.settings.vip import parse_address
 from raftctl.cluster.state import ClusterState
-from raftctl.controller.api.api_port import serving
+from raftctl.controller.api.api_port import ApiPort, serving
 from raftctl.controller.api.routes import Api
 from raftctl.controller.credentials import Contexts
 from raftctl.controller.lasting_stop import LastingStop, stop_lasts
@@ -153,7 +154,22 @@ async def _api(node: Node, config: ControllerConfig) -> AsyncIterator[None]:
 
         node.log.listen(disconnect_revoked)
         watching = asyncio.create_task(retried(node.certificates.what, lambda: node.certificates.watch(changed)))
+        following = asyncio.create_task(_follow_vip(node, port))
         try:
             yield
         finally:
             watching.cancel()
+            following.cancel()
+
+
+async def _follow_vip(node: Node, port: ApiPort) -> None:
+    """Let the API answer at the cluster's VIP. A failure costs only that, and is tried again at the next change."""
+    changed = node.log.watch()
+    while node.config.mysql is not None:
+        changed.clear()
+        address = node.state.settings.vip_address
+        try:
+            await port.listen_also_at(parse_address(address).ip if address else None)
+        except OSError as error:
+            logger.warning("the API cannot listen at the VIP %s: %s", address, error.strerror)
+        await changed.wait()

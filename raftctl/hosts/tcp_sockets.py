@@ -87,11 +87,6 @@ def listeners(port: int) -> list[IPAddress]:
     return [one.address for one in _sockets(_LISTENING) if one.port == port]
 
 
-def listens_at(ip: IPAddress) -> bool:
-    """Whether a socket listens at just this address."""
-    return any(one.address == ip for one in _sockets(_LISTENING))
-
-
 def confirmed(*, port: int, peer: str, peer_port: int) -> tuple[bytes, int] | None:
     """Return the id of an established connection to this machine's `port`, and the bytes that `peer` has confirmed.
 

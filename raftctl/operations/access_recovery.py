@@ -256,7 +256,7 @@ class AccessRecovery:
 
     def _certificates(self) -> CertificateRotation:
         uids = {name: one.uid for name, one in self._found.reached.items()}
-        return CertificateRotation(self._found.only(uids), self._timeout, uids)
+        return CertificateRotation(self._found.only(uids), self._timeout, uids, self._found.state.settings.vip_address)
 
     def _passwords(self) -> PasswordRecovery:
         found, state = self._found, self._found.state

@@ -24,6 +24,7 @@ from raftctl import presence
 from raftctl.bootstrap.credentials import cluster_ca, recovery
 from raftctl.bootstrap.credentials import files as own_files
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair
+from raftctl.bootstrap.credentials.member_names import shared_names
 from raftctl.bootstrap.existing_cluster import current_state
 from raftctl.bootstrap.set_up import write_pair
 from raftctl.client.api import ApiClient
@@ -77,16 +78,22 @@ def refuse_during_recovery(directory: Path) -> None:
 
 
 class CertificateRotation:
-    """With the members' `uids`, it works on the hosts of `cluster` even if they are not all members."""
+    """With the members' `uids` and the `vip_address`, it works on the hosts of `cluster` even if they are not all
+    members."""
 
-    def __init__(self, cluster: ClusterInventory, timeout: float, uids: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self, cluster: ClusterInventory, timeout: float, uids: Mapping[str, str] | None = None, vip_address: str = ""
+    ) -> None:
         self._cluster = cluster
         self._directory = cluster.credentials
         self._timeout = timeout
         self._now = dt.datetime.now(dt.UTC)
         self._dial = dial_either_way(cluster)
         self._fix_operator()
-        self._uids = uids or {name: one.uid for name, one in current_state(self._api(), cluster).members.items()}
+        if not uids:
+            state = current_state(self._api(), cluster)
+            uids, vip_address = {name: one.uid for name, one in state.members.items()}, state.settings.vip_address
+        self._uids, self._vip_address = uids, vip_address
         on_all(own_place, cluster.hosts)
 
     def renew(self) -> Iterator[Step]:
@@ -114,6 +121,9 @@ class CertificateRotation:
 
         A leader among those must lose its majority before it can take a host with a new certificate for lost."""
         on_all(partial(self._give_certificate, authority=self._read("ca")), self._cluster.hosts)
+
+    def renew_host(self, host: InventoryHost) -> None:
+        self._give_certificate(host, self._read("ca"))
 
     def admit(self, host: InventoryHost, trusted: bytes) -> None:
         """Do all steps on a host that has missed them. `trusted`: its authorities. Its files match at each moment."""
@@ -144,8 +154,8 @@ class CertificateRotation:
         self._wait(host, lambda facts: facts.certificate is not None and facts.certificate.authorities == wanted)
 
     def _give_certificate(self, host: InventoryHost, authority: KeyPair) -> None:
-        uid = self._uids[host.name]
-        pair = cluster_ca.issue_node(authority, host.name, host.address, now=self._now, uid=uid)
+        uid, shared = self._uids[host.name], shared_names(self._cluster, host, self._vip_address)
+        pair = cluster_ca.issue_node(authority, host.name, host.address, now=self._now, uid=uid, shared=shared)
         write_pair(host, pair)
         serial = cluster_ca.serials(pair.certificate)[0]
         self._wait(host, lambda facts: facts.certificate is not None and facts.certificate.serial == serial)

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftctl.client.api import read_body
+from raftctl.cluster.names import consul_service
 from raftctl.errors import HostError
 from raftctl.inventory.model import join_address
 from raftctl.inventory.publish_settings import ConsulAccess
@@ -74,7 +75,7 @@ class ConsulRecord:
     target = CONSUL
 
     def __init__(self, access: ConsulAccess, cluster: str, dial: Dial) -> None:
-        self._key, self._service, self._node = f"mysql/master/{cluster}", f"{cluster}-primary", f"raftctl-{cluster}"
+        self._key, self._service, self._node = f"mysql/master/{cluster}", consul_service(cluster), f"raftctl-{cluster}"
         self.title = f"Consul's key {self._key}"
         self._access, self._dial = access, dial
         self._url = urllib.parse.urlsplit(access.address)

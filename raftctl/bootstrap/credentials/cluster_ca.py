@@ -1,13 +1,14 @@
 """The cluster's certificate authority and its certificates (EC P-256, X.509 v3).
 
-A member's certificate contains its name, and its address for tools that verify the address. All other certificates
-can only be used by a client. This module works in memory with PEM data; raftctl.bootstrap.credentials.files reads and
-writes the files."""
+A member's certificate contains its name. For tools that verify the host in a URL, it also has its address and the
+`shared` names of the cluster. All other certificates can only be used by a client. This module works in memory with PEM
+data; raftctl.bootstrap.credentials.files reads and writes the files."""
 
 from __future__ import annotations
 
 import datetime as dt
 import ipaddress
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from cryptography import x509
@@ -58,11 +59,13 @@ def create_authority(cluster: str, *, now: dt.datetime, previous: KeyPair | None
     return KeyPair(own, _key_pem(key), b"".join(map(_pem, chain)))
 
 
-def issue_node(authority: KeyPair, member: str, address: str, *, now: dt.datetime, uid: str = "") -> KeyPair:
+def issue_node(
+    authority: KeyPair, member: str, address: str, *, now: dt.datetime, uid: str = "", shared: Sequence[str] = ()
+) -> KeyPair:
     """Create a controller's certificate, for use as TLS server and client.
 
     The authority's chain is appended. `uid` distinguishes the member from an earlier member with the same name."""
-    names = dict.fromkeys([_general_name(member), _general_name(address)])
+    names = dict.fromkeys(map(_general_name, (member, address, *shared)))
     uses = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     pair = _issue(authority, Subject(member, uid), uses, x509.SubjectAlternativeName(names), now=now)
     return pair._replace(certificate=pair.certificate + authority.chain)
@@ -80,12 +83,19 @@ def issue_credential(authority: KeyPair, name: str, uid: str, *, now: dt.datetim
 
 
 def is_current(
-    pair: KeyPair, authority: bytes, *, now: dt.datetime, member: str = "", address: str = "", uid: str = ""
+    pair: KeyPair,
+    authority: bytes,
+    *,
+    now: dt.datetime,
+    member: str = "",
+    address: str = "",
+    uid: str = "",
+    shared: Sequence[str] = (),
 ) -> bool:
     """Whether the certificate can stay in use. False for invalid data.
 
     It must match its key and stay valid for another year. The first certificate in `authority` must have signed it.
-    If `member` is given, the certificate must contain that name, `address` and the member's unique id `uid`."""
+    If `member` is given, the certificate must have just that name, `address`, `shared` and the unique id `uid`."""
     if not (fits(pair) and is_signed_by(pair.certificate, authority)):
         return False
     certificate = x509.load_pem_x509_certificate(pair.certificate)
@@ -97,7 +107,7 @@ def is_current(
         names = set(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
     except x509.ExtensionNotFound:
         return False
-    return names == {_general_name(member), _general_name(address)} and uid_in(pair.certificate) == uid
+    return names == set(map(_general_name, (member, address, *shared))) and uid_in(pair.certificate) == uid
 
 
 def fits(pair: KeyPair) -> bool:

@@ -263,6 +263,7 @@ def _change(
     elif chosen and not set(chosen) <= set(state.chosen.names):  # the values stay, and now are a person's
         body = SettingsRequest(by=requester(), replaces=state.settings_number, settings=asked_for(state), chosen=chosen)
         cluster.post(now, "/v1/settings", body, options.timeout or DECISION_SECONDS)
+    config_vip.renew_certificates(cluster.inventory, state, settings.vip_address)
     if "failover.prefer_zone" in named:
         prefer_again(cluster, options)
     missing = _wait_for_zones(cluster, state, settings, options, is_named="durability" in named)

@@ -10,6 +10,7 @@ from raftctl.bootstrap import vip_on_host
 from raftctl.bootstrap.checks.finding import failures
 from raftctl.bootstrap.checks.vip_checks import Situation, check_vip
 from raftctl.cli.commands.bootstrap import show_findings
+from raftctl.cli.confirmation import warn
 from raftctl.client.cluster import Cluster
 from raftctl.client.waiting import on_all
 from raftctl.cluster.settings.vip import parse_address
@@ -17,6 +18,7 @@ from raftctl.cluster.state import ClusterState, Settings
 from raftctl.errors import HostError, RaftctlError, RefusedError
 from raftctl.hosts.reach import own_place, reach
 from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
+from raftctl.operations.certificate_rotation import CertificateRotation
 from raftctl.status.model import IssueCode
 from raftctl.waiting import poll
 
@@ -25,7 +27,7 @@ TAKE_SECONDS: Final = 10.0
 
 def consequences(inventory: ClusterInventory, state: ClusterState, wanted: Settings) -> list[str]:
     """Check the hosts, and return the lines for the plan. Raises RefusedError."""
-    old, new = (text and parse_address(text).ip for text in (state.settings.vip_address, wanted.vip_address))
+    old, new = _ip(state.settings.vip_address), _ip(wanted.vip_address)
     known = Situation(primary=state.primary, is_in_use=old == new)
     findings = check_vip(_members(inventory, state), wanted, known)
     failed = failures(findings)
@@ -54,6 +56,23 @@ def tell_interfaces(inventory: ClusterInventory, state: ClusterState) -> None:
                 raise
 
     on_all(tell, _members(inventory, state).hosts)
+
+
+def renew_certificates(inventory: ClusterInventory, state: ClusterState, address: str) -> None:
+    """Put the new VIP into the certificates, for clients of the API there. Only warns of a host that fails."""
+    if _ip(address) == _ip(state.settings.vip_address):
+        return
+    members = _members(inventory, state)
+    for host in (host for host in members.hosts if host.has_mysql):
+        alone, uids = msgspec.structs.replace(members, hosts=(host,)), {host.name: state.members[host.name].uid}
+        try:
+            CertificateRotation(alone, TAKE_SECONDS, uids, address).renew_host(host)
+        except RaftctlError as error:
+            warn(f"the certificate of {host.name} may not fit the new VIP ({error}): run `raftctl bootstrap` later")
+
+
+def _ip(address: str) -> str:
+    return address and str(parse_address(address).ip)
 
 
 def wait_until_held(cluster: Cluster, address: str, timeout: float | None) -> None:

@@ -50,6 +50,7 @@ MAY_CALL: Final[Mapping[str, frozenset[Caller]]] = {
     "GET /health": EVERYBODY,
     "OPTIONS /health": EVERYBODY,
     "GET /role": EVERYBODY,
+    "GET /throttle": EVERYBODY,  # gh-ost and batch jobs
     "GET /metrics": EVERYBODY,  # Prometheus
     "GET /v1/member": READERS,
     "GET /v1/status": READERS,

@@ -104,7 +104,7 @@ class RoleWatch:
 
     async def answer(self, request: web.Request) -> web.Response:
         """Answer when the tag differs from `?seen=`, at the latest after `?wait=`. `?lag=` is as for `/replica`."""
-        lag_max, wait = _duration(request, "lag"), min(_duration(request, "wait") or 0.0, WAIT_SECONDS_MAX)
+        lag_max, wait = duration_in(request, "lag"), min(duration_in(request, "wait") or 0.0, WAIT_SECONDS_MAX)
         seen, host = request.query.get("seen"), network(request.remote or "::")
         if seen is not None and request.remote and (reconciler := self._node.reconciler):
             reconciler.drain.proxy_asks(request.remote, holds=seen == RoleAnswer.STALLED, wait=wait)
@@ -158,7 +158,8 @@ class RoleWatch:
         )
 
 
-def _duration(request: web.Request, name: str) -> float | None:
+def duration_in(request: web.Request, name: str) -> float | None:
+    """Return the seconds in the parameter `name`, None without it. Raises HTTPBadRequest."""
     try:
         return parse_duration(request.query[name]) if name in request.query else None
     except ValueError as error:

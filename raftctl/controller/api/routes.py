@@ -55,7 +55,8 @@ from raftctl.cluster.state import ClusterState, Member, Settings
 from raftctl.controller.api import authority, metrics
 from raftctl.controller.api.authority import Caller
 from raftctl.controller.api.http_server import web
-from raftctl.controller.api.role import RoleWatch, is_healthy_replica
+from raftctl.controller.api.role import RoleWatch, duration_in, is_healthy_replica
+from raftctl.controller.api.throttle import throttled
 from raftctl.controller.coordination import known_members
 from raftctl.controller.coordination.known_members import MemberList
 from raftctl.controller.coordination.leader import READ_SECONDS, TOLERANCE_SECONDS
@@ -76,11 +77,10 @@ from raftctl.controller.watchers.sources.history import SourceHistoryWatch
 from raftctl.controller.watchers.sources.passwords import SourceWatch
 from raftctl.controller.watchers.variables import VariablesWatch
 from raftctl.errors import MySQLError
-from raftctl.inventory.fields import parse_duration
 from raftctl.member_files.config import ControllerConfig
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.reports import news
-from raftctl.planner.evidence.trust import Use, distrust
+from raftctl.planner.evidence.trust import READERS_LAG_SECONDS, Use, distrust
 from raftctl.planner.prediction.fault_tolerance import explain_zone, tolerance_of_answers
 from raftctl.planner.prediction.forecast import with_forecast
 from raftctl.planner.refusal import not_now
@@ -133,6 +133,7 @@ class Api:
                 *_health_check("/replica", self.replica),
                 *_health_check("/health", self.health),
                 web.get("/role", self._roles.answer),
+                web.get("/throttle", self.throttle),
                 web.get("/v1/member", self.member),
                 web.get("/v1/status", self.status),
                 web.get("/v1/history", self.history),
@@ -229,16 +230,21 @@ class Api:
 
     async def replica(self, request: web.Request) -> web.Response:
         """Answer 200 if this is a healthy replica. `?lag=5s` sets another limit for its replication lag."""
-        try:
-            lag_max = parse_duration(request.query["lag"]) if "lag" in request.query else None
-        except ValueError as error:
-            return _answer(400, reason="bad-request", text=f"lag: {error}")
+        lag_max = duration_in(request, "lag")
         if self._node.name in self._node.state.drains:
             return _health(False, "", "drained")
         report = self._node.report()
         found = distrust(report, Use.READS)  # anybody may ask here, so the answer has only its code
         no = "not a healthy replica" + (f": {found.code}" if found else "")
         return _health(is_healthy_replica(report, lag_max), "a healthy replica", no)
+
+    async def throttle(self, request: web.Request) -> web.Response:
+        """Answer 200 while all replicas are within `?lag=2s`."""
+        _refuse_parameters(request, "lag")  # a misspelt limit must not become the default
+        node, lag_max = self._node, duration_in(request, "lag")
+        lag_max = READERS_LAG_SECONDS if lag_max is None else lag_max
+        why = throttled(node.state, node.leader.view(), lag_max, has_leader=bool(node.raft.status().leader))
+        return _health(why is None, f"no replica is more than {lag_max:g} s behind", str(why))
 
     async def health(self, _: web.Request) -> web.Response:
         status = self._node.raft.status()

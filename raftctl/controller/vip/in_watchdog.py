@@ -53,7 +53,8 @@ class Times(Protocol):
 
 
 class WatchdogVip:
-    def __init__(self, endpoint: Endpoint, files: VipFiles) -> None:
+    def __init__(self, endpoint: Endpoint, files: VipFiles, mysql_port: int) -> None:
+        self._mysql_port = mysql_port
         self._endpoint = dataclasses.replace(endpoint, program=WATCHER)
         self._files = files
         self._holder = Holder(endpoint, files)
@@ -77,7 +78,7 @@ class WatchdogVip:
             return _IDLE_SECONDS
         if clock.now() - times.heard_at() >= SILENT_SECONDS:
             with contextlib.suppress(OSError):
-                if tcp_sockets.listens_at(note.vip.ip):
+                if note.vip.ip in tcp_sockets.listeners(self._mysql_port):  # a SynHold
                     times.holds_connections()
             return self._holder.tend(note.vip, self._claim(note, times))
         # A controller that crashes again and again speaks, but may never get as far as the address.

@@ -463,7 +463,7 @@ def main(settings: WatchdogSettings) -> None:
     failsafe = Failsafe(endpoint, files.failsafe)
     Watchdog(
         node=settings.node, files=files, escalation=escalation, failsafe=failsafe, services=services, password=password
-    ).run(WatchdogVip(endpoint, VipFiles(settings.directory)))
+    ).run(WatchdogVip(endpoint, VipFiles(settings.directory), settings.mysql_port))
 
 
 if __name__ == "__main__":

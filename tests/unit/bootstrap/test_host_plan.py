@@ -8,12 +8,14 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from cryptography import x509
 
 from raftctl.bootstrap.checks.host_facts import HostFacts
 from raftctl.bootstrap.credentials.files import Credentials, prepare
+from raftctl.bootstrap.credentials.member_names import shared_names
 from raftctl.bootstrap.set_up import HostPlan, controller_config, plan_host, write_files
 from raftctl.inventory.load import parse_inventory
-from raftctl.inventory.model import ClusterInventory
+from raftctl.inventory.model import ClusterInventory, Publish
 from raftctl.member_files import config as c
 from tests.support.builders.bootstrap_builders import a_mysql_facts
 from tests.support.builders.settings import some_settings
@@ -171,3 +173,29 @@ def test_a_plan_shows_no_secret(cluster: ClusterInventory, credentials: Credenti
     shown = repr(plan(cluster, credentials, HostFacts(name="db1", mysql=a_mysql_facts())))
     assert "PRIVATE" not in shown
     assert credentials.secrets.mysql_key.reveal() not in shown
+
+
+def test_a_running_data_host_gets_the_names_that_lead_to_the_primary(
+    cluster: ClusterInventory, credentials: Credentials, tmp_path: Path
+) -> None:
+    (key := tmp_path / "key").touch(0o600)
+    key.write_text('key "orders" { algorithm hmac-sha256; secret "c2VjcmV0"; };')
+
+    def certified(name: str, publish: Publish) -> list[str] | None:
+        """Return the names in the host's new certificate, None if it needs none."""
+        publish = msgspec.structs.replace(publish, dns_key_file=str(key))
+        one, settings = msgspec.structs.replace(cluster, publish=publish), some_settings(vip_address="192.0.2.50/24")
+        planned = plan_host(one, one.host(name), HostFacts(name=name), credentials, now=NOW, settings=settings)
+        write_files(planned)
+        for file in (file for file in planned.files if file.path.endswith("node.crt")):
+            found = x509.load_pem_x509_certificate(file.data).extensions
+            return [str(one.value) for one in found.get_extension_for_class(x509.SubjectAlternativeName).value]
+        return None
+
+    write_files(plan(cluster, credentials, HostFacts(name="db1")))
+    both, own = Publish(dns_name="db.example.com", consul_address="http://127.0.0.1:8500"), ["db1", "192.0.2.1"]
+    assert certified("db1", both) == [*own, "192.0.2.50", "db.example.com", "orders-primary.service.consul"]
+    assert certified("db1", both) is None
+    assert certified("db1", Publish(dns_name="db2")) == [*own, "192.0.2.50"]  # it must not pass for another member
+    witness = cluster.host("w1")
+    assert shared_names(msgspec.structs.replace(cluster, publish=both), witness, "192.0.2.50/24") == ()

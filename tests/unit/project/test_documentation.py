@@ -42,6 +42,7 @@ SEARCH_TERMS = {
         "change data capture",
         "event scheduler",
     ),
+    "operate/schema-changes.md": ("online schema change", "gh-ost", "pt-online-schema-change", "throttle"),
     "operate/security.md": ("TLS", "access control", "firewall"),
     "operate/upgrade-mysql.md": ("rolling upgrade",),
     "operate/upgrade.md": ("downgrade", "roll back"),

@@ -8,6 +8,7 @@ import http.client
 import socket
 import ssl
 from collections.abc import AsyncIterator
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from raftctl.controller.api import api_port, routes
 from raftctl.controller.api.api_port import ApiPort, serving
 from raftctl.controller.api.routes import read_body
 from raftctl.errors import RaftctlError
+from raftctl.hosts import tcp_sockets
 from raftctl.sandbox.network import free_ports
 from tests.support.builders.api_server import AUTHORITY, NOW, OPERATOR
 from tests.support.builders.member_facts import member
@@ -226,3 +228,9 @@ async def test_a_port_in_use_is_an_error(port: Port) -> None:
     with pytest.raises(RaftctlError, match="cannot listen on"):
         async with serving(port.application(), f"127.0.0.1:{port.number}", ssl.create_default_context()):
             pass
+
+
+async def test_it_follows_the_vip_also_while_the_host_lacks_that_address(port: Port) -> None:
+    for vip in ("192.0.2.50", "192.0.2.50", "192.0.2.51", None):
+        await port.opened.listen_also_at(vip and ip_address(vip))
+        assert {str(ip) for ip in tcp_sockets.listeners(port.number)} == {"127.0.0.1", vip} - {None}

@@ -81,6 +81,7 @@ ROUTES = {
     "GET /replica": EVERYBODY,
     "OPTIONS /replica": EVERYBODY,
     "GET /role": EVERYBODY,
+    "GET /throttle": EVERYBODY,
     "GET /health": EVERYBODY,
     "OPTIONS /health": EVERYBODY,
     "GET /metrics": EVERYBODY,
