@@ -187,12 +187,5 @@
     - name: Install this machine's version of raftctl on the hosts
       ansible.builtin.import_tasks: tasks/bootstrap.yml
 
-    # The switchover above counts as a person's, so raftctl has not switched back during the upgrade.
     - name: Let the primary return to the preferred zone
-      ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['-o', 'json', 'config', 'set', '--yes', preference] }}"
-      vars:
-        preference: "failover.prefer_zone={{ (config_before.stdout | from_json).settings['failover.prefer_zone'] | to_json }}"
-      when: (config_before.stdout | from_json).switches_back | default(false)
-      register: preferred
-      changed_when: preferred.rc == 0 and (preferred.stdout | from_json).changed
+      ansible.builtin.import_tasks: tasks/prefer_zone_again.yml

@@ -88,16 +88,5 @@
 
 # A member that is too old to follow the primary may not be the only one, so the cluster need not be healthy after it.
 - name: Prove the member before the next one is touched
+  ansible.builtin.include_tasks: prove_member.yml
   when: inventory_hostname not in groups.upgrade_at_once | default([])
-  block:
-    - name: Wait until the cluster is healthy
-      ansible.builtin.include_tasks: wait_healthy.yml
-
-    - name: Rehearse a failover
-      ansible.builtin.command:
-        argv: "{{ raftctl_command + raftctl_cluster + ['member', 'rehearse', inventory_hostname] }}"
-      delegate_to: localhost
-      connection: local
-      vars:
-        ansible_become: false
-      changed_when: false

@@ -46,11 +46,11 @@ def test_ansible_needs_a_newer_python_than_3_6(tmp_path, monkeypatch, package):
     assert (home / "python3.11.works").exists() if package else re.search(r"needs Python 3\.\d", said), said[-3000:]
 
 
-@pytest.mark.skipif(
-    os.geteuid() != 0 or not all(map(shutil.which, ("dnf", "rpmbuild", "createrepo_c"))),
-    reason="needs root, dnf, rpmbuild and createrepo_c",
-)
-def test_packages_go_through_the_dnf_command(tmp_path):
+@pytest.fixture
+def with_dnf(tmp_path):
+    """The directory db1 gets a dnf and an rpm for a root of its own, and a repository has two versions of a server."""
+    if os.geteuid() != 0 or not all(map(shutil.which, ("dnf", "rpmbuild", "createrepo_c"))):
+        pytest.skip("needs root, dnf, rpmbuild and createrepo_c")
     for version in ("8.0.40", "8.4.2"):
         (tmp_path / "spec").write_text(SPEC.format(version))
         subprocess.run(["rpmbuild", "-bb", f"--define=_topdir {tmp_path}", tmp_path / "spec"], check=True, timeout=120)
@@ -59,6 +59,23 @@ def test_packages_go_through_the_dnf_command(tmp_path):
     script(tmp_path / "db1" / "dnf", f'exec {shutil.which("dnf")} {own} "$@"')
     script(tmp_path / "db1" / "rpm", f'exec {shutil.which("rpm")} --root={tmp_path}/root "$@"')
 
+
+def test_a_patch_leaves_the_named_packages(tmp_path, with_dnf):
+    home = tmp_path / "db1"
+    for program in ("sort", "bash"):  # Debian's rpm finds its database with bash
+        (home / program).symlink_to(shutil.which(program))
+    subprocess.run([home / "dnf", "--assumeyes", "install", f"{SERVER}-8.0.40"], check=True, timeout=120)
+
+    def patch(*kept):
+        command = ["/bin/sh", PLAYBOOKS / "files/patch.sh", *kept]
+        said = subprocess.check_output(command, env=os.environ | {"PATH": str(home)}, text=True, timeout=120)
+        version = subprocess.check_output([home / "rpm", "--query", "--queryformat=%{VERSION}", SERVER], text=True)
+        return said.endswith("\nchanged\n"), version
+
+    assert [patch("another", SERVER), patch()] == [(False, "8.0.40"), (True, "8.4.2")]
+
+
+def test_packages_go_through_the_dnf_command(tmp_path, with_dnf):
     def step(name, state, *, changes, preview=False):
         variables = {"package_names": [name], "package_state": state, "package_preview": preview}
         task = {"import_tasks": str(PLAYBOOKS / "tasks/packages.yml"), "vars": variables}

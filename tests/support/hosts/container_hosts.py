@@ -245,6 +245,13 @@ class ContainerHosts:
         """Reboot: systemd stops every unit, then starts again."""
         docker("restart", "--time", "120", self._container(name), timeout=180)
 
+    def start_after_shutdown(self, name: str) -> None:
+        """Let the host reboot itself: in a container, that only ends systemd."""
+        docker("update", "--restart", "always", self._container(name))
+
+    def starts_after_shutdown(self, name: str) -> int:
+        return int(docker("inspect", "--format", "{{.RestartCount}}", self._container(name)))
+
     def cut_power(self, name: str) -> None:
         docker("kill", self._container(name))
 

@@ -92,6 +92,7 @@ NO_DATA = {
         "operations/certificate_rotation.py: _introduce",
         "operations/newcomer.py: retire",
         "operations/password_rotation.py: steps",
+        "playbooks/files/patch.sh: script",
         "playbooks/tasks/bootstrap.yml: Remove the file",
         "playbooks/tasks/haproxy_beside.yml: Remove the cluster's file",
         "playbooks/tasks/upgrade_member.yml: Remove the wrapper",
