@@ -7,7 +7,7 @@ import contextlib
 import logging
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO, Final
@@ -73,12 +73,33 @@ class Repository:
         return self._listed()
 
     def _listed(self) -> Catalog:
-        output = self.restic.run(
-            "read", "--no-lock", "snapshots", "--json", f"--tag={self._own}", f"--tag={self._notes}"
-        )
+        snapshots, are_all = self._snapshots(self._own, self._notes)
+        stored = [from_tags(listed.id, listed.tags) for listed in snapshots]
+        return Catalog(filter(None, stored), is_whole=are_all and all(stored))
+
+    def _snapshots(self, *tags: str) -> tuple[list[_Snapshot], bool]:
+        """Return the readable snapshots with one of `tags`, or without `tags` all, and whether none was unreadable.
+
+        Up to 0.19, restic skips a snapshot that it cannot read. Later releases fail, so the others are asked by id."""
+        try:
+            return self._read_snapshots(f"--tag={tag}" for tag in tags), not _SKIPPED.search(self.restic.warnings)
+        except RepositoryError as error:
+            unreadable = _unreadable_in(error)
+        left, found = sorted(name.decode() for name in self._files("snapshots")), []
+        while left := [name for name in left if not name.startswith(unreadable)]:
+            try:
+                found += self._read_snapshots(left[:_AT_ONCE])
+                del left[:_AT_ONCE]
+            except RepositoryError as error:
+                unreadable = _unreadable_in(error)
+                if not any(name.startswith(unreadable) for name in left):
+                    raise
+        return [one for one in found if not tags or set(tags) & set(one.tags)], False
+
+    def _read_snapshots(self, arguments: Iterable[str]) -> list[_Snapshot]:
+        output = self.restic.run("read", "--no-lock", "snapshots", "--json", *arguments)
         snapshots: list[_Snapshot] | None = from_json(output, list[_Snapshot] | None)
-        stored = [from_tags(listed.id, listed.tags) for listed in snapshots or ()]
-        return Catalog(filter(None, stored), is_whole=all(stored) and not _SKIPPED.search(self.restic.warnings))
+        return snapshots or []
 
     # --- writing ---------------------------------------------------------------------------------------
 
@@ -194,9 +215,7 @@ class Repository:
         self._reindex(patience_seconds)  # perhaps only the index is lost
         catalog = self.catalog()
         trees = tuple(re.findall(rf"error for tree (\w+):\n.*{_UNINDEXED}", self._check(lambda: None)))
-        output = self.restic.run("read", "--no-lock", "snapshots", "--json")
-        snapshots: list[_Snapshot] = from_json(output, list[_Snapshot])
-        broken = {listed.id for listed in snapshots if listed.tree.startswith(trees)}
+        broken = {listed.id for listed in self._snapshots()[0] if listed.tree.startswith(trees)}
         whole = [base for base in catalog.bases() if base.copy not in broken]
         # The base backup of a drill does not replace that of production.
         clusters = map(catalog.of_same_cluster, latest.candidates(catalog))
@@ -309,6 +328,14 @@ class Repository:
             self._despite_pruning(lambda: self.read_segment(self.catalog().grown(segment), file, tick))
         if file.seek(0, 2) < segment.bytes:
             raise RepositoryError(f"the segment {segment.snapshot[:8]} is incomplete", reason="damaged")
+
+
+def _unreadable_in(error: RepositoryError) -> str:
+    """Return the start of the id of the snapshot on which restic has failed. Raises any other `error` again."""
+    found = re.search(r"failed to load snapshot ([0-9a-f]{8})", " ".join(error.causes))
+    if found is None or error.reason != "damaged":
+        raise error
+    return found[1]
 
 
 def _packs_in(report: str) -> list[str]:

@@ -32,14 +32,13 @@ _DAMAGE: Final = re.compile(
     rf"|(ReadFull\(<data/|failed to load snapshot|Load\(<index/.* failed:).*{_GONE}"
 )
 _NOT_REMOVED: Final = r"Remove\(<(data|index|snapshot)/.*(?i:\(403\)|forbidden|denied|not permitted|authorized)"
-# Exit codes tell these apart only from restic 0.17 on.
+_NO_REPOSITORY_STATUS: Final = 10
+_NO_REPOSITORY: Final = "no-repository", "check backup.repository and its mount; see `raftctl doctor`"
+# Exit codes tell these apart only from restic 0.17 on. Each kind of storage has its own words for a missing file.
 _REASONS: Final = {
     "wrong password": ("wrong-password", "check backup.password_file"),
     "already locked": ("locked", "try again when its maintenance has ended"),
-    "unable to open config file.*(does not exist|no such file)": (
-        "no-repository",
-        "check backup.repository and its mount; see `raftctl doctor`",
-    ),
+    "unable to open config file(.*((not|n't) exist|no such file|Object Not Found)|(?s:.*)BlobNotFound)": _NO_REPOSITORY,
     _NOT_REMOVED: ("append-only", "run `raftctl backup expire` with a --repository or an --env-file that may delete"),
 }
 _DAMAGED: Final = "damaged", "run `raftctl backup expire --repair`, and then `raftctl backup create`"
@@ -102,9 +101,10 @@ class Restic:
 
     def failure(self, what: str, errors: str, *, status: int | None, stalled: str = "") -> RepositoryError:
         """`errors`: restic's standard error. `stalled`: why it was ended, if it was."""
-        known = (found for words, found in _REASONS.items() if re.search(words, errors))
+        known = [_NO_REPOSITORY] if status == _NO_REPOSITORY_STATUS else []
+        known += [found for words, found in _REASONS.items() if re.search(words, errors)]
         is_damaged = _DAMAGE.search(errors) or _reads_in_vain(errors)
-        reason, hint = next(known, _STALLED if stalled else _DAMAGED if is_damaged else _OTHERWISE)
+        reason, hint = next(iter(known), _STALLED if stalled else _DAMAGED if is_damaged else _OTHERWISE)
         causes = [*filter(None, [stalled]), *_complaints(self._masked(errors))] or [f"restic's exit status is {status}"]
         where = masked_url(self._settings.repository.reveal())
         return RepositoryError(f"cannot {what} the repository {where}", reason=reason, causes=causes, hint=hint)

@@ -27,6 +27,7 @@ from raftctl.migrations import files as old_files
 from raftctl.mysql.observe.server_facts import UserTables
 from raftctl.sandbox.restic import find_or_fetch_restic
 from tests.support.builders.bootstrap_builders import a_mysql_facts
+from tests.support.programs.swift import TOKEN, swift
 
 
 class TwoHosts:
@@ -89,6 +90,19 @@ def test_a_repository_is_created_once_and_restic_opens_it_with_the_same_file(two
     (two.repository / "config").unlink()
     damaged = two.survey()
     assert (problems(damaged.for_bootstrap("id")), list(damaged.steps([]))) == ({"fail repository"}, [])
+
+
+def test_an_empty_object_store_gets_a_repository_unless_it_refuses_the_keys(two):
+    (keys := two.directory / "keys").touch(0o600)
+    two.keys |= {"repository": "swift:backups:/orders", "env_file": keys}
+    with swift() as (url, objects):
+        keys.write_text(f"OS_STORAGE_URL={url}\nOS_AUTH_TOKEN=wrong\n")
+        refused = two.survey()
+        assert (problems(refused.findings("id")), list(refused.steps([]))) == ({"fail repository"}, [])
+        keys.write_text(f"OS_STORAGE_URL={url}\nOS_AUTH_TOKEN={TOKEN}\n")
+        assert problems(two.survey().findings("id")) == set()
+        two.create()
+        assert ("orders/config" in objects, list(two.survey().steps([]))) == (True, [])
 
 
 def test_a_retention_that_may_mean_months_stops_new_settings_and_an_expiry_by_hand(two):

@@ -55,6 +55,30 @@ def test_failures_are_told_apart(repository, tmp_path):
     assert reason_of(repository.catalog) == "stalled"
 
 
+# After 0.19.1, restic's `snapshots` returns the first error of a snapshot, of which earlier releases only warn.
+STRICT_RESTIC = """#!/bin/sh
+case "$*" in *"snapshots --json"*) ;; *) exec {restic} "$@" ;; esac
+{restic} "$@" > output 2> errors
+status=$?
+if grep -m 1 -o 'failed to load snapshot.*' errors >&2; then echo >> failures; exit 1; fi
+cat output; cat errors >&2; exit $status
+"""
+
+
+def test_unreadable_snapshots_hide_no_other_from_a_restic_that_fails_on_them(repository, tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "_AT_ONCE", 3)
+    for name in ("one", "two"):
+        repository.put(replace(ONE, history=name))
+    Repository(replace(settings_in(tmp_path), cluster="orders2"), tmp_path).put(replace(ONE, history="foreign"))
+    for digit in "1e":
+        (tmp_path / "repository/snapshots" / (digit * 64)).write_bytes(bytes(100))
+    (strict := tmp_path / "strict").write_text(STRICT_RESTIC.format(restic=settings_in(tmp_path).restic))
+    strict.chmod(0o755)
+    catalog = Repository(replace(settings_in(tmp_path), restic=str(strict)), tmp_path).catalog()
+    assert (sorted(one.history for one in catalog.stored), catalog.is_whole) == (["one", "two"], False)
+    assert (tmp_path / "failures").exists()
+
+
 def test_exclusive_lock_is_respected_until_its_holder_is_dead(repository, tmp_path, monkeypatch):
     trap = tmp_path / "repository/snapshots" / ("0" * 64)
     os.mkfifo(trap)
