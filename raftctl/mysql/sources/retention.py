@@ -40,11 +40,13 @@ class Retention(NamedTuple):
 
 _HOURS_MAX: Final = {Keeper.RDS: 168, Keeper.AURORA: 2160}
 _SET_ON_RDS: Final = f"Run CALL mysql.rds_set_configuration('{_RDS_SETTING}', {{hours}}) there"
+_ACCELERATED: Final = "Azure ignores binlog_expire_logs_seconds while accelerated logs are on, so see that they are off"
 _HOW_TO_SET: Final = {
     Keeper.MYSQL: "Set binlog_expire_logs_seconds there to {seconds} or more",
     Keeper.RDS: _SET_ON_RDS,
     Keeper.AURORA: _SET_ON_RDS,
-    Keeper.AZURE: "On Azure, 0 purges them at once. Set the server parameter binlog_expire_logs_seconds to {seconds}",
+    Keeper.AZURE: "On Azure, 0 purges them at once. Set the server parameter binlog_expire_logs_seconds to {seconds}. "
+    + _ACCELERATED,
 }
 _LOOK_ON_RDS: Final = (
     f"Run CALL mysql.rds_show_configuration() there as the master user, and look at '{_RDS_SETTING}': NULL means none. "
@@ -70,7 +72,7 @@ def read(conn: Connection, variables: Mapping[str, str]) -> Retention:
                 return Retention(Keeper.AURORA if keeper is Keeper.AURORA else Keeper.RDS, float(row["value"] or 0))
     seconds = int(variables.get("binlog_expire_logs_seconds", 0))
     if keeper is Keeper.AZURE:
-        return Retention(keeper, seconds / 3600)
+        return Retention(keeper, seconds / 3600)  # unless it has accelerated logs, which SQL does not show
     if keeper is not Keeper.MYSQL:
         return Retention(keeper, None)
     seconds = seconds or 86400 * int(variables.get("expire_logs_days", 0))
@@ -107,7 +109,7 @@ def judge(found: Retention, copied_bytes: int) -> tuple[list[str], list[str]]:
         return ([text], []) if found.hours < needed else ([], [text])
     if found.hours < needed:
         return [], [f"{text}. The service allows no more, so load a backup if the copy turns out too slow"]
-    return [], []
+    return [], [_ACCELERATED] if found.keeper is Keeper.AZURE else []
 
 
 def _if_allowed(conn: Connection, sql: str) -> list[Row]:

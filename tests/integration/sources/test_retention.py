@@ -87,11 +87,12 @@ def test_an_unreadable_retention_is_neither_judged_nor_advised(source):
         source.sql(f"REVOKE {grant} FROM {USER}")
 
 
-@pytest.mark.parametrize(("seconds", "expected"), [(0, "refused"), (7200, "warned"), (604800, "quiet")])
+@pytest.mark.parametrize(("seconds", "expected"), [(0, "refused"), (7200, "warned"), (604800, "warned")])
 def test_azure(source, seconds, expected):
     source.sql(f"SET GLOBAL binlog_expire_logs_seconds = {seconds}")
     found = read(source, version="8.0.42-azure")
     assert (found, verdict(found)[0]) == (Retention(Keeper.AZURE, seconds / 3600), expected)
+    assert "accelerated logs" in verdict(found)[1]  # with these, no value counts
 
 
 def test_the_check_of_a_copy_refuses_azure_with_its_default(source):
