@@ -110,6 +110,22 @@ class TestAnAdoptedCluster:
     def router(self, adopted: tuple[Stage, Router]) -> Router:
         return adopted[1]
 
+    def test_a_drained_member_gets_no_readers(self, stage: Stage, router: Router) -> None:
+        primary = stage.healthy_primary()
+        drained, other = (name for name in members(stage) if name != primary)
+
+        def wait_for_readers_on(*names: str) -> None:
+            """Router takes the secondaries in turn."""
+            wanted, door = {uuid_of(stage, name) for name in names}, router.reads(stage.login)
+            what = f"readers go to {names}"
+            wait_until(lambda: {server_behind(door) for _ in range(4)} == wanted, what=what, timeout=WAIT_SECONDS)
+
+        wait_for_readers_on(drained, other)
+        run(stage, "member", "drain", drained, "--yes")
+        wait_for_readers_on(other)
+        run(stage, "member", "undrain", drained, "--yes")
+        wait_for_readers_on(drained, other)
+
     def test_a_new_member_takes_over_and_a_removed_one_returns(self, stage: Stage, router: Router) -> None:
         old, new = stage.healthy_primary(), stage.sandbox.add(witness=False)
         stage = reopened(stage)

@@ -68,10 +68,12 @@ class Router:
     directory: Path
     write_port: int
     process: subprocess.Popen[bytes] | None = None
+    read_port: int = 0
 
     def bootstrap(self, dba: Endpoint) -> None:
         """Register with the cluster, and write the configuration. It may replace an earlier one."""
-        ports = zip(_ROUTES, (self.write_port, *free_ports(len(_ROUTES) - 1, taken=[self.write_port])), strict=True)
+        self.read_port, *others = free_ports(len(_ROUTES) - 1, taken=[self.write_port])
+        ports = zip(_ROUTES, (self.write_port, self.read_port, *others), strict=True)
         options = {f"routing:bootstrap_{route}.bind_port": str(port) for route, port in ports}
         options["DEFAULT.plugin_folder"] = str(self.root / "usr/lib/mysqlrouter/plugin")
         done = subprocess.run(
@@ -105,6 +107,9 @@ class Router:
 
     def writes(self, login: Endpoint) -> Endpoint:
         return dataclasses.replace(login, host="127.0.0.1", port=self.write_port)
+
+    def reads(self, login: Endpoint) -> Endpoint:
+        return dataclasses.replace(login, host="127.0.0.1", port=self.read_port)
 
 
 def server_behind(endpoint: Endpoint) -> str:

@@ -76,6 +76,7 @@ class RouterMetadataWatch(Watcher):
         gets_reads = {
             uuids[name]: distrust(report, Use.READS) is None for name, report in reports if _is_judged(report)
         }
+        gets_reads |= {uuids[name]: False for name in self._context.log.state.drains if name in uuids}
         group = group._replace(gets_reads=gets_reads | {view.server_uuid: True})  # the primary's rows are the cluster's
         try:
             trouble, self._error = await self._in_thread(self._keep, Path(files.datadir), group), ""
