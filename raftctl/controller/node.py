@@ -52,6 +52,7 @@ from raftctl.controller.watchers.applications.router_metadata import RouterMetad
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.applications.server_objects import ServerObjectsWatch
 from raftctl.controller.watchers.data.comparisons import ComparisonWatch
+from raftctl.controller.watchers.data.side_servers import SideServerWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.replication.rehearsals import RehearsalWatch
 from raftctl.controller.watchers.replication.server_certificates import CertificateWatch
@@ -590,6 +591,7 @@ class Node:
             clocks=self.log.wall.facts(),
             far_clocks=self._distant_clocks.far_off,
             kept=self.reconciler.kept if self.reconciler else (),
+            side_servers=self.reconciler.watcher(SideServerWatch).running if self.reconciler else (),
             still_seconds=self.reconciler.still_seconds if self.reconciler else None,
             copies=self.raft.copies,
             router_metadata=self.reconciler.watcher(RouterMetadataWatch).trouble if self.reconciler else None,

@@ -268,3 +268,10 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
         """Whether a base backup of this member is due whatever the schedule says. `summary` may be newer than this."""
         is_unrestorable = self.unrestorable is not None and self.unrestorable == summary.origin
         return is_unrestorable or (self.covers_rebuild and summary.misses(self.rebuilt))
+
+
+class SideServer(msgspec.Struct, frozen=True):
+    """A mysqld that `restore --into` has started in `directory`, on a member's host."""
+
+    directory: str
+    pid: int

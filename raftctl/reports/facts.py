@@ -9,7 +9,7 @@ import msgspec
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.source_findings import SourceFindings
 from raftctl.cluster.state import CLUSTER_VERSION, ClusterState
-from raftctl.reports.backups import BackupReport
+from raftctl.reports.backups import BackupReport, SideServer
 from raftctl.reports.clocks import ClockFacts, ClockStamp
 from raftctl.reports.differences import Differs
 from raftctl.reports.hook_facts import HookFacts
@@ -502,3 +502,4 @@ class MemberFacts(msgspec.Struct, frozen=True):
     published: tuple[Publication, ...] | None = None  # None without `publish`; empty on a replica
     rehearsed: dict[str, float] = {}
     objects: ServerObjects | None = None  # None unless mysqld was read just now
+    side_servers: tuple[SideServer, ...] = ()

@@ -671,6 +671,15 @@ class IssueCode(enum.StrEnum):
         manual="copy what you need to the primary, then run the command in the line",
         attention=Attention.LATER,
     )
+    RESTORED_SERVER = Entry(
+        "restored-server",
+        meaning="the server of a `restore --into` runs on a member's host. It stays if that member becomes the primary",
+        severity=Severity.INFO,
+        is_advisory=True,
+        manual="when you have copied what you need, run the command in the line, and delete the directory",
+        attention=Attention.LATER,
+        alert_after="1h",
+    )
     CANNOT_PUBLISH = Entry(
         "cannot-publish",
         meaning="the name server or Consul does not answer the primary, or refuses it. The record was right when it "

@@ -393,6 +393,10 @@ def _data_issues(state: ClusterState | None, facts: Mapping[str, MemberFacts]) -
                     f"{kept.path} has {kept.why}. Copy what you need to the primary, then run on {name}: {kept.remove}"
                 )
                 yield Issue(IssueCode.DATA_KEPT, name, text)
+        for server in one.side_servers:
+            beside = "the primary" if state and name == state.primary else "this member"
+            text = f"a restored server in {server.directory} takes memory and disk space from {beside}"
+            yield Issue(IssueCode.RESTORED_SERVER, name, f"{text}. To stop it, run on {name}: kill {server.pid}")
     if state is None or state.primary not in facts:
         return
     report = facts[state.primary].report

@@ -29,9 +29,11 @@ from raftctl.backup.scratch_server import (
 from raftctl.backup.site import Site
 from raftctl.backup.storage.catalog import Route
 from raftctl.errors import HostError, MySQLError, RefusedError
+from raftctl.member_files import side_servers
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.copies import obstacles
+from raftctl.reports.backups import SideServer
 from raftctl.waiting import wait_until
 
 _READ_ONLY: Final = ("--read-only=ON", "--super-read-only=ON", "--event-scheduler=OFF", "--server-id=0")
@@ -162,6 +164,8 @@ class RestoreInto(Job[restore.Built], frozen=True, kw_only=True):
         progress("starting the read-only server", None)
         aside.start_for_good([*restore.options_at(built.route), *self.options, *_READ_ONLY])
         restore.mark(aside, built.route)
+        if site.config is not None and (pid := aside.read(aside.pid_file).strip()).isdigit():
+            side_servers.note(Path(site.config.directory), SideServer(str(aside.directory), int(pid)))
         return restore.Built(built.route, (*built.notes, *built.differences, *blocking), tuple(unreadable))
 
 

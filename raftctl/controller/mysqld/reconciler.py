@@ -47,6 +47,7 @@ from raftctl.controller.watchers.data.errant import ErrantRepairWatch, ErrantWat
 from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.controller.watchers.data.relaxed import RelaxedWatch
 from raftctl.controller.watchers.data.rewrites import RewriteWatch
+from raftctl.controller.watchers.data.side_servers import SideServerWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.data.unsynced import RelayLogWatch
 from raftctl.controller.watchers.health import pulse
@@ -129,6 +130,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     RehearsalWatch,
     high_water.HighWaterWatch,
     KeptDataWatch,
+    SideServerWatch,
     SourceWatch,
     SourceFindingsWatch,
     SourceHistoryWatch,
