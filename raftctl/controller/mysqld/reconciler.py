@@ -48,6 +48,7 @@ from raftctl.controller.watchers.data.kept_data import KeptDataWatch
 from raftctl.controller.watchers.data.rebuild_obstacles import RebuildObstacleWatch
 from raftctl.controller.watchers.data.relaxed import RelaxedWatch
 from raftctl.controller.watchers.data.rewrites import RewriteWatch
+from raftctl.controller.watchers.data.side_servers import SideServerWatch
 from raftctl.controller.watchers.data.table_donor import TableDonorWatch
 from raftctl.controller.watchers.data.unsynced import RelayLogWatch
 from raftctl.controller.watchers.health import pulse
@@ -131,6 +132,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     high_water.HighWaterWatch,
     KeptDataWatch,
     RebuildObstacleWatch,
+    SideServerWatch,
     SourceWatch,
     SourceFindingsWatch,
     SourceHistoryWatch,
