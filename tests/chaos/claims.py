@@ -18,6 +18,9 @@ LAG_TOLERANCE_SECONDS: Final = 5.0
 WRITE_PAUSE_SECONDS: Final = 5.0  # writes work if one was acknowledged so recently
 NOTICE_SECONDS: Final = 20.0  # for so long, `status` may be behind the truth
 MINUTE: Final = 60.0
+WRITES_RETURN_SECONDS: Final = (
+    MINUTE  # the longest fixed wait of a safety rule is 30 s (R24), and a failover may follow
+)
 _LOOKS_MIN: Final = 3  # on a slow machine, two looks can be far apart and each catch a passing state
 
 
@@ -186,6 +189,7 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
     `copied_bytes`: how far its running CLONE is; 0 if none runs, None if it does not tell.
     `lag_seconds`: the figure of `status`.
     `serves`: whether `GET /replica` with the limit answers 200; None for the primary, or without an answer.
+    `has_controller`: its controller answers.
     `is_informed`: its controller can have the primary's reports. Without them, raftctl promises no true lag."""
 
     member: str
@@ -193,6 +197,7 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
     copied_bytes: int | None = 0
     lag_seconds: float | None = None
     serves: bool | None = None
+    has_controller: bool = True
     is_informed: bool = True
 
     @property
@@ -220,7 +225,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     `headline`, `cause`, `next_step`: the paragraphs of the short `status`; "" if it has none.
     `warnings`: the codes of `status` that the catalogue calls a warning or critical.
     `notified`: the problems of which a receiver has heard at these levels, and not yet of their end.
-    `write_pause_seconds`: the time since the last acknowledged write; 0 while the application is idle."""
+    `write_pause_seconds`: the time since the last acknowledged write; 0 while the application is idle.
+    `are_writes_barred`: the fault lets no member take writes, whatever raftctl does."""
 
     at: float
     health: str
@@ -234,6 +240,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     notified: frozenset[str] = frozenset()
     write_pause_seconds: float = 0.0
     readings: tuple[Reading, ...] = ()
+    voters: frozenset[str] = frozenset()
+    are_writes_barred: bool = False
 
     @property
     def says_ok(self) -> bool:
@@ -246,6 +254,17 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def writes_work(self) -> bool:
         return self.write_pause_seconds <= WRITE_PAUSE_SECONDS
+
+    @property
+    def could_take_writes(self) -> list[str]:
+        """The voters that have applied every acknowledged row, while a majority runs with mysqld and controller.
+
+        That majority can fence the rest and acknowledge, and it needs no applier for either."""
+        voters = [one for one in self.readings if one.member in self.voters]
+        running = [one for one in voters if one.has_controller and one.staleness_seconds is not None]
+        if self.are_writes_barred or 2 * len(running) <= len(self.voters):
+            return []
+        return [one.member for one in running if one.staleness_seconds == 0]
 
     @property
     def harm(self) -> list[str]:
@@ -266,7 +285,7 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
 
 def check_looks(looks: Sequence[Look]) -> list[Violation]:
     """Return the first lasting violation of each claim."""
-    found = list(_lasting_falsehoods(looks))
+    found = [*_lasting_falsehoods(looks), *itertools.islice(_needless_outages(looks), 1)]
     for promise, seconds, applies, complaint in _CLAIMS_OVER_TIME:
         for span in _spans(looks, applies, seconds):
             if text := complaint(span):
@@ -289,6 +308,27 @@ def is_settled(looks: Sequence[Look]) -> bool:
         return False
     recent = [look for look in harmed if last.at - look.at <= NOTICE_SECONDS]
     return bool(last.warnings & last.notified) and not (last.says_wait and _advances(recent))
+
+
+def owes_writes(looks: Sequence[Look]) -> bool:
+    """Whether writes are down although a member could take them, and raftctl still has time to bring them back."""
+    outage = list(itertools.takewhile(lambda look: not look.writes_work, reversed(looks)))[::-1]
+    return any(look.could_take_writes for look in outage) and _needless_seconds(outage) < WRITES_RETURN_SECONDS
+
+
+def _needless_outages(looks: Sequence[Look]) -> Iterator[Violation]:
+    for writes_work, row in itertools.groupby(looks, lambda look: look.writes_work):
+        outage = list(row)
+        if not writes_work and (seconds := _needless_seconds(outage)) >= WRITES_RETURN_SECONDS:
+            last = next(look for look in reversed(outage) if look.could_take_writes)
+            text = f"{' or '.join(last.could_take_writes)} could have taken writes for {seconds:.0f} s"
+            yield Violation(Promise.WRITES_RETURN, f"{_times(outage)}, {text}: {last}")
+
+
+def _needless_seconds(outage: Sequence[Look]) -> float:
+    """The times add up, so that a loop of failovers and restarts is no excuse."""
+    pairs = itertools.pairwise(outage)
+    return sum(now.at - before.at for before, now in pairs if before.could_take_writes and now.could_take_writes)
 
 
 def _lasting_falsehoods(looks: Sequence[Look]) -> Iterator[Violation]:

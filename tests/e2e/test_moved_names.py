@@ -2,44 +2,22 @@
 
 from __future__ import annotations
 
-import ipaddress
-
 import pytest
 
-from raftctl.member_files.addresses import FILE, ProvenAddresses
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.replication.replica import flusher_in_use
 from raftctl.sandbox.cluster import Target
 from tests.support.as_root import roles, sql
-from tests.support.faults.name_service import ip, stage_with_names
+from tests.support.faults.name_service import add_addresses, stage_with_names, wait_until_stored
 from tests.support.stage import CALM
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns]
 
 
-def add_addresses(stage):
-    """Return each member's first address, and its new one."""
-    network = stage.sandbox.layout.network()
-    first = {name: network.address(name) for name in stage.sandbox.layout.names}
-    second = {name: str(ipaddress.ip_address(address) + 40) for name, address in first.items()}
-    for name, address in second.items():
-        ip("-n", network.namespace(name), "address", "add", f"{address}/24", "dev", "eth0")
-    return first, second
-
-
 def bind(stage, member, address):
     """Let mysqld listen only there after its next start."""
     (stage.sandbox.directory / member / "conf.d" / "bind.cnf").write_text(f"[mysqld]\nbind_address = {address}\n")
-
-
-def wait_until_stored(stage, addresses, of_mysqld=()):
-    wanted = ProvenAddresses(
-        by_name={f"{name}.test": address for name, address in addresses.items()},
-        of_mysqld={f"{name}.test": address for name, address in dict(of_mysqld).items()},
-    )
-    files = [stage.sandbox.directory / name / "state" for name in addresses]
-    wait_until(lambda: all(FILE.load(one) == wanted for one in files), what=f"each member has {wanted}", timeout=90)
 
 
 @pytest.mark.parametrize("engine", ["semi-sync", "group"])

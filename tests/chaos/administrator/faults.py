@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import os
 import subprocess
@@ -17,8 +16,9 @@ from raftctl.hosts.services import Unit
 from raftctl.mysql.connection.client import Connection
 from raftctl.sandbox.base import Target
 from tests.chaos.administrator.access import ACCOUNTS
+from tests.chaos.administrator.planned_work import planned_work
 from tests.chaos.administrator.rows import TABLE
-from tests.chaos.administrator.scene import STOP_SECONDS, Kind, Scene
+from tests.chaos.administrator.scene import STOP_SECONDS, Fault, Scene
 from tests.chaos.administrator.statements import UNLOGGED
 from tests.support.as_root import INSTALL_SECOND_FACTOR, WITH_SECOND_FACTOR
 from tests.support.mysql_series import install
@@ -30,7 +30,6 @@ ANY_MEMBER: Final = ("primary", "primary", "replica", READER)
 ANY_REPLICA: Final = ("replica", READER)
 SLOW_COPY_SECONDS: Final = 50.0  # well above the time after which raftctl may report a standstill
 FAILING_COPY_SECONDS: Final = 20.0  # what the copy would take if nobody ended it
-COMMAND_SECONDS: Final = 300.0
 _JOB_PAUSE_SECONDS: Final = 0.1
 _BULK_BYTES: Final = 16_000
 _QUEUE_SECONDS: Final = 0.2
@@ -48,17 +47,6 @@ DIVERGENCES: Final = {
 }
 
 
-@dataclasses.dataclass(frozen=True)
-class Fault(Kind):
-    """`is_short`: it ends by itself. The others stay until the person removes them or follows the advice.
-
-    `is_idle`: the application writes nothing meanwhile. `needs_old_series`: its cluster begins with MySQL 8.0."""
-
-    is_short: bool = False
-    is_idle: bool = False
-    needs_old_series: bool = False
-
-
 def faults_of(engine: str) -> list[Fault]:
     partial = functools.partial
     faults = [
@@ -74,8 +62,17 @@ def faults_of(engine: str) -> list[Fault]:
         Fault("copy:failing", _failing_copy, ANY_REPLICA),
         Fault("copy:slow", partial(_rebuild, SLOW_COPY_SECONDS), ANY_REPLICA),
         Fault("lock:table", _lock_table, ANY_REPLICA),
-        Fault("lock:consistency-after", _lock_with_consistency_after, ("replica",), engine="group"),
-        Fault("upgrade:flush-hosts", _half_upgrade, ("replicas",), lasting=True, engine="group", needs_old_series=True),
+        Fault("lock:consistency-after", _lock_with_consistency_after, ("replica",), engine="group", bars_writes=True),
+        Fault(
+            "upgrade:flush-hosts",
+            _half_upgrade,
+            ("replicas",),
+            lasting=True,
+            engine="group",
+            needs_old_series=True,
+            bars_writes=True,
+        ),
+        *planned_work(),
     ]
     return [fault for fault in faults if fault.engine in ("", engine)]
 
@@ -173,7 +170,7 @@ def _lock_table(scene: Scene) -> None:
 
 def _lock_with_consistency_after(scene: Scene) -> None:
     """The writer's session is ended, because it keeps the level with which it began."""
-    _succeed(scene, "config", "set", "group.consistency=AFTER", "--yes")
+    scene.succeed("config", "set", "group.consistency=AFTER", "--yes")
     scene.sessions.callback(_end_writers_sessions, scene)  # this runs last, when the setting is undone
     scene.sessions.callback(scene.stage.raftctl, "config", "undo", "--yes")
     with scene.root(scene.primary) as conn:
@@ -195,7 +192,7 @@ def _half_upgrade(scene: Scene) -> None:
     """MySQL 8.0 logs FLUSH HOSTS, and 8.4 no longer knows that statement."""
     for member in scene.targets:
         install(scene.stage.sandbox, member)
-        _succeed(scene, "restart", member, "--yes")
+        scene.succeed("restart", member, "--yes")
     scene.stage.wait_healthy()
     with scene.root(scene.primary) as conn:
         conn.execute("FLUSH HOSTS")
@@ -255,11 +252,6 @@ def _write_unlogged(scene: Scene, member: str, statement: str) -> None:
     with scene.root(member) as conn:
         conn.execute(UNLOGGED)
         scene.write(conn, statement)
-
-
-def _succeed(scene: Scene, *arguments: str) -> None:
-    done = scene.stage.raftctl(*arguments, timeout=COMMAND_SECONDS)
-    assert done.returncode == 0, f"raftctl {' '.join(arguments)}: {done.stderr}"
 
 
 def _start_job(scene: Scene, member: str, step: Callable[[Connection], None]) -> Callable[[], None]:

@@ -88,6 +88,7 @@ def take_look(bench: Bench, hooks: Sequence[Webhook], began: float) -> tuple[Loo
         notified=open_warnings(message for hook in hooks for message in list(hook.accepted)),
         write_pause_seconds=0.0 if bench.writer.is_idle else max(now - last_write, 0.0),
         readings=tuple(_reading(status, name, *found[name].result(), serves[name].result()) for name in members),
+        voters=frozenset(member.name for member in stage.sandbox.layout.members if member.vote),
     )
     return look, full.result()
 
@@ -103,6 +104,7 @@ def _reading(
         copied_bytes=copied,
         lag_seconds=mysql.get("lag_seconds"),
         serves=None if member == status["primary"] else serves,
+        has_controller=serves is not None,
         is_informed=status["quorum"]["ok"] and silent.isdisjoint((member, status["primary"])),
     )
 

@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import itertools
 import random
 import re
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from tests.chaos.administrator.faults import READER, Fault, faults_of
+from msgspec.structs import replace
+
+from tests.chaos.administrator.faults import READER, faults_of
 from tests.chaos.administrator.looking import RECEIVER_SETTING, receivers, take_look
 from tests.chaos.administrator.person import Step, demands_restart, heal
 from tests.chaos.administrator.promises import Problem, Promise, Violation, check_advice, check_attempts, check_rows
 from tests.chaos.administrator.run import Plan, Run
-from tests.chaos.administrator.scene import Kind, Scene
+from tests.chaos.administrator.scene import Fault, Kind, Scene
 from tests.chaos.administrator.trial import FAILURES, RESUME_SECONDS, Bench, ClusterTerminal, Trial
-from tests.chaos.claims import LAG_LIMIT_SECONDS, NOTICE_SECONDS, Look, check_looks, is_settled
+from tests.chaos.claims import LAG_LIMIT_SECONDS, NOTICE_SECONDS, Look, check_looks, is_settled, owes_writes
+from tests.support.faults.name_service import NameService, stage_with_names
+from tests.support.heavy_work import INTERVENTIONS
 from tests.support.mysql_series import NEW, OLD, old_series
 from tests.support.programs.receivers import Webhook
 from tests.support.stage import Stage, start_stage
@@ -50,13 +56,17 @@ class ObservedTrial(Trial):
     def run(self, notice_seconds: float) -> None:
         """Each claim has its own time to come true, so `notice_seconds` does not matter here."""
         self._bench.writer.is_idle = self._fault.is_idle
+        epoch = self._stage.wait_healthy().epoch
         if (scene := self._act()) is None:
             return
         if self._fault.is_short:
             self._outlast(scene)
         else:
             self._hold()
+        self._await_writes()
         found = self._repair(scene)
+        if self._fault.is_orderly:
+            found += self._failovers_after(epoch)
         if self._is_healed and self.outcome.failure != NO_FAILURE:
             found += self._prove_tolerance(scene)
         self.outcome.notified = sorted({code for look in self._looks for code in look.notified})
@@ -64,6 +74,7 @@ class ObservedTrial(Trial):
 
     def look(self) -> Look:
         look, self._status = take_look(self._bench, self._hooks, self._began)
+        look = replace(look, are_writes_barred=self._fault.bars_writes)
         self._looks.append(look)
         told = f"{look}; writes: {look.headline or '-'}; notified: {', '.join(sorted(look.notified)) or '-'}"
         if (kind := re.sub(r"[\d.]+ ", "", told)) != self._told:  # a new number alone is no news
@@ -85,10 +96,26 @@ class ObservedTrial(Trial):
 
     def _outlast(self, scene: Scene) -> None:
         self._watch(IDLE_SECONDS if self._fault.is_idle else scene.draws("seconds").uniform(*SHORT_FAULT_SECONDS))
+        self._await_writes()
         self._bench.writer.is_idle = False
         scene.undo()
         self.say("the fault has ended")
+        if self._fault.acts_late:
+            self._watch(NOTICE_SECONDS)
         self._watch(RETURN_SECONDS, lambda: self._looks[-1].is_well)
+
+    def _await_writes(self) -> None:
+        """Neither the end of the fault nor the person may bring writes back that raftctl owes by itself."""
+        if owes_writes(self._looks):
+            self._watch(HOLD_SECONDS_MAX, lambda: not owes_writes(self._looks))
+
+    def _failovers_after(self, epoch: int) -> list[Violation]:
+        later = (entry for entry in self._stage.history() if entry.epoch > epoch)
+        return [
+            Violation(Promise.NO_FAILOVER, f"epoch {entry.epoch} began with a failover: {entry.why}")
+            for entry in later
+            if entry.kind in INTERVENTIONS["failovers"]
+        ]
 
     def _hold(self) -> None:
         """Leave the fault alone until the claims are settled, or until raftctl has overcome it."""
@@ -169,24 +196,30 @@ def drawn_faults(plan: Plan) -> Iterator[tuple[Kind, int]]:
 
 
 class ObservedRun(Run):
-    """Its clusters have a read replica and send notifications. The next fault decides on their series of MySQL."""
+    """Its clusters have a read replica and send notifications. The next fault decides on the rest."""
 
     def __init__(self, plan: Plan, directory: Path, tell: Callable[[str], None]) -> None:
         super().__init__(plan, directory, tell)
         self._queue = drawn_faults(plan)
         self._next = next(self._queue, None)
         self._hooks: list[Webhook] = []
+        self._names: NameService | None = None
 
-    def _next_needs_old_series(self) -> bool:
-        return self._next is not None and isinstance(self._next[0], Fault) and self._next[0].needs_old_series
+    def _next_fault(self) -> Fault | None:
+        return self._next[0] if self._next is not None and isinstance(self._next[0], Fault) else None
 
     @contextlib.contextmanager
     def _cluster(self, settings: tuple[str, ...]) -> Iterator[Stage]:
-        with (
-            old_series() if self._next_needs_old_series() else contextlib.nullcontext(),
-            start_stage(non_voters=1, settings=(*settings, RECEIVER_SETTING)) as stage,
-            receivers(stage) as self._hooks,
-        ):
+        fault, shape = self._next_fault(), {"non_voters": 1, "settings": (*settings, RECEIVER_SETTING)}
+        with contextlib.ExitStack() as running:
+            if fault and fault.needs_old_series:
+                running.enter_context(old_series())
+            if fault and fault.needs_names:
+                directory = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="rc-names-")))
+                stage, self._names = running.enter_context(stage_with_names(directory, **shape))
+            else:
+                stage, self._names = running.enter_context(start_stage(**shape)), None
+            self._hooks = running.enter_context(receivers(stage))
             versions = {row.mysql.version for row in stage.status().members if row.mysql and row.mysql.version}
             self.mysql = self.mysql or min(versions)
             self._tell(f"a new cluster with MySQL {min(versions)}")
@@ -194,10 +227,11 @@ class ObservedRun(Run):
 
     def _trial(self, bench: Bench, kind: Kind, seed: int) -> Trial:
         assert isinstance(kind, Fault)
-        return ObservedTrial(bench, kind, seed, self._hooks, self._plan)
+        return ObservedTrial(dataclasses.replace(bench, names=self._names), kind, seed, self._hooks, self._plan)
 
     def _try(self, bench: Bench, kind: Kind, seed: int, earlier: tuple[str, ...]) -> bool:
-        return super()._try(bench, kind, seed, earlier) and not self._next_needs_old_series()
+        is_fit, fault = super()._try(bench, kind, seed, earlier), self._next_fault()
+        return is_fit and not (fault and (fault.needs_old_series or fault.needs_names))
 
 
 def missing_servers(plan: Plan) -> str:

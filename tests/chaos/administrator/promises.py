@@ -16,6 +16,8 @@ class Promise(enum.StrEnum):
     ADVICE_WORKS = "advice-works"  # the advice, when followed, heals the cluster
     OK_IS_TRUE = "ok-is-true"  # while all is OK, a write works, and no member serves stale reads
     WRITES_ARE_TRUE = "writes-are-true"  # while `status` says that a member accepts writes, a write works
+    WRITES_RETURN = "writes-return"  # while some member could take writes, they are back within a fixed time
+    NO_FAILOVER = "no-failover"  # orderly work causes no failover
     LAG_IS_TRUE = "lag-is-true"  # every figure of lag agrees with what a reader finds
     HARM_WARNS = "harm-warns"  # harm that does not get better becomes a warning
     WARNING_IS_SENT = "warning-is-sent"  # a warning that lasts reaches the receivers of notifications

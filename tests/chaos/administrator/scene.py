@@ -16,10 +16,12 @@ from raftctl.mysql.connection.errors import ReadOnly
 from raftctl.sandbox.base import Target
 from tests.chaos.administrator.rows import Ledger, note_destruction
 from tests.chaos.outcome import data_members, root_of
+from tests.support.faults.name_service import NameService
 from tests.support.stage import Stage
 
 STATEMENT_SECONDS: Final = 8.0
 STOP_SECONDS: Final = 20.0
+COMMAND_SECONDS: Final = 300.0
 _WRITE_ATTEMPTS: Final = 3  # the controller may turn super_read_only on again between two statements
 
 # Whom an action hits. A word that stands more often is drawn more often.
@@ -44,6 +46,19 @@ class Kind:
     engine: str = ""  # "" for both
 
 
+@dataclasses.dataclass(frozen=True)
+class Fault(Kind):
+    """A kind for the observer."""
+
+    is_short: bool = False  # it ends by itself. The others stay until the person removes them or follows the advice
+    is_idle: bool = False  # the application writes nothing meanwhile
+    is_orderly: bool = False  # no primary is lost, so there must be no failover
+    acts_late: bool = False  # its harm comes with the undo
+    bars_writes: bool = False  # MySQL lets no member take writes meanwhile, whatever raftctl does
+    needs_old_series: bool = False  # its cluster begins with MySQL 8.0
+    needs_names: bool = False  # its cluster's inventory has host names
+
+
 @dataclasses.dataclass
 class Scene:
     """One action on `targets`. `primary` was the primary when it began. `say` adds a line to the trial's story."""
@@ -54,6 +69,7 @@ class Scene:
     primary: str
     targets: list[str]
     say: Callable[[str], None]
+    names: NameService | None = None  # if the inventory has host names
     has_destroyed: bool = False
     without_effect: list[str] = dataclasses.field(default_factory=list)  # kinds that were drawn with others
     sessions: contextlib.ExitStack = dataclasses.field(default_factory=contextlib.ExitStack)  # that stay open
@@ -85,6 +101,10 @@ class Scene:
         """Declare that the person is about to destroy these members' copies of the rows."""
         self.has_destroyed = True
         note_destruction(self.stage, self.ledger, members)
+
+    def succeed(self, *arguments: str) -> None:
+        done = self.stage.raftctl(*arguments, timeout=COMMAND_SECONDS)
+        assert done.returncode == 0, f"raftctl {' '.join(arguments)}: {done.stderr}"
 
     # --- undoing ----------------------------------------------------------------------------------
 

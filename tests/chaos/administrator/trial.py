@@ -28,6 +28,7 @@ from tests.chaos.administrator.promises import (
 from tests.chaos.administrator.rows import COMMAND_SECONDS, Ledger, MarkingWriter, census, note_destruction, run_check
 from tests.chaos.administrator.scene import Kind, Refused, Scene
 from tests.chaos.outcome import data_members, wait
+from tests.support.faults.name_service import NameService
 from tests.support.stage import Stage
 
 FAILURES: Final = ("mysqld-crashed", "mysqld-killed", "host-killed", "host-frozen")  # only the first restarts at once
@@ -46,6 +47,7 @@ class Bench:
     stage: Stage
     ledger: Ledger
     writer: MarkingWriter
+    names: NameService | None = None
 
 
 @dataclasses.dataclass
@@ -92,7 +94,7 @@ class Trial:
         primary = self._stage.healthy_primary()
         self._bench.ledger.local.clear()  # raftctl keeps such rows for a while, not through any number of trials
         scene = Scene(self._stage, self._bench.ledger, self.outcome.seed, primary, self._targets(primary), self.say)
-        self._scene = scene
+        scene.names, self._scene = self._bench.names, scene
         self.say(f"{self._kind.name} on {', '.join(scene.targets)}; the primary is {primary}")
         try:
             self._kind.act(scene)

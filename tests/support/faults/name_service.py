@@ -11,8 +11,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from raftctl.member_files.addresses import FILE, ProvenAddresses
 from raftctl.sandbox import layout as layouts
 from tests.support.stage import start_stage
+from tests.support.waiting import wait_until
 
 
 class NameService:
@@ -62,6 +64,31 @@ class NameService:
 
 def ip(*arguments):
     subprocess.run(["ip", *arguments], check=True, timeout=30)
+
+
+def add_addresses(stage):
+    """Return each member's first address, and its new one."""
+    network = stage.sandbox.layout.network()
+    first = {name: network.address(name) for name in stage.sandbox.layout.names}
+    second = {name: str(ipaddress.ip_address(address) + 40) for name, address in first.items()}
+    for name, address in second.items():
+        ip("-n", network.namespace(name), "address", "add", f"{address}/24", "dev", "eth0")
+    return first, second
+
+
+def remove_addresses(stage, addresses):
+    network = stage.sandbox.layout.network()
+    for name, address in addresses.items():
+        ip("-n", network.namespace(name), "address", "del", f"{address}/24", "dev", "eth0")
+
+
+def wait_until_stored(stage, addresses, of_mysqld=()):
+    wanted = ProvenAddresses(
+        by_name={f"{name}.test": address for name, address in addresses.items()},
+        of_mysqld={f"{name}.test": address for name, address in dict(of_mysqld).items()},
+    )
+    files = [stage.sandbox.directory / name / "state" for name in addresses]
+    wait_until(lambda: all(FILE.load(one) == wanted for one in files), what=f"each member has {wanted}", timeout=90)
 
 
 @contextlib.contextmanager
