@@ -29,6 +29,7 @@ from raftctl.listener import CLOSE_SECONDS, Listener, listen_at
 from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.raftnode.connection import EOF, RESET, PeerConnection
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
+from raftctl.raftnode.following import Link, NameFollower, Reply
 from raftctl.raftnode.instances import Caller, Instances, Refusals, one_more
 from raftctl.raftnode.side_connection import AcceptedSide, SideRoute
 from raftctl.raftnode.wire import (
@@ -49,8 +50,6 @@ BACKOFF_MIN: Final = 0.020
 BACKOFF_MAX: Final = 1.0
 BACKOFF_MIN_KNOCKING: Final = 0.100  # longer than the dialling node needs to reconnect without a knock
 CALL_BACK_SECONDS: Final = 10.0  # between the attempts to find a connected peer at its address
-FOLLOW_SECONDS: Final = 0.5  # between two looks at whether a peer's name has moved
-FOLLOW_SECONDS_MAX: Final = 10.0  # while the name leads to another machine, or to none
 RENEWAL_SECONDS_MAX: Final = 5.0  # how long `set_tls` waits for one peer to reconnect before it goes to the next
 # Why a connection ended. After RENEWED and REPLACED, the peer's process still runs.
 RENEWED: Final = "certificates-changed"  # this node closed it, to reconnect with the new certificates
@@ -88,6 +87,7 @@ class _Peer:
         self.connected_from = ""
         self.subject = Subject(node_id, uid)  # the subject that the peer's certificate must have
         self.connection: PeerConnection | None = None
+        self.link: Link | None = None  # of that connection
         self.hung_up_at: float | None = None
         self.connected = asyncio.Event()
         self.disconnected = asyncio.Event()
@@ -392,37 +392,23 @@ class PeerTransport:
     # --- following a name -----------------------------------------------------------------------------
 
     async def _follow_name(self, peer: _Peer) -> None:
-        """Move to where the peer's name leads, if the process at its proven address answers there too (rule R24).
+        """This has a task of its own, so that a silent address never delays a reconnection."""
+        await NameFollower(
+            ip=peer.ip,
+            link=lambda: peer.link if peer.instances.at_address else None,
+            swap=partial(self._swap_nonce, peer),
+            dead_link_seconds=2 * self._dead_after,  # an idle connection needs its keep-alive probes on top
+        ).run()
 
-        This has a task of its own, so that a silent address never delays a reconnection."""
-        backoff = Backoff(FOLLOW_SECONDS, FOLLOW_SECONDS_MAX)
-        while True:
-            await peer.connected.wait()
-            connection, old, new = peer.connection, peer.ip.proven, peer.ip.elsewhere
-            if not (new and connection is not None and peer.instances.at_address):
-                backoff.reset()
-            elif all([await self._is_one_process(peer, old, host) for host in new]):
-                is_unchanged = (peer.connection, peer.ip.proven, peer.ip.elsewhere) == (connection, old, new)
-                if is_unchanged:
-                    peer.ip.reached(new[0], is_same_machine=True)
-            await asyncio.sleep(backoff.failed())
-
-    async def _is_one_process(self, peer: _Peer, proven: str, new: str) -> bool:
-        """A copy of a running machine shares the process's id, but not what the process has heard since."""
-        nonce = secrets.token_bytes(16)
-        try:
-            await self._swap_nonce(peer, new, nonce)
-            return await self._swap_nonce(peer, proven, b"") == nonce
-        except OSError:
-            return False
-
-    async def _swap_nonce(self, peer: _Peer, host: str, nonce: bytes) -> bytes:
-        """Return the nonce that the process at `host` had before, empty if it had none. Raises OSError."""
+    async def _swap_nonce(self, peer: _Peer, host: str, nonce: bytes) -> Reply | None:
         ended, handshake = asyncio.Event(), NonceHandshake(me=self._me, peer=peer.subject, nonce=nonce)
         connection = self._connection(handshake, lambda opened: opened.close("nonce"), lambda *_: ended.set())
-        await self._connect(connection, peer, host)
+        try:
+            await self._connect(connection, peer, host)
+        except OSError:
+            return None
         await ended.wait()
-        return handshake.previous
+        return Reply(handshake.answered, handshake.previous) if handshake.answered else None
 
     # --- accepting ------------------------------------------------------------------------------------
 
@@ -523,6 +509,7 @@ class PeerTransport:
                 self._lost(peer, REPLACED if peer.is_connected_to(identity.instance) else RESTARTED)
             self._end_sides(peer, RESTARTED, but=identity.instance)
             peer.connection, peer.hung_up_at = connection, None
+            peer.link = Link(connection.host, identity.instance, connection.host == peer.ip.proven)
             peer.connected_from = "" if connection.dialled else connection.host
             peer.disconnected.clear()
             peer.connected.set()
@@ -536,7 +523,7 @@ class PeerTransport:
         peer.knocked.set()
 
     def _lost(self, peer: _Peer, reason: str) -> None:
-        connection, peer.connection = peer.connection, None
+        connection, peer.connection, peer.link = peer.connection, None, None
         assert connection is not None
         connection.abort(reason)
         peer.hung_up_at = asyncio.get_running_loop().time() if reason in (EOF, RESET) else None

@@ -757,6 +757,7 @@ MUTANTS += [
     ),
 ]
 INSTANCES, TRANSPORT = "raftnode/instances.py", "tests/unit/raftnode/test_transport.py"
+FOLLOWER, FOLLOWING = "raftnode/following.py", "tests/unit/raftnode/test_following.py"
 ADDRESSES, SOURCE_NAMES = "raftnode/addresses.py", "controller/mysqld/source_names.py"
 MOVED_NAMES, MOVED = (
     "controller/watchers/replication/moved_names.py",
@@ -768,10 +769,12 @@ MUTANTS += [
     Mutant("R24: accept a second process", INSTANCES, "caller.instance == self.at_address and ", "", TRANSPORT),
     Mutant("R24: accept a known copy", INSTANCES, " and not self.is_known_copy(caller, now)", "", TRANSPORT),
     Mutant("R24: follow DNS at once", ADDRESSES, ">= MOVE_SECONDS", ">= 0", TRANSPORT),
-    Mutant("R24: follow a name without the nonce", "raftnode/transport.py", 'b"") == nonce', 'b"") != None', TRANSPORT),
-    Mutant(
-        "R24: ask the new address for the nonce", "raftnode/transport.py", "(peer, proven, ", "(peer, new, ", TRANSPORT
-    ),
+    Mutant("R24: follow a name without the nonce", FOLLOWER, "at_address.nonce == nonce", "True", FOLLOWING),
+    Mutant("R24: ask the new address for the nonce", FOLLOWER, "swap(proven, ", "swap(new, ", FOLLOWING),
+    Mutant("R24: ask the new address, not the link", FOLLOWER, "link.host, b", "self.ip.elsewhere[0], b", FOLLOWING),
+    Mutant("R24: trust any link at once", FOLLOWER, "link.began_at_address or", "True or", FOLLOWING),
+    Mutant("R24: trust a link to a known copy", FOLLOWER, " and new not in self.ip.copies", "", FOLLOWING),
+    Mutant("R24: trust a dead link", FOLLOWER, "await asyncio.sleep(self.dead_link_seconds)", "pass", FOLLOWING),
     Mutant("R24: keep calling a replaced machine", ADDRESSES, "if self._is_same_machine:", "if True:", MOVED),
     Mutant("R24: forget the own address", ADDRESSES, "if self._is_same_machine and self.answer ==", "if 0 ==", MOVED),
     Mutant("R24: need DNS for IPv6 names", ADDRESSES, "if with_ipv6:", "if False:", MOVED),

@@ -24,7 +24,7 @@ import pytest
 from raftctl.bootstrap.credentials.cluster_ca import KeyPair, bundle
 from raftctl.listener import PLACES
 from raftctl.raftnode import addresses as host_addresses
-from raftctl.raftnode import instances, transport
+from raftctl.raftnode import following, instances
 from raftctl.raftnode.connection import MAX_MESSAGE_BYTES
 from raftctl.raftnode.events import NodeEvent, NodeEventKind
 from raftctl.raftnode.transport import Address, PeerTransport, TLSContexts
@@ -625,14 +625,15 @@ class MovingName:
         self.port, self.answer, look_up = self.peers["db2"].port, self.OLD, socket.getaddrinfo
         self.book = host_addresses.AddressBook()
         self.found = self.book.of("db2.test")
-        monkeypatch.setattr(transport, "FOLLOW_SECONDS", 0.01)
+        monkeypatch.setattr(following, "FOLLOW_SECONDS", 0.01)
         monkeypatch.setattr(
             socket, "getaddrinfo", lambda host, *a, **k: look_up(self.answer if host == "db2.test" else host, *a, **k)
         )
 
-    async def connect(self):
+    async def connect(self, **arguments):
         self.member = await self._start("db2", self.peers)
-        self.peer = await self._start("db1", self.peers | {"db2": Address("db2.test", self.port)}, addresses=self.book)
+        peers = self.peers | {"db2": Address("db2.test", self.port)}
+        self.peer = await self._start("db1", peers, addresses=self.book, **arguments)
         await until(lambda: connected(self.peer, self.member) and self.found.proven == self.OLD)
 
     async def forward(self):
@@ -647,9 +648,9 @@ class MovingName:
 
         self.servers.append(await asyncio.start_server(serve, self.NEW, self.port))
 
-    async def move(self):
-        self.answer = self.NEW
-        await until(lambda: self.found.look_up() or self.found.answer == (self.NEW,))
+    async def move(self, address=NEW):
+        self.answer = address
+        await until(lambda: self.found.look_up() or self.found.answer == (address,))
 
 
 @pytest.fixture
@@ -666,6 +667,18 @@ async def test_a_name_is_followed_at_once_to_another_address_of_the_same_process
     await name.move()
     await until(lambda: name.found.proven == name.NEW)
     assert name.book.locate("db2.test:3306") == (name.OLD, 3306), "no login has found mysqld at the new address"
+    assert (name.peer.history, name.member.history) == (["+db2"], ["+db1"])
+
+
+async def test_a_name_is_followed_back_after_its_second_address_was_removed(name):
+    await name.connect(dead_after=0.5)
+    await name.forward()
+    await name.move()
+    await until(lambda: name.found.proven == name.NEW)
+    name.found.mysqld_lags = False
+    name.servers[0].close()
+    await name.move(name.OLD)
+    await until(lambda: name.found.proven == name.OLD, timeout=host_addresses.MOVE_SECONDS / 2)
     assert (name.peer.history, name.member.history) == (["+db2"], ["+db1"])
 
 
