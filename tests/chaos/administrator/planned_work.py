@@ -9,6 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
+from raftctl.client.api import CallError
 from raftctl.cluster.state import Phase
 from raftctl.errors import MySQLError
 from raftctl.hosts.services import Unit
@@ -106,11 +107,11 @@ def _restart_during_statement(target: Target, scene: Scene) -> None:
     scene.start(scene.primary)
 
     def answers() -> bool:
-        with contextlib.suppress(MySQLError), scene.root(scene.primary):
-            return True
+        with contextlib.suppress(MySQLError, CallError), scene.root(scene.primary):
+            return bool(_phase_at(scene, scene.primary))
         return False
 
-    wait_until(answers, what=f"the mysqld of {scene.primary}", timeout=WAIT_SECONDS)
+    wait_until(answers, what=f"mysqld and controller of {scene.primary}", timeout=WAIT_SECONDS)
     scene.say(f"{scene.primary} is back")
 
 
@@ -165,10 +166,14 @@ def _stop_in(step: Phase, scene: Scene) -> None:
 
 def _await_step(scene: Scene, member: str, step: Phase, command: Future[object]) -> Phase | None:
     """Return `step` when this member knows of it, or a later one if it was missed. None if the command has ended."""
-    cluster = scene.stage.cluster
-    place = cluster.inventory.members()[member]
     while not command.done():
-        if (phase := cluster.ask(place, _ANSWER_SECONDS).state.phase) in STEPS[STEPS.index(step) :]:
+        if (phase := _phase_at(scene, member)) in STEPS[STEPS.index(step) :]:
             return phase
         time.sleep(0.01)
     return None
+
+
+def _phase_at(scene: Scene, member: str) -> Phase:
+    """Ask this member's controller. Raises CallError."""
+    cluster = scene.stage.cluster
+    return cluster.ask(cluster.inventory.members()[member], _ANSWER_SECONDS).state.phase

@@ -15,7 +15,7 @@ from tests.chaos.administrator.promises import Attempt, Check, Problem, Promise,
 from tests.chaos.administrator.rows import Ledger
 from tests.chaos.administrator.run import Plan
 from tests.chaos.administrator.trial import Outcome
-from tests.chaos.claims import Look, Reading, check_looks, is_settled
+from tests.chaos.claims import Look, Reading, check_looks, is_settled, owes_writes
 
 OK, WARNING = Check(0, "RAFTCTL OK"), Check(1, "RAFTCTL WARNING - r1: 30.0 s behind")
 CURRENT = Reading(member="r1", staleness_seconds=0.0, lag_seconds=0.0, serves=True)
@@ -57,6 +57,35 @@ def broken(looks: list[Look]) -> set[Promise]:
 @pytest.mark.parametrize("look", [WELL, TOLD])
 def test_the_truth_may_last(look):
     assert broken(lasting(look, 200)) == set()
+
+
+COMPLETE, BUSY = Reading(member="db1", staleness_seconds=0.0), replace(BEHIND, member="db2")
+DEAD = Reading(member="db3", staleness_seconds=None, has_controller=False)
+OUTAGE = replace(
+    TOLD, headline="", write_pause_seconds=9.0, readings=(COMPLETE, BUSY, DEAD), voters=frozenset({"db1", "db2", "db3"})
+)
+EXCUSED = {
+    "each survivor has work left": replace(OUTAGE, readings=(replace(BUSY, member="db1"), BUSY, DEAD)),
+    "only a read replica has everything": replace(OUTAGE, readings=(replace(BUSY, member="db1"), BUSY, CURRENT)),
+    "no majority of mysqlds": with_reading(OUTAGE),
+    "no majority of controllers": replace(OUTAGE, readings=(COMPLETE, replace(BUSY, has_controller=False), DEAD)),
+    "the fault bars writes": replace(OUTAGE, are_writes_barred=True),
+}
+
+
+def test_writes_are_owed_for_a_minute_while_a_member_could_take_them():
+    assert (broken(lasting(OUTAGE, 55)), owes_writes(lasting(OUTAGE, 55))) == (set(), True)
+    assert (broken(lasting(OUTAGE, 60)), owes_writes(lasting(OUTAGE, 60))) == ({Promise.WRITES_RETURN}, False)
+
+
+@pytest.mark.parametrize("look", EXCUSED.values(), ids=EXCUSED)
+def test_no_writes_are_owed_while_no_member_could_take_them(look):
+    assert (broken(lasting(look, 200)), owes_writes(lasting(look, 20))) == (set(), False)
+
+
+@pytest.mark.parametrize(("between", "expected"), [(with_reading(OUTAGE), {Promise.WRITES_RETURN}), (WELL, set())])
+def test_only_a_write_starts_the_minute_again(between, expected):
+    assert broken([*lasting(OUTAGE, 40), *lasting(between, 5, since=45), *lasting(OUTAGE, 40, since=55)]) == expected
 
 
 FALSEHOODS = {
