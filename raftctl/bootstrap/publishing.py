@@ -28,9 +28,10 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.publish import dump_publishing
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.publish.base import Found, PublishError, Record
+from raftctl.publish.consul_record import resolves, service_of
 from raftctl.publish.records import records_of
 from raftctl.reports.facts import MemberFacts
-from raftctl.reports.publishing import PROGRAM, Outcome, Primary, Stamp, Standing, owner_of, standing_of
+from raftctl.reports.publishing import CONSUL, PROGRAM, Outcome, Primary, Stamp, Standing, owner_of, standing_of
 from raftctl.runner.steps import Step
 from raftctl.waiting import ANSWER_SECONDS
 
@@ -92,7 +93,7 @@ class PublishSurvey:
         if self._settings.dns or self._settings.consul:
             waiting.on_all(self._try_from, [host for host in hosts if host.has_mysql])
             self.findings.sort(key=lambda finding: finding.host)
-            self.findings += self._check_reach()
+            self.findings += [*self._check_reach(), *self._check_service_name()]
 
     def _try_from(self, host: InventoryHost) -> None:
         primary = Primary(host.address, host.address if is_address(host.address) else _ANY_IPV4, host.mysql_port)
@@ -112,6 +113,22 @@ class PublishSurvey:
             return reach(host).read_file(HostLayout(host.directory).publish) == dump_publishing(self._settings)
         except HostError:
             return False
+
+    def _is_set_up(self) -> bool:
+        return any(self._has_settings(host) for host in self._cluster.hosts if host.has_mysql)
+
+    def _check_service_name(self) -> Iterator[Finding]:
+        """A cluster that already publishes keeps its keys, which work with any name."""
+        if self._settings.consul and not resolves(service := service_of(self._cluster.name)):
+            what = f"{service}.service.consul cannot resolve: Consul needs a name without dots, of up to 63 characters"
+            fix = "use publish.dns or publish.program, or give the cluster a name that fits before you set it up"
+            report = warning if self._joins or self._uses_consul() else failure
+            yield report(self._cluster.name, CHECK, what, fix)
+
+    def _uses_consul(self) -> bool:
+        """Whether the cluster publishes there already. The stamp also shows that when the token is being replaced."""
+        seen = self._seen.get(CONSUL)
+        return (seen is not None and seen.found.stamp is not None) or self._is_set_up()
 
     def _check_reach(self) -> Iterator[Finding]:
         for places in (sorted(places) for places in self._places.values() if len(places) > 1):
@@ -148,7 +165,7 @@ class PublishSurvey:
         for seen, text in list(self._not_ours(self._own(cluster_id, state))):
             if self._is_in_use_elsewhere(seen):
                 del self._seen[seen.record.target]
-                is_set_up = any(self._has_settings(host) for host in self._cluster.hosts if host.has_mysql)
+                is_set_up = self._is_set_up()
                 # While no controller answers, the cluster's own record looks like a later one.
                 may_be_ours = state is None and seen.found.stamp and seen.found.stamp.cluster_id == cluster_id
                 if not (is_set_up and may_be_ours):

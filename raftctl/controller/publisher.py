@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import ipaddress
 import logging
+import math
 import socket
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -27,7 +28,7 @@ from raftctl.inventory.publish_settings import Publishing
 from raftctl.member_files.publish import load_publishing
 from raftctl.publish.base import PublishError, Record, TakenError, WrongRecordError, dial_directly, keep
 from raftctl.publish.records import records_of
-from raftctl.raftnode.addresses import AddressBook
+from raftctl.raftnode.addresses import AddressBook, HostAddress
 from raftctl.reports.facts import MemberReport
 from raftctl.reports.publishing import PROGRAM, Outcome, Primary, Publication, Stamp
 
@@ -35,6 +36,7 @@ logger = logging.getLogger(__name__)
 
 EVENT: Final = "publish"  # in RAFTCTL_EVENT
 READ_SECONDS: Final = 2.0
+REHEARSAL_SECONDS: Final = 60.0  # a name server logs each update, also one that changes nothing
 RETRY_SECONDS, RETRY_SECONDS_MAX = 0.1, 2.0
 PROGRAM_RETRY_SECONDS, PROGRAM_RETRY_SECONDS_MAX = 1.0, 15.0
 # A program cannot refuse a late writer, so it is repeated: soon at first, while a predecessor's may still be running.
@@ -71,6 +73,7 @@ class Publisher:
             self.hooks = dataclasses.replace(self.hooks, programs={EVENT: program})
         self._wake = {target: asyncio.Event() for target in self._titles}
         self._results: dict[str, Publication] = {}
+        self._writable_at: dict[str, float] = {}  # by target: when a write or its rehearsal last succeeded
         self._stamp: Stamp | None = None  # while this member is the primary
         self._is_promoted = False  # this process has seen the member take over, so the records were another's
         self._own_ip = ""  # the last address of this host's name that was on one of its interfaces
@@ -144,11 +147,15 @@ class Publisher:
                 await wait_for(self._wake[record.target], retries.failed())
 
     async def _correct(self, record: Record[Any], stamp: Stamp) -> bool:
-        """Return whether the record is right."""
+        """Return whether the record is right, and could be changed."""
         try:
             primary = await self._own_place()
             if await in_own_thread(partial(keep, record, stamp, primary)):
                 logger.info("%s now leads to %s", record.title, primary.ip)
+                self._writable_at[record.target] = clock.now()
+            elif refusal := await self._rehearse(record, primary):
+                self._note(stamp, record.target, Outcome.UNREACHABLE, refusal)
+                return False
         except PublishError as error:
             self._note(stamp, record.target, _outcome_of(error, self._results.get(record.target)), str(error))
             return False
@@ -158,26 +165,50 @@ class Publisher:
         self._note(stamp, record.target, Outcome.RIGHT)
         return True
 
-    async def _own_place(self) -> Primary:
-        """Raises PublishError. On Debian, a host's own name is 127.0.1.1: then ask which address the others see.
+    async def _rehearse(self, record: Record[Any], primary: Primary) -> str:
+        """Return why the server would refuse a write, "" if it would not. Reads alone do not show a lost permission."""
+        if clock.now() - self._writable_at.get(record.target, -math.inf) < REHEARSAL_SECONDS:
+            return ""
+        try:
+            await in_own_thread(partial(record.rehearse, primary))
+        except PublishError as error:
+            return str(error)
+        self._writable_at[record.target] = clock.now()
+        return ""
 
-        A copy of this machine may have registered the name (rule R24), so an address of this host stays while it
-        exists. Behind NAT, the name never has one."""
-        members = self.state().members
-        host, port = split_address(members[self.hooks.me].mysql or "")
-        own, ip = self.addresses.of(host), ""
-        with contextlib.suppress(TimeoutError):
-            ip = "".join((await own.candidates())[:1])
+    async def _own_place(self) -> Primary:
+        """Return where the records must lead. Raises PublishError."""
+        host, port = split_address(self.state().members[self.hooks.me].mysql or "")
+        own = self.addresses.of(host)
+        ip = await _first_address(own)
         if own.is_name:
-            self._own_ip = next((one for one in (ip, self._own_ip) if one and _source_towards(one) == one), "")
-            ip = self._own_ip or ip
-        if own.is_name and (not ip or ipaddress.ip_address(ip).is_loopback):
-            others = (split_address(one.raft)[0] for name, one in sorted(members.items()) if name != self.hooks.me)
-            known = (found for other in map(self.addresses.of, others) for found in (other.proven, *other.answer))
-            ip = next(filter(None, map(_source_towards, filter(None, known))), ip)
+            ip = self._on_this_host(ip) or ip  # behind NAT, the name has no address of this host
+            if not ip or ipaddress.ip_address(ip).is_loopback:  # on Debian, a host's own name is 127.0.1.1
+                ip = self._as_the_others_see_it() or ip
         if not ip:
-            raise PublishError(f"the primary's name {host} has no address", causes=filter(None, [own.error]))
+            raise PublishError(f"the primary's name {host} has no address", causes=[own.error] if own.error else [])
         return Primary(host, ip, port)
+
+    def _on_this_host(self, ip: str) -> str:
+        """Return `ip` if this host has it, else the name's last address that it still has, else "".
+
+        A copy of this machine may have registered the name (rule R24)."""
+        if _is_local(ip):
+            self._own_ip = ip
+        elif not _is_local(self._own_ip):
+            self._own_ip = ""
+        return self._own_ip
+
+    def _as_the_others_see_it(self) -> str:
+        """Return the address from which this host reaches another member, "" if it has no route to any."""
+        for name, member in sorted(self.state().members.items()):
+            if name == self.hooks.me:
+                continue
+            other = self.addresses.of(split_address(member.raft)[0])
+            for ip in (other.proven, *other.answer):
+                if ip and (source := _source_towards(ip)):
+                    return source
+        return ""
 
     # --- the program -----------------------------------------------------------------------------------
 
@@ -235,6 +266,19 @@ def _outcome_of(error: PublishError, before: Publication | None) -> Outcome:
         return Outcome.TAKEN
     was_right = before is not None and before.outcome in (Outcome.RIGHT, Outcome.UNREACHABLE)
     return Outcome.UNREACHABLE if was_right and not isinstance(error, WrongRecordError) else Outcome.WRONG
+
+
+async def _first_address(host: HostAddress) -> str:
+    """Return "" if the name does not resolve."""
+    try:
+        found = await host.candidates()
+    except TimeoutError:
+        return ""
+    return found[0] if found else ""
+
+
+def _is_local(ip: str) -> bool:
+    return bool(ip) and _source_towards(ip) == ip
 
 
 def _source_towards(ip: str) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import re
 import ssl
 import urllib.parse
 from http import HTTPStatus
@@ -16,6 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftctl.client.api import read_body
+from raftctl.cluster.names import LABEL
 from raftctl.errors import HostError
 from raftctl.inventory.model import join_address
 from raftctl.inventory.publish_settings import ConsulAccess
@@ -70,11 +72,20 @@ class Content(NamedTuple):
     modify_index: int
 
 
+def service_of(cluster: str) -> str:
+    return f"{cluster}-primary"
+
+
+def resolves(service: str) -> bool:
+    """Consul's DNS finds a service only by one label: it takes what precedes a dot for a tag."""
+    return re.fullmatch(LABEL, service) is not None
+
+
 class ConsulRecord:
     target = CONSUL
 
     def __init__(self, access: ConsulAccess, cluster: str, dial: Dial) -> None:
-        self._key, self._service, self._node = f"mysql/master/{cluster}", f"{cluster}-primary", f"raftctl-{cluster}"
+        self._key, self._service, self._node = f"mysql/master/{cluster}", service_of(cluster), f"raftctl-{cluster}"
         self.title = f"Consul's key {self._key}"
         self._access, self._dial = access, dial
         self._url = urllib.parse.urlsplit(access.address)

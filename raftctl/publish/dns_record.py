@@ -28,11 +28,14 @@ from raftctl.errors import HostError
 from raftctl.inventory.publish_settings import DnsAccess
 from raftctl.publish.base import CALL_SECONDS, Dial, Found, PublishError, reason_of
 from raftctl.reports.publishing import DNS, STAMP_PREFIX, Primary, Stamp
-from raftctl.waiting import Deadline
 
 _STAMP_HAS_CHANGED: Final = (dns.rcode.NXRRSET, dns.rcode.YXRRSET)
 _NEVER_THERE: Final = {A: "0.0.0.0", AAAA: "::", TXT: f'"{STAMP_PREFIX}trial"'}  # noqa: S104 (nothing listens)
 _KEY_HINT: Final = "the server must have the name, algorithm and secret of publish.dns.key_file, and let it update"
+_FAILURE_HINT: Final = (
+    "the server's own log has the cause. It must have loaded the zone, and be able to write its journal or database: "
+    "check the free space and the permissions there"
+)
 _ZONE_HINT: Final = "publish.dns.server must be the primary name server of the zone, not a resolver"
 
 
@@ -115,7 +118,7 @@ class DnsRecord:
         try:
             with self._dial(self._access.host, self._access.port, CALL_SECONDS) as connection:
                 connection.setblocking(False)
-                yield _Conversation(connection, self._key, self._server, Deadline(CALL_SECONDS))
+                yield _Conversation(connection, self._key, self._server)
         except dns.tsig.PeerBadTime, dns.tsig.BadTime:
             hint = "its clock and this host's must be within five minutes of each other"
             raise PublishError(f"{self._server} refuses the time of the signature", hint=hint) from None
@@ -131,12 +134,14 @@ class _Conversation(NamedTuple):
     connection: socket.socket
     key: dns.tsig.Key
     server: str
-    deadline: Deadline
 
     def look_up(self, name: dns.name.Name, kind: RdataType) -> dns.message.Message:
         answer = self._send(dns.message.make_query(name, kind, flags=0))
-        if answer.rcode() == dns.rcode.NOTAUTH:
-            raise PublishError(f"{self.server} refuses the key {_shown(self.key.name)}", hint=_KEY_HINT)
+        if answer.rcode() == dns.rcode.NOTAUTH:  # PowerDNS does not say what is wrong with the signature
+            hint = f"{_KEY_HINT}. Its clock must be within five minutes of this host's"
+            raise PublishError(f"{self.server} refuses the key {_shown(self.key.name)}", hint=hint)
+        if answer.rcode() == dns.rcode.SERVFAIL:
+            raise PublishError(f"{self.server} fails to look up {_shown(name)} (SERVFAIL)", hint=_FAILURE_HINT)
         if answer.rcode() not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN) or not answer.flags & dns.flags.AA:
             what = f"{self.server} serves no zone for {_shown(name)} ({dns.rcode.to_text(answer.rcode())})"
             raise PublishError(what, hint=_ZONE_HINT)
@@ -154,26 +159,29 @@ class _Conversation(NamedTuple):
 
     def update(self, update: dns.update.UpdateMessage) -> bool:
         code = self._send(update).rcode()
-        if code != dns.rcode.NOERROR and code not in _STAMP_HAS_CHANGED:
-            hint = "allow the key to update the A, AAAA and TXT records of that name"
-            what = f"{self.server} refuses the update with the key {_shown(self.key.name)} ({dns.rcode.to_text(code)})"
-            raise PublishError(what, hint=hint)
-        return code == dns.rcode.NOERROR
+        if code == dns.rcode.NOERROR or code in _STAMP_HAS_CHANGED:
+            return code == dns.rcode.NOERROR
+        said = dns.rcode.to_text(code)
+        if code == dns.rcode.SERVFAIL:
+            raise PublishError(f"{self.server} fails to store the update ({said})", hint=_FAILURE_HINT)
+        if code in (dns.rcode.NOTIMP, dns.rcode.NOTZONE):
+            raise PublishError(f"{self.server} takes no updates for that zone ({said})", hint=_ZONE_HINT)
+        hint = "allow the key to update the A, AAAA and TXT records of that name"
+        raise PublishError(f"{self.server} refuses the update with the key {_shown(self.key.name)} ({said})", hint=hint)
 
     def _send(self, message: dns.message.Message) -> dns.message.Message:
+        """Return the answer. Only a refusal may be unsigned: Knot's of an unknown zone is, and PowerDNS's of a key."""
         message.use_tsig(self.key)
-        until = time.time() + self.deadline.left
+        until = time.time() + CALL_SECONDS
         send_tcp(self.connection, message, until)
+        unverified, _ = receive_tcp(self.connection, until, keyring=False)
+        if message.is_response(unverified):
+            if unverified.had_tsig:
+                return dns.message.from_wire(unverified.wire or b"", keyring=message.keyring, request_mac=message.mac)
+            if unverified.rcode() not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN, *_STAMP_HAS_CHANGED):
+                return unverified
         name = _shown(message.question[0].name)
-        unsigned = PublishError(f"{self.server} serves no zone for {name}, or signs no answers", hint=_ZONE_HINT)
-        try:
-            answer, _ = receive_tcp(self.connection, until, keyring=message.keyring, request_mac=message.mac)
-        except dns.exception.FormError:  # Knot does not sign its refusal of an unknown zone
-            raise unsigned from None
-        is_refusal = answer.rcode() not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
-        if not message.is_response(answer) or not (answer.had_tsig or is_refusal):
-            raise unsigned
-        return answer
+        raise PublishError(f"{self.server} serves no zone for {name}, or signs no answers", hint=_ZONE_HINT)
 
 
 def _type_of(ip: str) -> RdataType:

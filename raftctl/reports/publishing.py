@@ -97,7 +97,7 @@ class Outcome(enum.StrEnum):
     PENDING = "pending"  # this controller has started on a primary, and not looked yet
     WRITING = "writing"  # the member has just become the primary
     RIGHT = "right"
-    UNREACHABLE = "unreachable"  # it was right in this epoch, but cannot be read now
+    UNREACHABLE = "unreachable"  # it was right in this epoch, but cannot be read now, or could not be written
     WRONG = "wrong"  # or never seen right in this epoch
     TAKEN = "taken"  # wrong, and only bootstrap may replace it
 

@@ -55,7 +55,7 @@ def test_it_sets_the_record_and_fails_without_its_zone(tmp_path: Path) -> None:
         return json.loads(subprocess.check_output(command, env=variables, timeout=SECONDS))
 
     def publish(zone: str, ip: str) -> int:
-        (example,) = re.findall(r"```sh\n(#!/bin/sh\nexec aws .*?)```", MANUAL.read_text(), re.DOTALL)
+        (example,) = re.findall(r"```sh\n(#!/bin/sh\n[^`]*exec aws route53 .*?)```", MANUAL.read_text(), re.DOTALL)
         (program := tmp_path / "publish").write_text(example.replace("Z0123456789EXAMPLE", zone))
         program.chmod(0o755)
         return (
@@ -72,4 +72,7 @@ def test_it_sets_the_record_and_fails_without_its_zone(tmp_path: Path) -> None:
         records = aws("list-resource-record-sets", "--hosted-zone-id", zone)["ResourceRecordSets"]
         found = [(one["Name"], one["ResourceRecords"]) for one in records if one["Type"] == "A"]
         assert found == [("orders.db.example.com.", [{"Value": "192.0.2.2"}])]
+        assert publish(zone, "2001:db8::3") == 0
+        records = aws("list-resource-record-sets", "--hosted-zone-id", zone)["ResourceRecordSets"]
+        assert [one["ResourceRecords"] for one in records if one["Type"] == "AAAA"] == [[{"Value": "2001:db8::3"}]]
         assert publish("ZMISSING", "192.0.2.3") != 0

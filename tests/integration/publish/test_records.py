@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import secrets
 import socket
+import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
@@ -14,10 +15,11 @@ from raftctl.inventory.model import Publish
 from raftctl.inventory.publish_settings import read_publishing
 from raftctl.publish import consul_record, dns_record
 from raftctl.publish.base import PublishError, Record, TakenError, WrongRecordError, dial_directly, keep
+from raftctl.publish.consul_record import resolves, service_of
 from raftctl.publish.records import records_of
 from raftctl.reports.publishing import Primary, Stamp
 from tests.support.programs.consul import Consul, consul, rights
-from tests.support.programs.name_servers import READING_KEY, ZONE, NameServer, Server, name_server
+from tests.support.programs.name_servers import READING_KEY, ZONE, NameServer, Server, name_server, powerdns
 
 DB1, DB2 = Primary("db1.example", "192.0.2.1", 3306), Primary("192.0.2.2", "192.0.2.2", 3307)
 OVER_IPV6 = Primary("2001:db8::3", "2001:db8::3", 3306)
@@ -42,8 +44,8 @@ def in_consul(server: Consul, cluster: str, rules: list[str] | None = None) -> R
 
 @pytest.fixture(scope="module")
 def servers() -> Iterator[dict[str, Server]]:
-    with name_server("knot") as knot, name_server("bind") as bind, consul() as agent:
-        yield {"knot": knot, "bind": bind, "consul": agent}
+    with name_server("knot") as knot, name_server("bind") as bind, powerdns() as pdns, consul() as agent:
+        yield {"knot": knot, "bind": bind, "powerdns": pdns, "consul": agent}
 
 
 @pytest.fixture(params=["knot", "bind"])
@@ -67,7 +69,7 @@ class Place(NamedTuple):
     resolve: Callable[[], list[str]]
 
 
-@pytest.fixture(params=["knot", "bind", "consul"])
+@pytest.fixture(params=["knot", "bind", "powerdns", "consul"])
 def place(request: pytest.FixtureRequest, servers: dict, name: str) -> Place:
     server, cluster = servers[request.param], name.partition(".")[0]
     if isinstance(server, Consul):
@@ -161,7 +163,51 @@ def test_a_wildcard_is_no_obstacle(dns_server: NameServer, name: str) -> None:
     assert [dns_server.records(f"{label}.{name}") for label in "ab"] == [[DB1.ip], [DB2.ip]]
 
 
-def test_each_mistake_has_its_own_error_without_the_secret(dns_server: NameServer, name: str) -> None:
+def test_each_request_has_its_own_time(dns_server: NameServer, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The requests of one connection together take longer than one may."""
+    receive = dns_record.receive_tcp
+
+    def late(*arguments, **keywords):
+        answer = receive(*arguments, **keywords)
+        time.sleep(0.55)
+        return answer
+
+    def strict(connection, message, until, send=dns_record.send_tcp):
+        assert until > time.time()
+        return send(connection, message, until)
+
+    monkeypatch.setattr(dns_record, "CALL_SECONDS", 1.0)
+    monkeypatch.setattr(dns_record, "receive_tcp", late)
+    monkeypatch.setattr(dns_record, "send_tcp", strict)
+    assert keep(in_dns(dns_server, name), at(1), DB1)
+    assert dns_server.records(name) == [DB1.ip]
+
+
+def test_an_answer_with_a_false_signature_is_not_believed(servers: dict, name: str, monkeypatch) -> None:
+    receive = dns_record.receive_tcp
+
+    def altered(*arguments, **keywords):
+        answer, when = receive(*arguments, **keywords)
+        answer.wire = answer.wire.replace(socket.inet_aton(DB1.ip), socket.inet_aton(DB2.ip))
+        return answer, when
+
+    keep(record := in_dns(servers["knot"], name), at(1), DB1)
+    monkeypatch.setattr(dns_record, "receive_tcp", altered)
+    with pytest.raises(PublishError):
+        record.read()
+
+
+def test_a_server_that_cannot_write_its_journal_is_not_said_to_refuse_the_key(name: str) -> None:
+    with name_server("bind") as bind:
+        (bind.directory / "zone.jnl").mkdir()
+        with pytest.raises(WrongRecordError, match=r"fails to store the update \(SERVFAIL\)") as caught:
+            keep(in_dns(bind, name), at(1), DB1)
+    assert "journal" in caught.value.hint
+
+
+@pytest.mark.parametrize("kind", ["knot", "bind", "powerdns"])
+def test_each_mistake_has_its_own_error_without_the_secret(servers: dict, kind: str, name: str) -> None:
+    dns_server = servers[kind]
     other_secret = base64.b64encode(b"x" * 32).decode()
     records = {
         "refuses the key raftctl-key": in_dns(dns_server, name, dns_server.key_file(secret=other_secret)),
@@ -186,6 +232,12 @@ def test_consul_has_the_keys_of_orchestrator(agent: Consul) -> None:
     assert agent.keys("shop") == usual | {"/raftctl": str(at(1)), "2": "another:3306"}
     keep(record, at(2), OVER_IPV6)
     assert [agent.keys("shop")[name] for name in ("", "/ipv4", "/ipv6")] == ["[2001:db8::3]:3306", "", OVER_IPV6.ip]
+
+
+@pytest.mark.parametrize("cluster", ["orders.eu", "orders_eu", "Orders-EU", "x" * 55])
+def test_it_is_known_which_service_names_resolve(agent: Consul, cluster: str) -> None:
+    keep(in_consul(agent, cluster), at(1), DB1)
+    assert agent.resolve(cluster) == ([DB1.ip] if resolves(service_of(cluster)) else [])
 
 
 def test_consul_gets_back_what_somebody_removes(agent: Consul) -> None:

@@ -9,6 +9,7 @@ import os
 import secrets
 import shutil
 import signal
+import sqlite3
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -67,6 +68,27 @@ key "{key}" {{ algorithm hmac-sha256; secret "{secret}"; }};
 key "{reading_key}" {{ algorithm hmac-sha256; secret "{secret}"; }};
 zone "{zone}" {{ type primary; file "zone"; update-policy {{ grant {key} zonesub A AAAA TXT CNAME; }}; }};
 """
+_POWERDNS = """\
+launch=gsqlite3
+gsqlite3-database={directory}/zone.db
+gsqlite3-dnssec=yes
+local-address={address}
+local-port={port}
+socket-dir={directory}
+dnsupdate=yes
+security-poll-suffix=
+"""
+_POWERDNS_SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
+_POWERDNS_ZONE = """\
+INSERT INTO domains (id, name, type) VALUES (1, '{zone}', 'NATIVE');
+INSERT INTO records (domain_id, name, type, content, ttl, auth) VALUES
+  (1, '{zone}', 'SOA', 'ns.{zone} hostmaster.{zone} 1 60 60 600 1', 1, 1),
+  (1, '{zone}', 'NS', 'ns.{zone}', 1, 1),
+  (1, 'ns.{zone}', 'A', '127.0.0.1', 1, 1);
+INSERT INTO tsigkeys (name, algorithm, secret) VALUES
+  ('{key}', 'hmac-sha256', '{secret}'), ('{reading_key}', 'hmac-sha256', '{secret}');
+INSERT INTO domainmetadata (domain_id, kind, content) VALUES (1, 'TSIG-ALLOW-DNSUPDATE', '{key}');
+"""
 
 
 def _program(name: str, package: str) -> str:
@@ -115,6 +137,19 @@ class NameServer(Server):
     def serial(self) -> int:
         return int(self.records(ZONE, "SOA")[0].split()[2])
 
+    @contextlib.contextmanager
+    def refusing_updates(self) -> Iterator[None]:
+        """Take the key's permission away in the configuration of Knot or BIND, and reload it."""
+        file = self.directory / "conf"
+        text = file.read_text()
+        file.write_text(text.replace("action: update", "action: transfer").replace(f"grant {KEY}", f"deny {KEY}"))
+        self.process.send_signal(signal.SIGHUP)
+        try:
+            yield
+        finally:
+            file.write_text(text)
+            self.process.send_signal(signal.SIGHUP)
+
     def set(self, name: str, kind: str, *values: str) -> None:
         """Replace the records of one type, as a person would with `nsupdate`."""
         update = dns.update.UpdateMessage(ZONE, keyring=dns.tsig.Key(KEY, self.secret))
@@ -157,6 +192,24 @@ def name_server(kind: str = "knot", address: str = "127.0.0.1") -> Iterator[Name
         (directory / "conf").write_text(text)
         (directory / "zone").write_text(_ZONE_FILE)
         with running([*command, "-c", str(directory / "conf")], directory) as process:
+            _wait_for_zone(address, port, process)
+            yield NameServer(process, address, port, secret, directory)
+
+
+@contextlib.contextmanager
+def powerdns() -> Iterator[NameServer]:
+    """The empty `security-poll-suffix` keeps it from asking its makers for advisories."""
+    program = _program("pdns_server", "pdns-server")
+    if not _POWERDNS_SCHEMA.exists():
+        pytest.skip("install the package pdns-backend-sqlite3")
+    address, (port,), secret = "127.0.0.1", free_ports(1), base64.b64encode(os.urandom(32)).decode()
+    with tempfile.TemporaryDirectory(prefix="dns-") as name:
+        directory = Path(name)
+        (directory / "pdns.conf").write_text(_POWERDNS.format(address=address, port=port, directory=directory))
+        with contextlib.closing(sqlite3.connect(directory / "zone.db")) as database:
+            database.executescript(_POWERDNS_SCHEMA.read_text())
+            database.executescript(_POWERDNS_ZONE.format(zone=ZONE, key=KEY, reading_key=READING_KEY, secret=secret))
+        with running([program, f"--config-dir={directory}", "--disable-syslog"], directory) as process:
             _wait_for_zone(address, port, process)
             yield NameServer(process, address, port, secret, directory)
 
