@@ -174,7 +174,7 @@ class _Conversation(NamedTuple):
         message.use_tsig(self.key)
         until = time.time() + CALL_SECONDS
         send_tcp(self.connection, message, until)
-        unverified, _ = receive_tcp(self.connection, until, keyring=False)
+        unverified, _ = receive_tcp(self.connection, until, keyring=False)  # type: ignore[arg-type]  # as in from_wire
         if message.is_response(unverified):
             if unverified.had_tsig:
                 return dns.message.from_wire(unverified.wire or b"", keyring=message.keyring, request_mac=message.mac)

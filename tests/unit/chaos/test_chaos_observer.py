@@ -83,7 +83,13 @@ def test_no_writes_are_owed_while_no_member_could_take_them(look):
     assert (broken(lasting(look, 200)), owes_writes(lasting(look, 20))) == (set(), False)
 
 
-@pytest.mark.parametrize(("between", "expected"), [(with_reading(OUTAGE), {Promise.WRITES_RETURN}), (WELL, set())])
+@pytest.mark.parametrize(
+    ("between", "expected"),
+    [
+        (EXCUSED["no majority of controllers"], {Promise.WRITES_RETURN}),
+        (replace(OUTAGE, write_pause_seconds=0.0), set()),
+    ],
+)
 def test_only_a_write_starts_the_minute_again(between, expected):
     assert broken([*lasting(OUTAGE, 40), *lasting(between, 5, since=45), *lasting(OUTAGE, 40, since=55)]) == expected
 
