@@ -15,6 +15,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftctl.cluster.state import HistoryEntry
+from raftctl.status.history import changes_in
 from tests.chaos.administrator.faults import READER, faults_of
 from tests.chaos.administrator.looking import RECEIVER_SETTING, receivers, take_look
 from tests.chaos.administrator.person import Step, demands_restart, heal
@@ -24,7 +26,6 @@ from tests.chaos.administrator.scene import Fault, Kind, Scene
 from tests.chaos.administrator.trial import FAILURES, RESUME_SECONDS, Bench, ClusterTerminal, Trial
 from tests.chaos.claims import LAG_LIMIT_SECONDS, NOTICE_SECONDS, Look, check_looks, is_settled, owes_writes
 from tests.support.faults.name_service import NameService, stage_with_names
-from tests.support.heavy_work import INTERVENTIONS
 from tests.support.mysql_series import NEW, OLD, old_series
 from tests.support.programs.receivers import Webhook
 from tests.support.stage import Stage, start_stage
@@ -66,7 +67,7 @@ class ObservedTrial(Trial):
         self._await_writes()
         found = self._repair(scene)
         if self._fault.is_orderly:
-            found += self._failovers_after(epoch)
+            found += failovers_after(epoch, self._stage.history())
         if self._is_healed and self.outcome.failure != NO_FAILURE:
             found += self._prove_tolerance(scene)
         self.outcome.notified = sorted({code for look in self._looks for code in look.notified})
@@ -108,14 +109,6 @@ class ObservedTrial(Trial):
         """Neither the end of the fault nor the person may bring writes back that raftctl owes by itself."""
         if owes_writes(self._looks):
             self._watch(HOLD_SECONDS_MAX, lambda: not owes_writes(self._looks))
-
-    def _failovers_after(self, epoch: int) -> list[Violation]:
-        later = (entry for entry in self._stage.history() if entry.epoch > epoch)
-        return [
-            Violation(Promise.NO_FAILOVER, f"epoch {entry.epoch} began with a failover: {entry.why}")
-            for entry in later
-            if entry.kind in INTERVENTIONS["failovers"]
-        ]
 
     def _hold(self) -> None:
         """Leave the fault alone until the claims are settled, or until raftctl has overcome it."""
@@ -182,6 +175,16 @@ class _ObservedTerminal(ClusterTerminal):
     def do(self, step: Step) -> str | None:
         """A restart on mere suspicion would hide whether the advised command works."""
         return None if step.verb == "restart" and not demands_restart(self._problems) else super().do(step)
+
+
+def failovers_after(epoch: int, history: Sequence[HistoryEntry]) -> list[Violation]:
+    """A group's election that only completes a switchover is no failover."""
+    failures = [change.failure for change in changes_in(history) if change.failure]
+    return [
+        Violation(Promise.NO_FAILOVER, f"epoch {entry.epoch} began with a failover: {entry.why}")
+        for entry in failures
+        if entry.epoch > epoch
+    ]
 
 
 def drawn_faults(plan: Plan) -> Iterator[tuple[Kind, int]]:

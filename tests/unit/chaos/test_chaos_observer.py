@@ -7,9 +7,11 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
+from raftctl.cluster.events import Event
+from raftctl.cluster.state import HistoryEntry
 from tests.chaos.administrator.faults import faults_of
 from tests.chaos.administrator.looking import open_warnings
-from tests.chaos.administrator.observer import drawn_faults
+from tests.chaos.administrator.observer import drawn_faults, failovers_after
 from tests.chaos.administrator.person import Step, advised_steps, demands_restart, parse_screen, statements_of
 from tests.chaos.administrator.promises import Attempt, Check, Problem, Promise, check_attempts
 from tests.chaos.administrator.rows import Ledger
@@ -255,6 +257,23 @@ def test_a_seed_draws_each_fault_before_it_repeats_one(engine):
     )
     assert one == again != other
     assert sorted(name for name, _ in one) == names
+
+
+@pytest.mark.parametrize(
+    ("steps", "failovers"),
+    [
+        ([(Event.BEGIN_FAILOVER, 2, ""), (Event.PROMOTE, 2, "db2"), (Event.COMPLETE_PROMOTION, 2, "db2")], 1),
+        ([(Event.GROUP_ELECTED, 2, "db2")], 1),
+        ([(Event.GROUP_ELECTED, 1, "db2")], 0),
+        ([(Event.BEGIN_SWITCHOVER, 2, ""), (Event.GROUP_ELECTED, 2, "db2")], 0),
+    ],
+)
+def test_only_a_failover_during_the_trial_counts(steps, failovers):
+    history = [
+        HistoryEntry(index=index, at_ms=index, kind=kind, epoch=epoch, by="", before="db1", after=after)
+        for index, (kind, epoch, after) in enumerate(steps)
+    ]
+    assert len(failovers_after(1, history)) == failovers
 
 
 def test_a_replay_observes_the_same_trial():
