@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import re
 import ssl
 import urllib.parse
 from http import HTTPStatus
@@ -16,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftctl.client.api import read_body
-from raftctl.cluster.names import consul_service
+from raftctl.cluster.names import LABEL, consul_service
 from raftctl.errors import HostError
 from raftctl.inventory.model import join_address
 from raftctl.inventory.publish_settings import ConsulAccess
@@ -69,6 +70,11 @@ class Content(NamedTuple):
     values: dict[str, str]
     service: tuple[str, int] | None
     modify_index: int
+
+
+def resolves(service: str) -> bool:
+    """Consul's DNS finds a service only by one label: it takes what precedes a dot for a tag."""
+    return re.fullmatch(LABEL, service) is not None
 
 
 class ConsulRecord:

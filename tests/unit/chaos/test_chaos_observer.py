@@ -7,15 +7,17 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
+from raftctl.cluster.events import Event
+from raftctl.cluster.state import HistoryEntry
 from tests.chaos.administrator.faults import faults_of
 from tests.chaos.administrator.looking import open_warnings
-from tests.chaos.administrator.observer import drawn_faults
+from tests.chaos.administrator.observer import drawn_faults, failovers_after
 from tests.chaos.administrator.person import Step, advised_steps, demands_restart, parse_screen, statements_of
 from tests.chaos.administrator.promises import Attempt, Check, Problem, Promise, check_attempts
 from tests.chaos.administrator.rows import Ledger
 from tests.chaos.administrator.run import Plan
 from tests.chaos.administrator.trial import Outcome
-from tests.chaos.claims import Look, Reading, check_looks, is_settled
+from tests.chaos.claims import Look, Reading, check_looks, is_settled, owes_writes
 
 OK, WARNING = Check(0, "RAFTCTL OK"), Check(1, "RAFTCTL WARNING - r1: 30.0 s behind")
 CURRENT = Reading(member="r1", staleness_seconds=0.0, lag_seconds=0.0, serves=True)
@@ -57,6 +59,41 @@ def broken(looks: list[Look]) -> set[Promise]:
 @pytest.mark.parametrize("look", [WELL, TOLD])
 def test_the_truth_may_last(look):
     assert broken(lasting(look, 200)) == set()
+
+
+COMPLETE, BUSY = Reading(member="db1", staleness_seconds=0.0), replace(BEHIND, member="db2")
+DEAD = Reading(member="db3", staleness_seconds=None, has_controller=False)
+OUTAGE = replace(
+    TOLD, headline="", write_pause_seconds=9.0, readings=(COMPLETE, BUSY, DEAD), voters=frozenset({"db1", "db2", "db3"})
+)
+EXCUSED = {
+    "each survivor has work left": replace(OUTAGE, readings=(replace(BUSY, member="db1"), BUSY, DEAD)),
+    "only a read replica has everything": replace(OUTAGE, readings=(replace(BUSY, member="db1"), BUSY, CURRENT)),
+    "no majority of mysqlds": with_reading(OUTAGE),
+    "no majority of controllers": replace(OUTAGE, readings=(COMPLETE, replace(BUSY, has_controller=False), DEAD)),
+    "the fault bars writes": replace(OUTAGE, are_writes_barred=True),
+}
+
+
+def test_writes_are_owed_for_a_minute_while_a_member_could_take_them():
+    assert (broken(lasting(OUTAGE, 55)), owes_writes(lasting(OUTAGE, 55))) == (set(), True)
+    assert (broken(lasting(OUTAGE, 60)), owes_writes(lasting(OUTAGE, 60))) == ({Promise.WRITES_RETURN}, False)
+
+
+@pytest.mark.parametrize("look", EXCUSED.values(), ids=EXCUSED)
+def test_no_writes_are_owed_while_no_member_could_take_them(look):
+    assert (broken(lasting(look, 200)), owes_writes(lasting(look, 20))) == (set(), False)
+
+
+@pytest.mark.parametrize(
+    ("between", "expected"),
+    [
+        (EXCUSED["no majority of controllers"], {Promise.WRITES_RETURN}),
+        (replace(OUTAGE, write_pause_seconds=0.0), set()),
+    ],
+)
+def test_only_a_write_starts_the_minute_again(between, expected):
+    assert broken([*lasting(OUTAGE, 40), *lasting(between, 5, since=45), *lasting(OUTAGE, 40, since=55)]) == expected
 
 
 FALSEHOODS = {
@@ -220,6 +257,23 @@ def test_a_seed_draws_each_fault_before_it_repeats_one(engine):
     )
     assert one == again != other
     assert sorted(name for name, _ in one) == names
+
+
+@pytest.mark.parametrize(
+    ("steps", "failovers"),
+    [
+        ([(Event.BEGIN_FAILOVER, 2, ""), (Event.PROMOTE, 2, "db2"), (Event.COMPLETE_PROMOTION, 2, "db2")], 1),
+        ([(Event.GROUP_ELECTED, 2, "db2")], 1),
+        ([(Event.GROUP_ELECTED, 1, "db2")], 0),
+        ([(Event.BEGIN_SWITCHOVER, 2, ""), (Event.GROUP_ELECTED, 2, "db2")], 0),
+    ],
+)
+def test_only_a_failover_during_the_trial_counts(steps, failovers):
+    history = [
+        HistoryEntry(index=index, at_ms=index, kind=kind, epoch=epoch, by="", before="db1", after=after)
+        for index, (kind, epoch, after) in enumerate(steps)
+    ]
+    assert len(failovers_after(1, history)) == failovers
 
 
 def test_a_replay_observes_the_same_trial():
