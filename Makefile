@@ -12,7 +12,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 CHECKED := raftctl tests docs packages
 
-.PHONY: help demo test shards shard test-all machines coverage lint types unit search quick journeys core integration durations server older long simulate mutants \
+.PHONY: help demo test shards shard test-all machines coverage lint types unit search quick journeys core integration durations server older long simulate mutants wiring \
   bench bench-raft bench-hogs chaos chaos-admin chaos-planted docs reference pictures lock packages release add-release clean
 
 help: ## list the targets
@@ -138,6 +138,9 @@ simulate: $(READY) ## SEEDS lives of simulated Raft groups and clusters; every i
 mutants: $(READY) ## break every rule of Raft and of the decisions once, and see who notices
 	$(BIN)/pytest tests/mutants -n auto -v
 	$(BIN)/pytest tests/simulation -k broken_rule -n auto -v
+
+wiring: $(READY) ## remove each call from the controller's loops in turn, and list those that no test misses; ARGS=--help
+	$(BIN)/python -m tests.mutants.wiring $(ARGS)
 
 ROUNDS ?= 5
 PART ?=

@@ -846,6 +846,38 @@ MUTANTS += [
     Mutant("R6: give an unlocked host the password", ACCOUNTS, "if locked:  # first", "if False:  # first", HOSTS),
     Mutant("R6: rotate a host that the lock missed", ACCOUNTS, "found.unlocked(*locked)", "()", HOSTS),
 ]
+# What `wiring.py` cannot remove: a call whose result is used, and calls outside the loops.
+ROUND, LED = "planner/leader_step.py", "tests/unit/controller/wiring/test_leader_wiring.py"
+MUTANTS += [
+    Mutant("wiring: let nothing expire", ROUND, "(expired(state, now_ms) if is_time_settled else None)", "None", LED),
+    Mutant("wiring: take no value back", ROUND, "or take_back(state, view)", "", LED),
+    Mutant("wiring: end no stop", ROUND, "or end_of_stop(state, view, now_ms)", "", LED),
+    Mutant("wiring: advance no timers", ROUND, "else next_step(state, view)", "else None", LED),
+    Mutant("wiring: keep a slow leader", ROUND, "= quicker_leaders(state, view, leader)", "= ()", LED),
+    Mutant("wiring: let no replica rest", ROUND, "replace(view, resting=tuple(resting))", "view", LED),
+    Mutant(
+        "wiring: report MySQL's own lag",
+        "controller/mysqld/reconciler.py",
+        "self._with_true_lag(found)",
+        "found",
+        "tests/unit/controller/wiring/test_reconciler_wiring.py",
+    ),
+    Mutant(
+        "R6: extend no lock",
+        "controller/mysqld/executor.py",
+        "accounts.extend_locks(conn, locked,",
+        "accounts.extend_locks(conn, (),",
+        HOSTS,
+    ),
+    Mutant("R23: count on a dead member", ABSENCES, "not in away and _works(state, view, m)", "not in away", BUDGET),
+    Mutant(
+        "status: ignore lag outside the sync set",
+        "status/replication.py",
+        "if row.drained_until or lag <=",
+        "if row.name not in evidence.state.sync_set or row.drained_until or lag <=",
+        "tests/unit/status/test_status_truth.py",
+    ),
+]
 STATUS = "tests/simulation/test_status_model.py::test_status_is_true_during_each_fault"
 MUTANTS += [
     Mutant(

@@ -10,7 +10,6 @@ import msgspec
 
 from raftctl.cluster.apply import Outcome
 from raftctl.cluster.commands import AnyCommand, DrainMember, PauseFailover, Rejection
-from raftctl.cluster.rules import maintenance
 from raftctl.cluster.settings.timers import timers_of
 from raftctl.cluster.state import DEFAULT_ENGINE, ClusterState, Engine, Phase, Timers
 from raftctl.consensus.types import Entry
@@ -101,10 +100,6 @@ class ClusterLog:
     def now_ms(self) -> int:
         """Return the cluster's time, by which a pause, a drain and a credential end."""
         return int(self.wall.now() * 1000)
-
-    def expired(self) -> AnyCommand | None:
-        """Return the command that ends a pause or a drain whose time is up."""
-        return maintenance.expired(self.state, self.now_ms()) if self.wall.is_settled() else None
 
     async def propose(self, command: AnyCommand) -> Outcome:
         """Write `command` with the current time to the log. Return when it is applied.

@@ -1,4 +1,4 @@
-"""The leader: collect reports, ask the planner, propose its decision, and carry out requests."""
+"""The leader: collect reports, ask `planner/leader_step.py`, propose its decision, and carry out requests."""
 
 from __future__ import annotations
 
@@ -11,19 +11,10 @@ from typing import Final
 import msgspec
 
 from raftctl.cluster.codec import pack
-from raftctl.cluster.commands import (
-    AnyCommand,
-    ChangeSettings,
-    EndStop,
-    LearnCertificate,
-    Lockout,
-    Record,
-    Rejection,
-)
+from raftctl.cluster.commands import AnyCommand, ChangeSettings, LearnCertificate, Record, Rejection
 from raftctl.cluster.events import Event
 from raftctl.cluster.request_bodies import FailoverRequest, PlannedRequest, RestartRequest
 from raftctl.cluster.settings.timers import asked_for, with_times
-from raftctl.cluster.settings.zones import is_too_near
 from raftctl.cluster.state import ClusterState, Phase, Settings
 from raftctl.consensus.types import ChangeRefused, NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
@@ -45,21 +36,20 @@ from raftctl.migrations.log import edge
 from raftctl.planner.advised import refused_commands
 from raftctl.planner.engines import rules_for
 from raftctl.planner.evidence.reports import ReportBook, news
-from raftctl.planner.local.pacing import ReadmissionBackoff
+from raftctl.planner.leader_step import LeaderStep
 from raftctl.planner.members.absences import end_of_stop, refuse_absence
 from raftctl.planner.plans import Reshape
 from raftctl.planner.prediction.fault_tolerance import predict_tolerance
 from raftctl.planner.primary.controller_stop import plan_handover
-from raftctl.planner.primary.handover import quicker_leaders
-from raftctl.planner.primary.lease import may_be_granted, next_leaders
+from raftctl.planner.primary.lease import may_be_granted
 from raftctl.planner.primary.switch_back import renewal, switch_back
 from raftctl.planner.refusal import Reason, Refusal
 from raftctl.planner.requests import RequestPlan, plan_request, plan_stop, plan_turn, taken_away_by
 from raftctl.planner.semi_sync.absence import should_delay_stop
 from raftctl.planner.semi_sync.catch_up import needs_reports
 from raftctl.planner.semi_sync.sync_set import able_without
-from raftctl.planner.settings.timers import next_step, refuse_change
-from raftctl.planner.settings.variables import refuse_variables, take_back
+from raftctl.planner.settings.timers import refuse_change
+from raftctl.planner.settings.variables import refuse_variables
 from raftctl.planner.settings.zone_settings import refuse_zones
 from raftctl.planner.view import ANNOUNCED_SECONDS, ClusterView
 from raftctl.raftnode.raft_node import ProposalLost, RaftNode
@@ -113,7 +103,7 @@ class Leader:
         self._refused: tuple[ClusterState, float, dict[str, str]] | None = None
         self._recorded: set[tuple[Reason, int]] = set()
         self._why_away = ""
-        self._readmissions = ReadmissionBackoff()
+        self._step = LeaderStep()
         self._stopping_until: dict[str, float] = {}
         self._primary_back_by = float("-inf")
         self._granting = asyncio.Lock()  # an absence is planned only when the log has the one before it
@@ -122,8 +112,7 @@ class Leader:
     def _state_changed(self, before: ClusterState, after: ClusterState) -> None:
         if after.epoch != before.epoch:
             self._primary_back_by = float("-inf")
-        for member in set(before.locked) - set(after.locked):  # also after `raftctl member rejoin`
-            self._readmissions.admitted(member, after.epoch, self._clock())
+        self._step.state_changed(before, after, self._clock())
 
     def lead(self, leads: bool) -> None:
         """Start or stop making decisions. `leads`: whether this node is now the Raft leader."""
@@ -277,27 +266,25 @@ class Leader:
                 await self._raft.read_index(READ_SECONDS)
                 self._current = self._leads
             state, view = self._log.state, self.view()
-            resting = self._readmissions.resting(state.epoch, self._clock())
-            verdict = rules_for(state.engine).decide(state, msgspec.structs.replace(view, resting=tuple(resting)))
-            await self._record_refusals((*verdict.refusals, *(_rests(m, n) for m, n in resting.items())))
+            verdict = self._step.decide(
+                state,
+                view,
+                leader=self._raft.status().leader,
+                now=self._clock(),
+                now_ms=self._log.now_ms(),
+                is_time_settled=self._log.wall.is_settled(),
+            )
+            await self._record_refusals(verdict.refusals)
             self._log_why_away(state, view)
             if verdict.reshape is not None:
                 await self._reshape(verdict.reshape)
-            if command := verdict.command or self._log.expired() or take_back(state, view) or self._end_of_stop(view):
-                await self._propose(command)
-            successors = next_leaders(state, view, verdict)
-            if not (successors or command):
-                successors = quicker_leaders(state, view, self._raft.status().leader or "")
-            if successors:
-                self._raft.hand_over(successors)
-            elif not command and (step := next_step(self._log.state, self.view())):
-                await self._propose(step)
+            if verdict.command is not None:
+                await self._propose(verdict.command)
+            if verdict.successors:
+                self._raft.hand_over(verdict.successors)
         except (NotLeader, ProposalLost, TimeoutError) as error:
             # The next round decides again, here or on another leader.
             logger.info("decision not committed: %s", str(error) or "no majority answered in time")
-
-    def _end_of_stop(self, view: ClusterView) -> EndStop | None:
-        return end_of_stop(self._log.state, view, self._log.now_ms())
 
     def _log_why_away(self, state: ClusterState, view: ClusterView) -> None:
         why = switch_back(state, view, rules_for(state.engine).membership_rules)
@@ -308,14 +295,12 @@ class Leader:
 
     async def _propose(self, command: AnyCommand) -> None:
         state, now = self._log.state, self._clock()
-        if isinstance(command, Lockout) and (number := self._readmissions.number(command.member, state.epoch, now)) > 1:
-            command = msgspec.structs.replace(command, why=f"{command.why} ({number} lockouts in a row)")
         logger.info("propose: %s", command)
         outcome = await self._log.propose(command)
         if not outcome.applied:
             logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
-        elif isinstance(command, Lockout) and _has_failed(state, command.member):
-            self._readmissions.locked_out(command.member, state.epoch, now)
+        else:
+            self._step.applied(command, state, now)
         self._wake.set()
 
     async def _reshape(self, wanted: Reshape) -> None:
@@ -402,7 +387,7 @@ class Leader:
         """Bring the log up to date, so that no request is refused for a member that has just come back."""
         await self._catch_up()
         for _ in self._log.state.members:
-            if (end := self._end_of_stop(self.view())) is None:
+            if (end := end_of_stop(self._log.state, self.view(), self._log.now_ms())) is None:
                 return
             await self._log.propose(end)
 
@@ -430,18 +415,6 @@ class Leader:
 
 def _is_open(report: MemberReport | None) -> bool:
     return report is not None and report.mysql is not None and report.mysql.state is MySQLState.PRIMARY
-
-
-def _has_failed(state: ClusterState, member: str) -> bool:
-    """Whether a lockout of this replica counts as flapping: raftctl has no reason of its own for it."""
-    becomes_passive = member in state.acknowledgers and is_too_near(state, member, state.primary)
-    is_planned = member in state.rebuilds or member in state.comparisons.differing or becomes_passive
-    return state.engine.traits.counts_acks and not is_planned
-
-
-def _rests(member: str, lockouts: int) -> Refusal:
-    text = f"{member} was locked out {lockouts} times in a row, so it is admitted after a pause"
-    return Refusal(Reason.FLAPPING, f"{text}. `raftctl member rejoin {member}` admits it now", member)
 
 
 def _signed(record: Record, member: str) -> Record:

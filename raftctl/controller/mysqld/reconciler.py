@@ -80,7 +80,6 @@ from raftctl.planner.engines import MysqldRules, rules_for
 from raftctl.planner.evidence.high_water import Held
 from raftctl.planner.evidence.reports import awaits_last_writes, is_first_write_near, news
 from raftctl.planner.local import actions as do
-from raftctl.planner.local.lag import LagMeter
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.pacing import CHANGING_SECONDS, STEADY_SECONDS, is_step_of_change
 from raftctl.planner.local.proofs import Answer
@@ -174,7 +173,6 @@ class MysqldReconciler:
             excuse=lambda seen: self.watcher(EmptiedWatch).tables.excused(seen),  # noqa: PLW0108 (it comes later)
             clock=context.clock,
         )
-        self._lag = LagMeter()
         self._holdings_lock = asyncio.Lock()
         self._death = DeathWatch(context.endpoint, died=self.poke, is_primary=lambda: log.state.primary == context.me)
         self.memory = Memory(context.me, context.clock(), held=high_water.FILE.load(context.directory) or Held())
@@ -403,11 +401,7 @@ class MysqldReconciler:
             self.poke()
         if report.member == state.previous_primary:
             self._look_for_last_writes(report)
-        if report.member == state.primary:
-            self._lag.heard(report)
-            uptime = self._log.wall.uptime_of(report.member)
-            age = max(uptime.least - report.clock.uptime, 0.0) if uptime and report.clock else 0.0
-            self.memory.write_ages.heard(report, self._context.clock(), age_seconds=age)
+        self.step.heard(report, state, self._context.clock(), self._log.wall.uptime_of(report.member))
         for watcher in self.watchers.values():
             watcher.heard(report)
 
@@ -461,8 +455,8 @@ class MysqldReconciler:
     def _with_true_lag(self, probe: ProbeResult) -> ProbeResult:
         if probe.observation is None:
             return probe
-        wrong, primary = self._log.wall.compare().wrong, self._lag.primary
-        seen = self._lag.corrected(
+        wrong, primary = self._log.wall.compare().wrong, self.step.lag.primary
+        seen = self.step.lag.corrected(
             probe.observation,
             uptime=self._context.clock(),
             primary_uptime=self._log.wall.uptime_of(primary),

@@ -2,8 +2,8 @@
 
 One round: call `probes`, probe mysqld and call `observed`; ask `turn` before each action of the plan; report the action
 with `begins`, and then with `done` or `failed`. At any time, also during a round: call `mysqld_starts` for each notice
-of the pre-start check, `state_changed` for each new state, and `overdue` several times in a lease. What the last two
-return is carried out at once. Times are monotonic seconds."""
+of the pre-start check, `heard` for each report, `state_changed` for each new state, and `overdue` several times in a
+lease. What the last two return is carried out at once. Times are monotonic seconds."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from raftctl.planner.group.memory import why_to_end
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.drain import Drain
 from raftctl.planner.local.failsafe import Agreement, TermsKeeper
+from raftctl.planner.local.lag import LagMeter
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.proofs import Answer
 from raftctl.planner.local.stalls import HANGING_SECONDS
@@ -27,6 +28,7 @@ from raftctl.planner.plans import LocalPlan
 from raftctl.planner.primary.failsafe import Permit
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.view import UP_STATES
+from raftctl.reports.clocks import ClockOffset
 from raftctl.reports.facts import MemberReport, MySQLState
 
 Heard = Mapping[str, MemberReport]  # only of the members that are not silent
@@ -57,6 +59,7 @@ class LocalStep:
         self.drain = Drain(self._me, now)
         self.terms = TermsKeeper(self._me, is_inherited=was_primary)
         self.permit = Permit()
+        self.lag = LagMeter()
         self.watchdog_until = float("-inf")  # the end of the watchdog's permit, as it has last told
         self.confirmed = False  # a majority has confirmed that the applied state is current
         self.started_read_only = False  # the pre-start check has said so, and no probe has succeeded since
@@ -167,6 +170,13 @@ class LocalStep:
         """The previous process has ended, whether or not a probe has noticed that."""
         self.started_read_only, self._is_probe_late = read_only, self.is_probing
         self._has_run = self._was_seen_closed = self._may_yet_open = False
+
+    def heard(self, report: MemberReport, state: ClusterState, now: float, uptime: ClockOffset | None = None) -> None:
+        """The primary's reports tell this member how far it is behind. `uptime`: the sender's at `now`, if known."""
+        if report.member == state.primary:
+            self.lag.heard(report)
+            age = max(uptime.least - report.clock.uptime, 0.0) if uptime and report.clock else 0.0
+            self.memory.write_ages.heard(report, now, age_seconds=age)
 
     def state_changed(self, before: ClusterState, after: ClusterState, now: float) -> LocalPlan:
         """When a failover begins, the old primary is fenced. In a MySQL group, an action that hangs ends mysqld."""

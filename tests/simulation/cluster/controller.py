@@ -1,4 +1,4 @@
-"""The shell of a simulated controller. Every decision is that of the production `LocalStep`.
+"""The shell of a simulated controller. Every decision is that of the production `LocalStep` or `LeaderStep`.
 
 It applies the log at its own pace, observes and acts. Anything may happen between two of its steps: other members act,
 entries are applied, it is paused or killed. Like the real observer, it ends the statements of abandoned sessions before
@@ -17,12 +17,14 @@ from raftctl.cluster.state import ClusterState, Phase
 from raftctl.controller.watchers.replication.flusher import ANSWER_TIMEOUTS
 from raftctl.migrations.log.edge import has_risen
 from raftctl.planner.evidence.reports import ReportBook
+from raftctl.planner.leader_step import LeaderStep
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Action
 from raftctl.planner.local.flusher import FlusherFacts
 from raftctl.planner.local.memory import Circumstances, ProbeResult
 from raftctl.planner.local.step import LocalStep, Turn
 from raftctl.planner.local.synced import Sync
+from raftctl.planner.plans import Verdict
 from raftctl.planner.primary.failsafe import Permit, Terms
 from raftctl.planner.primary.lease import Lease
 from raftctl.planner.view import ClusterView, Seen
@@ -82,6 +84,7 @@ class Controller:
         self.memory = rules.memory(self.name, self._world.now, self.held_file.load(self._world.now))
         now = self._world.now
         self.local = LocalStep(self.memory, Lease(now), now, was_primary=self.terms is not None)
+        self.leading = LeaderStep(rules.decide)
         self.urgent: do.Action | None = None
         self.task: Task | None = None
         self.book = ReportBook(self._world.now)
@@ -176,6 +179,7 @@ class Controller:
             self.state = self._world.state_at(self.applied)
             if self.state.version != before.version:
                 self.version_since = self._world.now
+            self.leading.state_changed(before, self.state, self._world.now)
             self.urgent = next(iter(self.local.state_changed(before, self.state, self._world.now).actions), self.urgent)
         if self.confirm_index is None and (index := self._world.read_index(self.name)) is not None:
             self.confirm_index = index
@@ -341,8 +345,12 @@ class Controller:
         if report.seq > self.heard.get(report.member, 0):
             self.heard[report.member] = report.seq
             self.book.add(report, self.state, self._world.now)
-            if report.member == self.state.primary:
-                self.memory.write_ages.heard(report, self._world.now)
+            self.local.heard(report, self.state, self._world.now)
+
+    def decide(self, view: ClusterView) -> Verdict:
+        """Run a round as the leader."""
+        now, now_ms = self._world.now, self._world.now_ms()
+        return self.leading.decide(self.state, view, leader=self.name, now=now, now_ms=now_ms, is_time_settled=True)
 
     def view(self) -> ClusterView:
         self.book.attend(self._world.now, gap_max=GAP_SECONDS)

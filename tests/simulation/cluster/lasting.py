@@ -191,7 +191,7 @@ class LastingWorld(World):
         return replace(
             facts,
             quorum_contact_seconds=0.0,
-            held_back=tuple(refusal.text for refusal in self.rules.decide(state, view).refusals),
+            held_back=tuple(refusal.text for refusal in controller.decide(view).refusals),
             refused=refused_commands(state, view),
             outlook=predict_tolerance(state, view),
         )

@@ -157,12 +157,12 @@ class OperatedWorld(MemberWorld):
 
     def commit(self, command: c.AnyCommand) -> None:
         version = self.state.version
-        super().commit(replace(command, at_ms=self._now_ms()))
+        super().commit(replace(command, at_ms=self.now_ms()))
         self._states[-1] = self._history(self.state)
         self._changed_at = self._changed_at if self.state.version == version else self.now
         self.decided += [self.log[-1], _answers(self.state_at(-1))]
 
-    def _now_ms(self) -> int:
+    def now_ms(self) -> int:
         return 1 + int(1000 * self.now)
 
     def carry_out(self, mysqld: Mysqld, action: Action, epoch: int) -> None:
@@ -171,12 +171,10 @@ class OperatedWorld(MemberWorld):
 
     def decide(self, leader: Controller) -> Verdict:
         state, view = leader.state, self._person.with_gauges(leader.state, leader.view())
-        verdict = self.rules.decide(state, view)
+        verdict = leader.decide(view)
         command = self._person.second_thought(state, view) or verdict.command
         if command is None and self.now < _BUSY_SECONDS and self.rng.random() < 0.06:
             command = self._person.wish(state, view)
-        if command is None and self.rng.random() < 0.05:
-            command = end_of_stop(state, view, self._now_ms())
         return replace(verdict, command=command)
 
     def _restore_all(self) -> None:

@@ -195,6 +195,10 @@ class World:
     def state_at(self, index: int) -> ClusterState:
         return self._states[index]
 
+    def now_ms(self) -> int:
+        """Return the cluster's time. It stands still unless a world dates its commands, so nothing expires."""
+        return 0
+
     def commit(self, command: c.AnyCommand) -> None:
         before = self.state
         self.log.append(command)
@@ -268,7 +272,7 @@ class World:
                 one.gets_lease(state.epoch, state.settings.lease_ttl)
 
     def decide(self, leader: Controller) -> Verdict:
-        verdict = self.rules.decide(leader.state, leader.view())
+        verdict = leader.decide(leader.view())
         self._haste.check(leader, verdict.command)
         return verdict
 
@@ -319,7 +323,10 @@ class World:
             if when > self.now:
                 self._pending.append((when, command))
             elif self.leader and self.rng.random() < 0.95:
+                before, leading = self.state, self.controllers[self.leader].leading
                 self.commit(command)
+                if self.state.version != before.version:
+                    leading.applied(command, before, self.now)
 
     def connected(self, a: str, b: str) -> bool:
         """Whether the controllers' connection is open, even if one of them is paused."""

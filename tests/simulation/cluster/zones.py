@@ -142,7 +142,7 @@ class ZoneWorld(World):
 
     def decide(self, leader: Controller) -> Verdict:
         # No failover is hasty while a zone is cut off, although the replicas in it still hear the primary.
-        verdict = self.rules.decide(leader.state, leader.view()) if self.dropped else super().decide(leader)
+        verdict = leader.decide(leader.view()) if self.dropped else super().decide(leader)
         if verdict.command is not None:
             check_kept(leader.state, self.rules.apply(leader.state, verdict.command, len(self.log) + 1), leader.view())
         return verdict

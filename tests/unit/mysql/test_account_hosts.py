@@ -10,7 +10,10 @@ import pytest
 from raftctl.mysql import accounts
 from raftctl.mysql.account_hosts import AccountHosts, listed
 from raftctl.mysql.connection.errors import NotVerified
+from raftctl.planner.local.actions import CheckAccounts
 from raftctl.secret import Secret
+from tests.support.builders.planner_builders import a_state
+from tests.unit.controller.test_executor import a_new_controller
 
 DB2, DB3, SUBNET = "raftctl_repl_db2", "raftctl_repl_db3", "10.0.0.%"
 
@@ -69,6 +72,15 @@ def test_a_lock_reaches_a_later_host_but_begins_no_new_lock(ended):
     accounts.extend_locks(server, ["db2", "db3"], timeout=1.0)
     assert server.is_locked == {(DB2, "%"): True, (DB2, SUBNET): True, (DB3, "%"): False}
     ended.assert_called_once_with(server, DB2, timeout=1.0)
+
+
+def test_the_controllers_regular_check_of_the_accounts_extends_the_locks(tmp_path, monkeypatch):
+    server = Server({(DB2, "%"): True, (DB2, SUBNET): False})
+    executor = a_new_controller(tmp_path, a_state(locked=("db2",)))
+    monkeypatch.setattr(executor, "_try_to_lift_limits", lambda _: None)
+    monkeypatch.setattr(accounts, "missing_accounts", lambda *_, **__: ())
+    executor._in_any_role(server, CheckAccounts((("db2", ""),)))
+    assert server.is_locked == {(DB2, "%"): True, (DB2, SUBNET): True}
 
 
 def test_a_locked_members_password_goes_to_no_unlocked_host():

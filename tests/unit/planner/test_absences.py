@@ -22,7 +22,7 @@ from raftctl.cluster.request_bodies import (
 from raftctl.cluster.state import Engine, MemberRole, Phase
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.evidence.reports import ReportBook
-from raftctl.planner.members.absences import announcement, end_of_stop, refuse_absence
+from raftctl.planner.members.absences import announcement, can_spare, end_of_stop, refuse_absence
 from raftctl.planner.refusal import Reason
 from raftctl.planner.requests import plan_request, plan_stop, plan_turn
 from raftctl.planner.view import ANNOUNCED_SECONDS
@@ -101,6 +101,22 @@ def test_work_on_a_member_that_is_away_already_is_not_held_back():
     broken = replace(broken, mysql=replace(broken.mysql, observation=unconnected))
     assert refuse_absence(state, view_of(state, reports=[broken]), "db3") is None
     assert refuse_absence(state, view_of(state), "db2") is None
+
+
+def with_dead(state, name, how):
+    if how == "silent":
+        return view_of(state, ages={name: 10 * state.settings.silence_deadline})
+    return view_of(state, reports=[a_report(name, state=state, mysql=MySQLState(how))])
+
+
+@pytest.mark.parametrize("phase", [Phase.STEADY, Phase.PREPARING])
+@pytest.mark.parametrize("how", ["down", "unresponsive", "silent"])
+def test_the_budget_does_not_count_on_a_dead_member_that_is_still_in_the_sync_set(how, phase):
+    five = replace(stopping(cluster(5), "db2"), phase=phase)
+    assert refuse_absence(five, view_of(five), "db3") is None
+    assert reasons(refuse_absence(five, with_dead(five, "db4", how), "db3")) == [Reason.ANOTHER_ABSENCE]
+    three = cluster(3, phase=phase)
+    assert [can_spare(three, view, "db3") for view in (view_of(three), with_dead(three, "db2", how))] == [True, False]
 
 
 def test_a_failover_is_not_held_back():

@@ -152,6 +152,15 @@ def test_writes_that_have_not_arrived_count_as_lag(answers):
     assert answers["db3"].report.observation.apply_lag_seconds == 0.0  # the planners keep their figure
 
 
+@pytest.mark.parametrize("locked", [(), ("db3",)], ids=["admitted", "locked out"])
+def test_a_replica_outside_the_sync_set_lags_like_any_other(locked):
+    answers = f.with_state(f.healthy(), sync_set=("db1", "db2"), locked=locked)
+    status = status_of(changed(answers, "db3", seen={"gtid_executed": f.gtids(40)}, behind_seconds=70.0))
+    assert [row.mysql.lag_seconds for row in status.members] == [None, 0.0, 70.0]
+    assert [issue.member for issue in status.issues if issue.code == "replica-lagging"] == ["db3"]
+    assert judge(status, Topic.LAG).level is Level.CRITICAL
+
+
 def test_a_gap_that_no_replication_will_fill_needs_a_rebuild():
     holed = f.gtids(100) - (f.gtids(41) - f.gtids(40))
     answers = changed(

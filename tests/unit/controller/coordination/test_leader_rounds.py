@@ -7,13 +7,10 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from raftctl.cluster.apply import Outcome, apply
-from raftctl.cluster.commands import Admit, AnyCommand, Lockout
 from raftctl.cluster.state import Phase
 from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
-from raftctl.planner.local.pacing import FREE_TRIES
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import a_replica, a_report, a_state
@@ -84,24 +81,3 @@ def test_rounds_are_frequent_while_something_has_to_change() -> None:
     assert Rounds().pause == 0.5
     assert Rounds(phase=Phase.FAILOVER).pause == 0.1
     assert Rounds(sync_set=("db1", "db2")).pause == 0.1, "db3 comes back"
-
-
-async def test_a_replica_that_is_locked_out_again_and_again_must_rest(monkeypatch: pytest.MonkeyPatch) -> None:
-    leader = Rounds()
-    log = leader._log
-
-    async def propose(command: AnyCommand) -> Outcome:
-        state, outcome = apply(log.state, command, len(log.state.history) + 1)
-        assert outcome.applied
-        log._become(state)
-        return outcome
-
-    monkeypatch.setattr(log, "propose", propose)
-    rested = []
-    for _ in range(FREE_TRIES + 1):
-        await leader._propose(Lockout(based_on=log.state.version, member="db2", why="silent"))
-        rested.append(leader._readmissions.resting(log.state.epoch, leader.now))
-        await leader._propose(Admit(based_on=log.state.version, member="db2"))
-        leader.now += 6.0
-    assert rested == [{}] * FREE_TRIES + [{"db2": FREE_TRIES + 1}]
-    assert str(FREE_TRIES + 1) in log.state.history[-2].why
