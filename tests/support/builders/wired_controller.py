@@ -63,7 +63,7 @@ class InstantRaft:
 
     def __init__(self, controller, state, **owner):
         self._controller, self._first, self.owner = controller, state, SimpleNamespace(**owner)
-        self._index = itertools.count(1)
+        self.entries = []
         self.is_running, self.has_quorum, self.leader, self.unapplied = False, True, "", None
         self.voters, self.connected = tuple(state.voting_members), set(state.members) - {controller.me}
         self.sent, self.successors, self.peers = [], (), set(self.owner.peers)
@@ -108,7 +108,8 @@ class InstantRaft:
     async def propose(self, data, timeout):
         self.quorum_contact()
         await asyncio.sleep(0.001)
-        return self.owner.apply(Entry(next(self._index), 1, EntryKind.COMMAND, data))
+        self.entries.append(data)
+        return self.owner.apply(Entry(len(self.entries), 1, EntryKind.COMMAND, data))
 
     async def change_membership(self, voters, learners, timeout):
         await asyncio.sleep(0.001)

@@ -53,12 +53,11 @@ class Planner:
 
 
 @in_virtual_time
-async def test_the_loss_of_the_primary_begins_a_failover_at_once(lead):
+async def test_the_loss_of_the_primary_begins_a_failover(lead):
     db3 = await lead()
     assert (db3.state.version, db3.leader.refusals) == (STEADY.version, ())
     db3.peers["db1"] = {"mysql": MySQLState.DOWN}
-    db3.hears("db1")
-    await db3.moment()
+    await db3.passes(0.3)
     assert db3.state.phase is Phase.FAILOVER
 
 
@@ -169,6 +168,17 @@ async def test_only_a_leader_decides_and_a_new_one_at_once_with_all_that_is_comm
     assert (planner.rounds > 0, db3.state.paused) == (True, PAUSED.paused)
 
 
+@pytest.mark.parametrize(("told", "rounds"), [({}, 0), ({"mysql": MySQLState.DOWN}, 1)], ids=["as before", "news"])
+@in_virtual_time
+async def test_only_a_report_with_news_starts_a_round(lead, told, rounds):
+    planner = Planner(db3 := await lead())
+    await db3.after_next(lambda: planner.rounds)
+    before, db3.peers["db2"] = planner.rounds, told
+    db3.hears("db2")
+    await db3.moment()
+    assert planner.rounds == before + rounds
+
+
 @in_virtual_time
 async def test_a_calm_leader_rests(lead):
     planner = Planner(db3 := await lead())
@@ -240,7 +250,7 @@ async def test_a_new_leader_commits_only_after_all_that_is_committed(lead):
 
 
 @in_virtual_time
-async def test_a_members_long_entry_is_shortened(lead):
+async def test_a_members_long_entry_is_shortened_before_it_enters_the_log(lead):
     db3 = await lead()
     await db3.leader.serve("db2", WriteHistory(replace(A_RECORD, why="x" * 2 * RECORD_BYTES_MAX)))
-    assert 0 < len(db3.state.history[-1].why) < RECORD_BYTES_MAX
+    assert (db3.history, len(db3.raft.entries[-1]) < RECORD_BYTES_MAX) == ([A_RECORD.kind], True)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from raftctl import waiting
 from raftctl.cluster.events import Event
 from raftctl.cluster.state import Engine, Phase
+from raftctl.controller.coordination.messages import AskMember, Holdings
 from raftctl.controller.mysqld import rebuilder, reconciler
 from raftctl.controller.mysqld.executor import ActionExecutor
 from raftctl.controller.mysqld_unit import pre_start_protocol
@@ -32,6 +33,7 @@ from raftctl.planner.local import actions as do
 from raftctl.planner.local.memory import REPAIR_SECONDS
 from raftctl.planner.local.pacing import STEADY_SECONDS
 from raftctl.reports.facts import MySQLState, PathFailure
+from tests.support.builders import member_facts
 from tests.support.builders.leader_views import FAILOVER, STEADY, SWITCHOVER
 from tests.support.builders.planner_builders import a_change, a_channel, a_replica, a_source, a_state, gtids
 from tests.support.virtual_time import in_virtual_time
@@ -202,14 +204,40 @@ async def test_a_replica_that_stands_by_looks_at_each_report_of_the_primary(star
     assert await db2.probes_at_once(hears_while_it_stands_by)
 
 
+# --- the others' questions ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("locked", "commit_error", "tells"),
+    [((), None, True), (("db2",), None, False), ((), MySQLError("timeout"), False)],
+    ids=["open", "account locked", "cannot commit"],
+)
+@in_virtual_time
+async def test_a_groups_primary_tells_its_transactions_only_to_a_member_that_could_join(
+    build, monkeypatch, locked, commit_error, tells
+):
+    monkeypatch.setattr(reconciler, "prove_commit", mock.Mock(side_effect=commit_error))
+    db1 = build("db1", a_state(engine=Engine.GROUP))
+    db1.mysqld.seen = seen = member_facts.healthy_group()["db1"].report.observation
+    await db1.raft.start()
+    db1.reconciler.memory.proofs = replace(db1.reconciler.memory.proofs, locked=locked)
+    answer = await db1.node.questions.serve("db2", AskMember(1, Holdings()))
+    assert (answer.done, answer.held == seen.gtid_executed) == (tells, tells)
+
+
 # --- actions ------------------------------------------------------------------------------------------
 
 
 @in_virtual_time
-async def test_a_new_primary_opens_takes_the_address_and_records_its_first_write(start, monkeypatch):
+async def test_a_new_primary_opens_takes_the_address_and_records_its_first_write(build, monkeypatch):
     monkeypatch.setattr(progress, "connect", lambda *_, **__: contextlib.nullcontext())
     monkeypatch.setattr(progress, "wait_applied", lambda *_, **__: True)
-    db1 = await start("db1", PROMOTING, seen=CLOSED)
+    db1 = build("db1", PROMOTING, seen=CLOSED)
+    db1.gets_leases = False
+    await db1.start(leader="db2")
+    db1.reconciler.watcher(VipWatch)._due.clear()
+    db1.gets_leases = True
+    await db1.passes(1.0)
     assert len(db1.mysqld.did(do.EnableWrites)) == 1
     assert db1.reconciler.takes_clients
     assert is_woken(db1.reconciler.watcher(VipWatch))
