@@ -40,7 +40,9 @@ MODULES = (
     "raftctl.planner.leader_step",
 )
 TESTS = (
-    "tests/unit/controller/wiring",
+    "tests/unit/controller/wiring/test_leader_wiring.py",
+    "tests/unit/controller/wiring/test_node_wiring.py",
+    "tests/unit/controller/wiring/test_reconciler_wiring.py",
     "tests/unit/controller/coordination/test_leader_after_a_pause.py",
     "tests/unit/controller/coordination/test_reporting.py",
     "tests/unit/controller/test_fencing_retries.py",

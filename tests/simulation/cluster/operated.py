@@ -172,9 +172,12 @@ class OperatedWorld(MemberWorld):
     def decide(self, leader: Controller) -> Verdict:
         state, view = leader.state, self._person.with_gauges(leader.state, leader.view())
         verdict = leader.decide(view)
-        command = self._person.second_thought(state, view) or verdict.command
+        can_wait = isinstance(verdict.command, c.EndStop)  # so that the person also meets a stop that is over
+        command = self._person.second_thought(state, view) or (None if can_wait else verdict.command)
         if command is None and self.now < _BUSY_SECONDS and self.rng.random() < 0.06:
             command = self._person.wish(state, view)
+        if command is None and self.rng.random() < 0.05:
+            command = verdict.command
         return replace(verdict, command=command)
 
     def _restore_all(self) -> None:
