@@ -16,7 +16,7 @@ from raftctl.bootstrap.install.system import HostFile
 from raftctl.bootstrap.vip_on_host import in_its_network
 from raftctl.client import waiting
 from raftctl.client.dial import api_of
-from raftctl.cluster.names import is_address
+from raftctl.cluster.names import consul_service, is_address
 from raftctl.cluster.state import ClusterState, Member
 from raftctl.errors import HostError, RaftctlError, UsageError
 from raftctl.hosts.base import python_command
@@ -28,7 +28,7 @@ from raftctl.member_files.layout import HostLayout
 from raftctl.member_files.publish import dump_publishing
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.publish.base import Found, PublishError, Record
-from raftctl.publish.consul_record import resolves, service_of
+from raftctl.publish.consul_record import resolves
 from raftctl.publish.records import records_of
 from raftctl.reports.facts import MemberFacts
 from raftctl.reports.publishing import CONSUL, PROGRAM, Outcome, Primary, Stamp, Standing, owner_of, standing_of
@@ -119,7 +119,7 @@ class PublishSurvey:
 
     def _check_service_name(self) -> Iterator[Finding]:
         """A cluster that already publishes keeps its keys, which work with any name."""
-        if self._settings.consul and not resolves(service := service_of(self._cluster.name)):
+        if self._settings.consul and not resolves(service := consul_service(self._cluster.name)):
             what = f"{service}.service.consul cannot resolve: Consul needs a name without dots, of up to 63 characters"
             fix = "use publish.dns or publish.program, or give the cluster a name that fits before you set it up"
             report = warning if self._joins or self._uses_consul() else failure

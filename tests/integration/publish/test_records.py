@@ -11,11 +11,12 @@ from typing import NamedTuple
 
 import pytest
 
+from raftctl.cluster.names import consul_service
 from raftctl.inventory.model import Publish
 from raftctl.inventory.publish_settings import read_publishing
 from raftctl.publish import consul_record, dns_record
 from raftctl.publish.base import PublishError, Record, TakenError, WrongRecordError, dial_directly, keep
-from raftctl.publish.consul_record import resolves, service_of
+from raftctl.publish.consul_record import resolves
 from raftctl.publish.records import records_of
 from raftctl.reports.publishing import Primary, Stamp
 from tests.support.programs.consul import Consul, consul, rights
@@ -237,7 +238,7 @@ def test_consul_has_the_keys_of_orchestrator(agent: Consul) -> None:
 @pytest.mark.parametrize("cluster", ["orders.eu", "orders_eu", "Orders-EU", "x" * 55])
 def test_it_is_known_which_service_names_resolve(agent: Consul, cluster: str) -> None:
     keep(in_consul(agent, cluster), at(1), DB1)
-    assert agent.resolve(cluster) == ([DB1.ip] if resolves(service_of(cluster)) else [])
+    assert agent.resolve(cluster) == ([DB1.ip] if resolves(consul_service(cluster)) else [])
 
 
 def test_consul_gets_back_what_somebody_removes(agent: Consul) -> None:
