@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import fnmatch
 from collections.abc import Collection
 from typing import Final
@@ -9,12 +10,16 @@ from typing import Final
 from raftctl.cluster.names import ADMIN_USER, FENCER_USER, READER_USER, REPLICATION_USER_PREFIX
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.errors import AccessDenied
+from raftctl.mysql.connection.variables import column
 
 Account = tuple[str, ...]  # user and host
 
 _SESSIONS: Final = """SELECT CAST(PROCESSLIST_USER AS BINARY) AS user, PROCESSLIST_HOST AS host, COUNT(*) AS count
 FROM performance_schema.threads WHERE CONNECTION_TYPE IS NOT NULL AND PROCESSLIST_USER IS NOT NULL
   AND PROCESSLIST_COMMAND <> 'Connect' GROUP BY 1, 2"""
+_WITHOUT_TLS: Final = """SELECT DISTINCT CAST(PROCESSLIST_USER AS BINARY) AS user FROM performance_schema.threads
+WHERE CONNECTION_TYPE = 'TCP/IP' AND PROCESSLIST_USER IS NOT NULL
+  AND PROCESSLIST_COMMAND IN ('Sleep', 'Query', 'Execute')"""
 
 
 def limits(conn: Connection) -> tuple[int, int]:
@@ -25,8 +30,22 @@ def limits(conn: Connection) -> tuple[int, int]:
 def sessions(conn: Connection) -> dict[Account, int]:
     """Count those that are not raftctl's, by user and client host."""
     found = {(row["user"].decode(errors="replace"), row["host"] or ""): row["count"] for row in conn.query(_SESSIONS)}
-    own = (ADMIN_USER, FENCER_USER, READER_USER)
-    return {who: n for who, n in found.items() if who[0] not in own and not who[0].startswith(REPLICATION_USER_PREFIX)}
+    return {who: count for who, count in found.items() if not _is_own(who[0])}
+
+
+def _is_own(user: str) -> bool:
+    return user in (ADMIN_USER, FENCER_USER, READER_USER) or user.startswith(REPLICATION_USER_PREFIX)
+
+
+def users_without_tls(conn: Connection) -> tuple[str, ...]:
+    """Return the applications' users that are connected without TLS, and may have `caching_sha2_password`.
+
+    raftctl's own account may not see an account's plugin."""
+    users = {row["user"].decode(errors="replace") for row in conn.query(_WITHOUT_TLS)}
+    with contextlib.suppress(AccessDenied):
+        if users:
+            users &= column(conn, "SELECT user FROM mysql.user WHERE plugin = 'caching_sha2_password'")
+    return tuple(sorted(user for user in users if not _is_own(user)))
 
 
 def open_accounts(conn: Connection, users: Collection[str]) -> set[Account] | None:

@@ -21,6 +21,7 @@ from raftctl.mysql.connection.version import ServerVersion
 from raftctl.mysql.connection.watching import scan
 from raftctl.mysql.group import router_metadata
 from raftctl.mysql.group.plugin import read_view
+from raftctl.mysql.observe.client_usage import users_without_tls
 from raftctl.mysql.observe.file_waits import not_measured
 from raftctl.mysql.observe.readers import read_all
 from raftctl.mysql.observe.server_objects import read_objects
@@ -123,6 +124,7 @@ class ServerFacts(msgspec.Struct, frozen=True, kw_only=True):
     has_keyring: bool | None = False  # None if unknown
     outside_directories: tuple[str, ...] = ()  # hold tablespaces, and are not in the data directory
     anonymous_hosts: tuple[str, ...] = ()  # the hosts of accounts without a user name
+    users_without_tls: tuple[str, ...] = ()  # connected now, and may have caching_sha2_password
     enabled_events: tuple[str, ...] = ()  # at most five; needs the privilege EVENT
     prepared_xa: int = 0
     has_router_metadata: bool = False  # MySQL Shell's schema exists
@@ -239,6 +241,7 @@ def _read(conn: Connection, *, is_admin: bool, own_account: bool, advances: Call
         has_keyring=None if own_account else _has_keyring(conn, plugins, variables),
         outside_directories=outside_directories,
         anonymous_hosts=tuple(sorted(column(conn, "SELECT host FROM mysql.user WHERE user = ''"))),
+        users_without_tls=users_without_tls(conn),
         enabled_events=tuple(row["name"] for row in scan(conn, _EVENTS, advances)),
         prepared_xa=_prepared_xa(conn) if is_admin else 0,
         has_router_metadata=has_router_metadata,

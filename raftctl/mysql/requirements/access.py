@@ -17,6 +17,7 @@ _EVERY_ADDRESS: Final = frozenset({"*", "::", "0.0.0.0"})  # noqa: S104
 _LOGIN_DELAY_MS_MAX: Final = 2000
 _CONNECT_ERRORS_MIN: Final = 100  # MySQL's default
 _DIGEST_ROUNDS_MAX: Final = 100_000
+_USERS_NAMED: Final = 5
 
 
 def is_loopback_only(bind_address: str) -> bool:
@@ -338,3 +339,23 @@ def _host_blocking(server: Server, _: Others) -> str | None:
 def _slow_password_hash(server: Server, _: Others) -> str | None:
     rounds = server.number("caching_sha2_password_digest_rounds")
     return f"caching_sha2_password_digest_rounds is {rounds}" if rounds > _DIGEST_ROUNDS_MAX else None
+
+
+@ROWS.row(
+    "clients-without-tls",
+    WARN,
+    "settings",
+    violated_if="an application is connected without TLS, and its account may use `caching_sha2_password`",
+    why=(
+        "a client that neither uses TLS nor asks for the server's RSA key can log in only while MySQL has its password "
+        "cached, so it gets error 2061 after a change of primary"
+    ),
+    fix=(
+        "let these clients use TLS, or make sure that they ask for the key "
+        "(`--get-server-public-key`; `allowPublicKeyRetrieval=true` in Connector/J)"
+    ),
+)
+def _clients_without_tls(server: Server, _: Others) -> str | None:
+    users = server.facts.users_without_tls
+    more = f" and {len(users) - _USERS_NAMED} more" if len(users) > _USERS_NAMED else ""
+    return f"connected without TLS: {', '.join(map(repr, users[:_USERS_NAMED]))}{more}" if users else None

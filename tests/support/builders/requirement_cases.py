@@ -147,6 +147,7 @@ CASES = [
     Case("password-format", {"caching_sha2_password_enforce_storage_format": "ON"}),
     Case("login-delay", _CONTROL),
     Case("host-blocking", {"max_connect_errors": "10", "host_cache_size": "279"}),
+    Case("clients-without-tls", {"users_without_tls": ("app",)}),
     Case("slow-password-hash", {"caching_sha2_password_digest_rounds": "500000"}),
     Case(
         "replica-state-in-files",
