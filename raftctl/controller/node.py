@@ -282,6 +282,7 @@ class Node:
             tls=lambda: self.certificates.contexts.api,
             side_route=self.raft.side_route,
             publishes=bool(self._publisher.settings),
+            name_ttl_seconds=dns.ttl if (dns := self._publisher.settings.dns) else 0.0,
             clock=clock.now,
         )
         reconciler = MysqldReconciler(context, lease=self.lease, returns=self._current.incarnation > incarnation.FIRST)

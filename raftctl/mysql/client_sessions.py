@@ -1,4 +1,4 @@
-"""List the sessions of a primary, and close one between two transactions. Calls raise MySQLError."""
+"""List the sessions of a primary, find its writers, and close one between two transactions. Calls raise MySQLError."""
 
 from __future__ import annotations
 
@@ -42,9 +42,17 @@ _CLOSE_DORMANT: Final = """SET @looked = (SELECT SYSDATE(6) FROM performance_sch
 KILL IF(@is_idle AND SYSDATE(6) < @looked + INTERVAL %s MICROSECOND, %s, 0)"""
 
 _READ_ONLY: Final = 1290
-_REFUSED_SECONDS: Final = 60.0  # mysqld looks at every error number of every session
+_SEARCH_SECONDS: Final = 60.0  # mysqld looks at every error number or counter of every session
 _REFUSED: Final = f"""SELECT THREAD_ID AS thread FROM performance_schema.events_errors_summary_by_thread_by_error
 WHERE ERROR_NUMBER = {_READ_ONLY} AND SUM_ERROR_RAISED > 0"""  # noqa: S608
+# A statement is prepared for a two-phase commit only if it goes to the binary log, which one on a temporary table does
+# not. SELECT ... FOR UPDATE changes nothing, but has a writer's lock on the table until its transaction ends.
+_WRITING: Final = """SELECT THREAD_ID AS thread FROM performance_schema.status_by_thread
+WHERE VARIABLE_NAME = 'Handler_prepare' AND VARIABLE_VALUE <> '0'
+UNION ALL SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
+WHERE OBJECT_TYPE = 'TABLE' AND LOCK_TYPE = 'SHARED_WRITE' AND OBJECT_SCHEMA <> 'performance_schema'"""
+_NAMED_LOCKS: Final = """SELECT OWNER_THREAD_ID AS thread FROM performance_schema.metadata_locks
+WHERE OBJECT_TYPE IN ('USER LEVEL LOCK', 'LOCKING SERVICE') ORDER BY LOCK_STATUS = 'GRANTED'"""
 
 _NOT_RECORDED: Final = """SELECT NAME FROM performance_schema.setup_consumers WHERE ENABLED = 'NO'
   AND NAME IN ('thread_instrumentation', 'events_transactions_current', 'events_statements_current')
@@ -128,7 +136,17 @@ def count_refusals(conn: Connection) -> int:
 
 def refused_threads(conn: Connection) -> set[int]:
     """Return the threads that have ever got error 1290. Their last statement may be the ROLLBACK after it."""
-    return {row["thread"] for row in conn.query(_REFUSED, timeout=_REFUSED_SECONDS)}
+    return {row["thread"] for row in conn.query(_REFUSED, timeout=_SEARCH_SECONDS)}
+
+
+def writing_threads(conn: Connection) -> set[int]:
+    """Return the threads that have ever written to an InnoDB table, or have rows locked to do so."""
+    return {row["thread"] for row in conn.query(_WRITING, timeout=_SEARCH_SECONDS)}
+
+
+def lock_holders(conn: Connection) -> list[int]:
+    """Return the threads with a lock such as GET_LOCK's. Those that wait come first: a holder's end would grant it."""
+    return [row["thread"] for row in conn.query(_NAMED_LOCKS)]
 
 
 def last_session_id(conn: Connection) -> int:

@@ -48,7 +48,7 @@ from raftctl.inventory.model import ClusterInventory, InventoryHost, mysql_ports
 from raftctl.member_files.config import Secrets, load_secrets
 from raftctl.member_files.layout import HostLayout
 from raftctl.mysql.connection.errors import NotApplied, ServerGone
-from raftctl.mysql.fencing import set_super_read_only, stay_offline
+from raftctl.mysql.fencing import end_client_sessions, set_super_read_only, stay_offline
 from raftctl.mysql.observe.server_facts import ServerFacts
 from raftctl.mysql.replication.replica import leave_flusher, stop_replica
 from raftctl.mysql.requirements.equal import SESSION_DEFAULTS
@@ -310,6 +310,7 @@ def _leave_mysqld(host: InventoryHost, secrets: Secrets, warn: Callable[[str], N
     """Return False if mysqld is down."""
     with contextlib.suppress(ServerGone), log_in(own_endpoint(host, secrets)) as conn:
         stay_offline(conn, timeout=CALL_SECONDS)
+        end_client_sessions(conn, timeout=CALL_SECONDS)  # offline_mode spares those with CONNECTION_ADMIN
         try:
             leave_flusher(conn, timeout=CALL_SECONDS)
         except NotApplied as error:

@@ -99,6 +99,14 @@ class Closure(enum.Enum):
     HELD = "held"  # its group had too few members. It opens when they are back, also during a pause
 
 
+class Relief(enum.Enum):
+    """Whether the clients' sessions were ended to spare a mysqld that hangs its kill (rule R23)."""
+
+    UNTRIED = "untried"
+    AWAITED = "awaited"  # a moment ago, so MySQL may yet recover
+    TRIED = "tried"
+
+
 class Due(msgspec.Struct, frozen=True, kw_only=True):
     """What it is time to do. Each has its own timer, so any combination can occur."""
 
@@ -117,6 +125,7 @@ class GroupContext(msgspec.Struct, frozen=True, kw_only=True):
     may_rebuild: bool = True  # the pause after the last rebuild for an applier's failure is over
     switchover_seconds: float = 0.0  # how long the change of primary has lasted
     plugin_hangs: bool = False  # START or STOP GROUP_REPLICATION does not end
+    relief: Relief = Relief.UNTRIED
     newer_primary: str = ""  # the version of the primary's MySQL, if that is of a later series than this one
     needs_purged: bool = False  # no member has the binary logs that this one needs
     primary_awaits_members: bool = False  # a new primary's backlog waits for the other members' appliers

@@ -182,6 +182,8 @@ def entry_for(action: do.Action, answer: Answer) -> tuple[Event, str] | None:  #
             return Event.SESSIONS_ENDED, f"sessions of users {names} kept this server from accepting a group member"
         case do.FreeApplier() | do.FreeAccounts() | do.FreeWriters() | do.EndTransactions() if names:
             return Event.SESSIONS_ENDED, f"sessions of users {names} blocked a change of primary or of the sync set"
+        case do.EndSessions() if names:
+            return Event.SESSIONS_ENDED, f"mysqld hung, and the sessions of users {names} may have held it up"
         case do.FreeGTIDs() if names:
             return Event.SESSIONS_ENDED, f"idle sessions of users {names} had set gtid_next, which blocked replication"
         case do.EndQueries() if names:

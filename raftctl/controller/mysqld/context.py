@@ -61,6 +61,7 @@ class MysqldContext:
     tls: Callable[[], ssl.SSLContext] = lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # with the API's certificate
     side_route: Callable[[str], SideRoute | None] = lambda _: None  # to a member, None while it is not connected
     publishes: bool = False  # applications may come by a name that raftctl keeps on the primary
+    name_ttl_seconds: float = 0.0  # of that name, if it is a DNS record
     clock: Callable[[], float] = time.monotonic
 
     def locate(self, address: str) -> tuple[str, int]:

@@ -30,7 +30,7 @@ from raftctl.mysql.connection import variables
 from raftctl.mysql.connection.admin_port import FILES
 from raftctl.mysql.connection.certificates import expect, read_certificate
 from raftctl.mysql.connection.client import Connection, Endpoint, connect
-from raftctl.mysql.group import logs, plugin
+from raftctl.mysql.group import clients, logs, plugin
 from raftctl.mysql.group.logs import ORIGINS_PER_SECOND
 from raftctl.mysql.sources.threads import end_channels
 from raftctl.planner.group.record import (
@@ -74,6 +74,7 @@ class GroupActions:
         self._context = context
         self._authorities = authorities
         self.record = GroupRecordFile(context)
+        self._cleared = (0, 0)  # this session, and the change of primary for which it has ended all others
 
     def carry_out(self, conn: Connection, action: do.GroupAction) -> tuple[str, ...] | None:  # noqa: C901 (a flat table)
         """Run one Group Replication action on this host's mysqld. Raises MySQLError.
@@ -97,14 +98,15 @@ class GroupActions:
                 plugin.leave(conn, timeout=LEAVE_SECONDS)
                 self._find_foreign(conn)
             case do.RefuseClients():
-                plugin.refuse_clients(conn, timeout=conn.timeout)
+                clients.refuse_clients(conn, timeout=conn.timeout)
             case do.HoldWrites():
-                plugin.hold_writes(conn, timeout=conn.timeout)
+                clients.hold_writes(conn, timeout=conn.timeout)
             case do.UnlockAccounts(members):
-                return tuple(plugin.unlock_accounts(conn, members, timeout=conn.timeout))
-            case do.EndTransactions():
-                ended = plugin.end_transactions(conn, older_than_seconds=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
-                return tuple(ended)
+                return tuple(clients.unlock_accounts(conn, members, timeout=conn.timeout))
+            case do.EndTransactions(spares_known):
+                return tuple(self._free_change(conn, spares_known=spares_known))
+            case do.EndSessions():
+                return tuple(clients.end_sessions(conn, timeout=conn.timeout))
             case do.BecomePrimary():
                 self._end_unattended_channels()
                 own = variables.read(conn, "server_uuid")
@@ -127,6 +129,19 @@ class GroupActions:
                 own = variables.read(conn, "group_replication_local_address")
                 plugin.force_members(conn, [own], timeout=FORCE_SECONDS)
         return None
+
+    def _free_change(self, conn: Connection, *, spares_known: bool) -> list[str]:
+        """End all sessions at most once in a change: it waits only for those that were open when it began."""
+        if not spares_known:
+            ended = clients.end_transactions(conn, older_than_seconds=RUNNING_TRANSACTIONS_S, timeout=conn.timeout)
+            if ended:
+                return ended
+        change = clients.waiting_for_unknown(conn)
+        if change is None or (conn.thread_id, change) == self._cleared:
+            return []
+        ended = clients.end_sessions(conn, timeout=conn.timeout)
+        self._cleared = (conn.thread_id, change)
+        return ended
 
     def _end_unattended_channels(self) -> None:
         """MySQL keeps a primary on which a channel runs. So end the sources' if that member's controller is silent."""

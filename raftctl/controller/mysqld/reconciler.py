@@ -31,7 +31,7 @@ from raftctl.controller.process.tasks import rest, start_task, wait_for
 from raftctl.controller.vip.in_controller import VipWatch
 from raftctl.controller.watchdog.protocol import WatchdogFiles
 from raftctl.controller.watchers.applications.client_usage import ClientUsageWatch
-from raftctl.controller.watchers.applications.refused_writers import RefusedWriters
+from raftctl.controller.watchers.applications.former_writers import FormerWriters
 from raftctl.controller.watchers.applications.router_metadata import RouterMetadataWatch
 from raftctl.controller.watchers.applications.scheduled_events import ScheduledEventsWatch
 from raftctl.controller.watchers.applications.server_objects import ServerObjectsWatch
@@ -104,7 +104,7 @@ WATCHERS: Final[tuple[type[Watcher], ...]] = (
     FailsafeWatch,
     VipWatch,
     SessionDrain,
-    RefusedWriters,
+    FormerWriters,
     RelayLogWatch,
     FlusherWatch,
     WitnessLogWatch,
@@ -392,6 +392,7 @@ class MysqldReconciler:
                     await act(partial(self._executor.carry_out, do.ResumeFsyncs()))
         except (MySQLError, OSError) as error:
             logger.warning("a reboot will count as a loss of power: %s", str(error) or "timeout")
+        await self.watcher(FormerWriters).leave()
 
     def poke(self) -> None:
         """Probe again now."""

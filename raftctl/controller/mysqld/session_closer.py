@@ -1,7 +1,6 @@
 """Close sessions between two transactions.
 
-In a switchover these are the ones that came through HAProxy or the VIP, as `reports/clients.py` decides. With
-`publish`, they are the ones that a former primary has refused a write."""
+In a switchover these are the ones that came through HAProxy or the VIP, as `reports/clients.py` decides."""
 
 from __future__ import annotations
 
@@ -19,14 +18,7 @@ from raftctl.cluster.settings.vip import IPAddress
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.watchers.base import Session
 from raftctl.hosts import tcp_sockets
-from raftctl.mysql.client_sessions import (
-    close_dormant,
-    close_if_idle,
-    count_refusals,
-    last_session_id,
-    read_sessions,
-    refused_threads,
-)
+from raftctl.mysql.client_sessions import close_dormant, close_if_idle, last_session_id, read_sessions
 from raftctl.mysql.connection.client import Connection
 from raftctl.mysql.connection.sessions import kill
 from raftctl.mysql.observe.serving import Peer, Peers
@@ -78,13 +70,10 @@ class SessionCloser:
         self._clock = context.clock
         self._session = Session(context, _CALL_SECONDS, _CALL_SECONDS, on_connect=self._connected)
         self._last_ids: collections.deque[tuple[float, int]] = collections.deque(maxlen=16)  # with their times
-        self._attempts = collections.deque([0.0], maxlen=_ATTEMPTS)
-        self._refusals = 0  # how many writes mysqld had refused at the last look
-        self._refused: set[int] = set()  # the threads of those sessions, until they have ended
+        self._idle = IdleCloser(context.clock)
 
     def _connected(self, conn: Connection) -> None:
         self._last_ids.clear()  # mysqld may have restarted
-        self._refusals, self._refused = 0, set()
         conn.allow_several_statements()
 
     def sample(self) -> None:
@@ -122,27 +111,21 @@ class SessionCloser:
             if now >= until and (left := clients.left_open(sessions, routed, ended.values())):
                 logger.info("the drain ends after %.1f s, and has not closed %s", now - began, clients.named(left))
             closing_since = min(closing_since, now) if todo.close else closing_since
-            routed -= self._close_idle(conn, todo.close, is_wanted, after_ping=now - closing_since >= _PING_SECONDS)
+            routed -= self._idle.close(conn, todo.close, is_wanted, after_ping=now - closing_since >= _PING_SECONDS)
             if not unseen and not todo.waited_for & routed:
                 break
             time.sleep(pauses.failed())
         return list(ended.values())
 
-    def close_refused(self, is_wanted: Callable[[], bool]) -> bool:
-        """Close the idle TCP sessions that were ever refused a write. Return whether there are new ones."""
-        conn = self._session.open()
-        count = count_refusals(conn)
-        if has_new := count != self._refusals:
-            self._refusals, self._refused = count, refused_threads(conn)
-        if self._refused:
-            sessions = [one for one in read_sessions(conn) if one.thread in self._refused and one.may_have_come_by_name]
-            idle = [one for one in sessions if one.busy_seconds is None]
-            if closed := self._close_idle(conn, idle, is_wanted, after_ping=True):
-                logger.info("closed %d sessions that tried to write to this former primary", len(closed))
-            self._refused = {one.thread for one in sessions if one.id not in closed}
-        return has_new
 
-    def _close_idle(
+class IdleCloser:
+    """Closes sessions that are outside a transaction, and learns how fast this host can do that."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._attempts = collections.deque([0.0], maxlen=_ATTEMPTS)
+
+    def close(
         self, conn: Connection, sessions: list[ClientSession], is_wanted: Callable[[], bool], *, after_ping: bool
     ) -> set[int]:
         """Return those that are surely closed. The dormant ones go first: no pool misses them."""

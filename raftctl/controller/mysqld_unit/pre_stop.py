@@ -263,6 +263,8 @@ class _PlannedStop:
             with connect(self._endpoint, connect_timeout=CALL_SECONDS, timeout=CALL_SECONDS) as conn:
                 if not plugin.read_view(conn).has_majority:
                     return False
+                if not fencing.set_super_read_only(conn, timeout=CALL_SECONDS):  # leaving would wait just like that
+                    fencing.end_client_sessions(conn, timeout=CALL_SECONDS)
                 plugin.leave(conn, timeout=LEAVE_SECONDS)
         except MySQLError:
             return False

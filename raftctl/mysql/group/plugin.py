@@ -15,15 +15,12 @@ from typing import Any, Final
 import msgspec
 
 from raftctl.cluster.gtid import GTIDSet
-from raftctl.cluster.names import FENCER_USER, REPLICATION_USERS_LIKE, join_address
+from raftctl.cluster.names import FENCER_USER, join_address
 from raftctl.errors import MySQLError
-from raftctl.mysql import accounts, blockers, fencing
-from raftctl.mysql.account_hosts import AccountHosts
 from raftctl.mysql.accounts import changing_plugins
 from raftctl.mysql.binlog.events import EMPTY_TRANSACTION
 from raftctl.mysql.connection.client import Connection, Endpoint, Row, connect
-from raftctl.mysql.connection.errors import LockWaitTimeout, NotVerified, PrimaryChanges
-from raftctl.mysql.connection.sessions import kill
+from raftctl.mysql.connection.errors import NotVerified
 from raftctl.mysql.fencing import allow_writes
 from raftctl.mysql.group.logs import explained, read_errors
 from raftctl.mysql.observe.probe import ACCOUNTS_LOCKED
@@ -99,22 +96,6 @@ _CLOSED_BY = "SELECT SET_USER FROM performance_schema.variables_info WHERE VARIA
 
 # No row if the server is outside a group, or has begun to leave it.
 _INSIDE = "SELECT COUNT(*) FROM performance_schema.replication_group_communication_information"
-
-_ACCOUNTS_CHANGE = """
-SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'ACL CACHE' AND LOCK_TYPE = 'EXCLUSIVE'
-"""
-_PICOSECONDS: Final = 10**12
-# Only tables of performance_schema, and no derived table: MySQL refuses other queries while it changes the primary.
-_LONG_RUNNING: Final = """
-SELECT PROCESSLIST_ID AS id, CONCAT(PROCESSLIST_USER, '@', PROCESSLIST_HOST) AS account
-FROM performance_schema.threads
-WHERE (RIGHT(NAME, 14) = 'one_connection' OR NAME = 'thread/sql/event_worker')
-  AND PROCESSLIST_USER <> %s AND PROCESSLIST_USER NOT LIKE %s
-  AND (THREAD_ID IN (SELECT THREAD_ID FROM performance_schema.events_transactions_current
-                     WHERE STATE = 'ACTIVE' AND TIMER_WAIT >= %s)
-       OR PROCESSLIST_TIME >= %s
-          AND THREAD_ID IN (SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE'))
-"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -420,61 +401,3 @@ def _bootstrapping(conn: Connection, *, timeout: float) -> Iterator[None]:
         else:
             with connect(conn.endpoint, connect_timeout=timeout, timeout=timeout) as other:
                 other.execute(_FORBID_FOUNDING)
-
-
-# --- clients that stand in a group's way --------------------------------------------------------------
-
-
-def long_running(conn: Connection, *, older_than_seconds: int, timeout: float | None = None) -> Sequence[Row]:
-    """Return `id` and `account` of the clients' sessions for which a change of primary waits."""
-    limits = (older_than_seconds * _PICOSECONDS, older_than_seconds)
-    return conn.query(_LONG_RUNNING, (conn.endpoint.user, REPLICATION_USERS_LIKE, *limits), timeout=timeout)
-
-
-def end_transactions(conn: Connection, *, older_than_seconds: int, timeout: float) -> list[str]:
-    """Kill the clients whose transaction or statement is older than this. Return their accounts.
-
-    A change of primary waits for all of them, and cannot be cancelled. MySQL's own time limit ends only some.
-    Meanwhile, MySQL may refuse KILL. Then turn offline_mode on, which ends all clients except administrators."""
-    rows = long_running(conn, older_than_seconds=older_than_seconds, timeout=timeout)
-    try:
-        for row in rows:
-            kill(conn, row["id"])
-    except PrimaryChanges:
-        if conn.scalar("SELECT @@GLOBAL.offline_mode", timeout=timeout):
-            return []
-        fencing.set_offline(conn, timeout=timeout)
-    return sorted({row["account"] for row in rows})
-
-
-def unlock_accounts(conn: Connection, members: Collection[str], *, timeout: float) -> list[str]:
-    """Unlock the replication accounts of `members`. Return the accounts of the backups that were ended for it.
-
-    Backups are ended only if one of these accounts is locked or missing."""
-    found, users = AccountHosts.read(conn, timeout=timeout), {name: accounts.replication_user(name) for name in members}
-    refused = [name for name, user in users.items() if found.has_lock(user) or found.missing([user])]
-    if not refused:
-        return []
-    ended = blockers.free_accounts(conn, timeout=timeout)
-    accounts.admit(conn, *refused)
-    return ended
-
-
-def refuse_clients(conn: Connection, *, timeout: float) -> None:
-    """Set offline_mode.
-
-    That would hang while an account statement waits for the group. So do all logins, so then only end the sessions."""
-    if conn.scalar(_ACCOUNTS_CHANGE, timeout=timeout):
-        fencing.end_client_sessions(conn, timeout=timeout)
-    else:
-        fencing.set_offline(conn, timeout=timeout)
-
-
-def hold_writes(conn: Connection, *, timeout: float) -> None:
-    """Refuse clients and become read-only. If that is blocked, end the transactions of administrators, too."""
-    fencing.set_offline(conn, timeout=timeout)
-    if fencing.set_super_read_only(conn, timeout=timeout):
-        return
-    end_transactions(conn, older_than_seconds=0, timeout=timeout)
-    if not fencing.set_super_read_only(conn, timeout=timeout):
-        raise LockWaitTimeout(f"{conn.endpoint}: a running statement blocks SET GLOBAL super_read_only = ON")

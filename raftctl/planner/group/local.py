@@ -16,7 +16,7 @@ from raftctl.cluster.state import ClusterState, MemberRole, Phase
 from raftctl.planner.group.settings import WEIGHT_AVOIDED, WEIGHT_IN_DOUBT, single_primary_mode, wrong_settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import has_stalled
-from raftctl.planner.plans import Closure, Data, LocalContext, LocalPlan
+from raftctl.planner.plans import Closure, Data, LocalContext, LocalPlan, Relief
 from raftctl.planner.semi_sync import local as semi_sync
 from raftctl.planner.semi_sync.housekeeping import (
     check_accounts,
@@ -26,12 +26,13 @@ from raftctl.planner.semi_sync.housekeeping import (
     with_accounts,
 )
 from raftctl.planner.semi_sync.replica import GIVEN_UP, INCOMPLETE, rebuild_from
-from raftctl.reports.facts import MySQLState
+from raftctl.reports.facts import STALLED_SECONDS, MySQLState
 from raftctl.reports.group_view import GroupState, GroupView, lacks_members, needs_others, present_members
 from raftctl.reports.observation import DIVERGED, MySQLObservation
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
 END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
+END_SESSIONS_SECONDS: Final = 10.0
 END_MYSQLD_SECONDS: Final = 15.0
 # An account, a role or a grant is missing on this member. Any other error counts once it has recurred.
 _DIVERGED: Final = DIVERGED | {1133, 1141, 1147, 1403, 1410, 3162, 3523}
@@ -43,7 +44,11 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     if state.phase is Phase.UNINITIALIZED:
         return LocalPlan(note="knows no cluster yet")
     plan = _decide(state, me, seen, context)
-    if do.LeaveGroup(kill=True) not in plan.actions and _must_free_applier(state, me, seen, context):
+    if any(map(_is_last_resort, plan.actions)):
+        return plan  # nothing that may fail comes before it
+    if _change_hangs(context) and do.EndTransactions() not in plan.actions:
+        plan = msgspec.structs.replace(plan, actions=(do.EndTransactions(spares_known=True), *plan.actions))
+    if _must_free_applier(state, me, seen, context):
         # First, because account changes, STOP GROUP_REPLICATION and a change of primary all wait for the applier.
         plan = msgspec.structs.replace(plan, actions=(do.FreeApplier(), *plan.actions))
     if (
@@ -70,7 +75,28 @@ def _may_have_old_rows(state: ClusterState, me: str, seen: MySQLObservation, con
 
 
 def _decides_on_clients(action: do.Action) -> bool:
-    return isinstance(action, do.Fence | do.JoinGroup | do.ForceGroup) or action == do.LeaveGroup(kill=True)
+    return isinstance(action, do.Fence | do.JoinGroup | do.ForceGroup)
+
+
+def _is_last_resort(action: do.Action) -> bool:
+    return action in (do.EndSessions(), do.LeaveGroup(kill=True))
+
+
+def last_resort(relief: Relief) -> tuple[do.Action, ...]:
+    """Return the next step against a mysqld that hangs. A session may be the cause, so those end before mysqld does."""
+    match relief:
+        case Relief.UNTRIED:
+            return (do.EndSessions(),)
+        case Relief.AWAITED:
+            return ()
+        case Relief.TRIED:
+            return (do.LeaveGroup(kill=True),)
+
+
+def _change_hangs(context: LocalContext) -> bool:
+    """Whether a change of primary keeps writes out for no visible reason. The log may know nothing of that change."""
+    stall = context.stall
+    return stall is not None and stall.where == "election" and stall.seconds >= STALLED_SECONDS
 
 
 def _decide(state: ClusterState, me: str, seen: MySQLObservation, context: LocalContext) -> LocalPlan:
@@ -78,7 +104,7 @@ def _decide(state: ClusterState, me: str, seen: MySQLObservation, context: Local
     if group.is_foreign:
         return _foreign(state, me, seen, context)
     if context.group.plugin_hangs and state.phase is Phase.STEADY and group.state is not GroupState.ONLINE:
-        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld: START or STOP GROUP_REPLICATION hangs")
+        return LocalPlan(last_resort(context.group.relief), note="START or STOP GROUP_REPLICATION hangs")
     if not _is_in_group_by_role(state, me) and group.state is GroupState.OFFLINE:
         return semi_sync.decide_local(state, me, seen, context)  # an async member replicates from the primary
     if group.state is GroupState.ERROR:
@@ -187,12 +213,13 @@ def _leave_or_wait(state: ClusterState, me: str, seen: MySQLObservation, context
         return _without_majority(state, me, seen, context)
     if _has_stalled(context) and _may_end(state, seen, context) and state.is_failover_automatic:
         # The others elect a new primary. Or this member founds the group again: its disk has all acknowledged writes.
-        return LocalPlan((do.LeaveGroup(kill=True),), note="restarts mysqld, because writes or logins hang")
+        return LocalPlan(last_resort(context.group.relief), note="writes or logins hang")
     # Leaving while another member is unreachable might cost the group its majority.
     if _is_to_leave(state, me, seen, context) and all(m.state is not GroupState.UNREACHABLE for m in group.members):
         return LocalPlan((do.LeaveGroup(),), note="leaves the group")
     if state.steps_down(me) and context.disk_stalled:
-        # With a stalled disk, mysqld can neither commit nor become read-only.
+        # With a stalled disk, mysqld can neither commit nor become read-only. Ending its sessions would only let the
+        # change of primary advance to a step that waits for this server for ever.
         return LocalPlan((do.LeaveGroup(kill=True),), note="gives up the primary role, because its disk hangs")
     return None
 
@@ -224,6 +251,9 @@ def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     # An administrator's statement has survived offline_mode. A group of two would lose its majority by a kill.
     if seconds >= END_MYSQLD_SECONDS and seen.offline_mode and group.schema_change and group.reachable > 2:
         return LocalPlan((do.LeaveGroup(kill=True),), note=f"all writes wait for a change of {group.schema_change}")
+    # The new primary would be killed in the end, although it only waits for this server.
+    if seconds >= END_SESSIONS_SECONDS and is_closing(seen) and context.group.relief is Relief.UNTRIED:
+        return LocalPlan((do.EndSessions(),), note="cannot become read-only")
     ends = (do.EndTransactions(),) if seconds >= END_CLIENTS_SECONDS else ()
     return LocalPlan((*ends, do.FreeWriters()), note="gives up the primary role")
 

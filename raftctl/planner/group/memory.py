@@ -12,10 +12,11 @@ from raftctl.backoff import Backoff, doubled
 from raftctl.cluster.commands import Cause
 from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Phase
-from raftctl.planner.group.local import is_closing
+from raftctl.planner.group.local import is_closing, last_resort
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import HANGING_SECONDS, Stopwatch
-from raftctl.planner.plans import Closure, LocalContext
+from raftctl.planner.plans import Closure, LocalContext, Relief
+from raftctl.reports.facts import STALLED_SECONDS, Stall
 from raftctl.reports.group_view import GroupState, GroupView, lacks_members
 from raftctl.reports.observation import MySQLObservation
 
@@ -26,6 +27,8 @@ EXPELLED_SECONDS: Final = 60.0  # once the network is back, an expelled member l
 APPLIER_FAILURES: Final = 3  # at the same transaction; then only a rebuild helps
 REBUILD_SECONDS: Final = 30.0  # the pause after a rebuild, if the applier fails again. It doubles each time
 REBUILD_SECONDS_MAX: Final = 3600.0
+RELIEF_SECONDS: Final = 5.0  # for MySQL to recover once the sessions have ended
+RELAPSE_SECONDS: Final = 60.0  # if it hangs again within this time, ending them has not helped
 _STILL_RUNS: Final = 3663  # MySQL's error if an earlier START or STOP GROUP_REPLICATION has not ended
 
 
@@ -69,6 +72,32 @@ class HeldWrites:
             self.is_held |= stays_closed or (self._was_open and lacks_members(state, group))
 
 
+class EndedSessions:
+    """Remembers that the sessions of a mysqld that hangs were ended, until it is clear whether that has helped."""
+
+    def __init__(self) -> None:
+        self.relief = Relief.UNTRIED
+        self._since = Stopwatch()
+        self._stall: Stall | None = None  # the last one before that
+
+    def tried(self, *, has_worked: bool) -> None:
+        self.relief = Relief.AWAITED if has_worked else Relief.TRIED
+
+    def note(self, stall: Stall | None, now: float) -> Stall | None:
+        """Return `stall`. It vanishes with the waiting clients, so one that returns with the next ones counts on."""
+        seconds = self._since.note(self.relief is not Relief.UNTRIED, now)
+        if self.relief is Relief.AWAITED and seconds >= RELIEF_SECONDS:
+            self.relief = Relief.TRIED
+        elif seconds >= RELAPSE_SECONDS:
+            self.relief = Relief.UNTRIED
+            self._since.stop()
+        if self.relief is Relief.UNTRIED:
+            self._stall = stall
+        elif stall and self._stall and stall.where == self._stall.where and stall.seconds >= STALLED_SECONDS:
+            return msgspec.structs.replace(stall, seconds=max(stall.seconds, self._stall.seconds))
+        return stall
+
+
 class GroupMemory:
     """`error`: why the member is not ONLINE, in MySQL's words. "" if it is, or if nothing has failed."""
 
@@ -84,17 +113,20 @@ class GroupMemory:
         self._switchover = Stopwatch()
         self._applier = FailingApplier()
         self._writes = HeldWrites()
+        self._sessions = EndedSessions()
         self._cut_off_at = float("-inf")
         self._cut_off_from: int | None = None  # the origin of that group
 
     def mysqld_starts(self) -> None:
         self._group, self._is_starting = None, True
+        self._sessions = EndedSessions()
         self._plugin_hangs.stop()
 
     def observed(
         self, state: ClusterState, seen: MySQLObservation | None, context: LocalContext, now: float
     ) -> LocalContext:
         """Record an observation. Return `context` with the fields about the group."""
+        stall = self._sessions.note(context.stall, now)
         if seen is None or (group := seen.group) is None:
             return context
         self._group, self._is_starting, self._observed_at = group, False, now
@@ -124,8 +156,9 @@ class GroupMemory:
             is_back=group.has_majority and group.origin == self._cut_off_from,
             switchover_seconds=self._switchover.note(is_changing, now),
             plugin_hangs=self._plugin_hangs.seconds(now) >= self._longer(PLUGIN_SECONDS),
+            relief=self._sessions.relief,
         )
-        return msgspec.structs.replace(context, group=remembered)
+        return msgspec.structs.replace(context, stall=stall, group=remembered)
 
     def must_kill(self, state: ClusterState, me: str, unanswered_seconds: float, *, killed: bool) -> bool:
         """Whether to kill a mysqld that does not answer. `killed`: that was done in this failover already.
@@ -144,11 +177,20 @@ class GroupMemory:
             hangs = unanswered_seconds >= LAST_MEMBER_SECONDS
         return hangs and state.primary == me and state.is_failover_automatic
 
+    def end_silent(self, state: ClusterState, me: str) -> tuple[do.Action, ...]:
+        """Return the next step once `must_kill` holds. A primary may only be overloaded by its clients.
+
+        Any other server must leave its group whatever its sessions do, and one that starts has none."""
+        may_be_spared = state.primary == me and not self._is_starting
+        return last_resort(self._sessions.relief if may_be_spared else Relief.TRIED)
+
     def _longer(self, seconds: float) -> float:
         """Double the time for each kill, after the first, that has not helped."""
         return doubled(seconds, self._kills - 1, most=256 * seconds)
 
     def done(self, action: do.Action) -> None:
+        if isinstance(action, do.EndSessions):
+            self._sessions.tried(has_worked=True)
         if isinstance(action, do.HoldWrites):
             self._writes.is_held = True  # the members may be back before the next observation
         if isinstance(action, do.LeaveGroup | do.JoinGroup | do.FoundGroup):
@@ -158,6 +200,8 @@ class GroupMemory:
             self.mysqld_starts()
 
     def failed(self, action: do.Action, error: str, code: int) -> None:
+        if isinstance(action, do.EndSessions):
+            self._sessions.tried(has_worked=False)
         if isinstance(action, do.LeaveGroup | do.JoinGroup | do.FoundGroup):
             self.error, self._stop_hangs = error, isinstance(action, do.LeaveGroup)
             self._plugin_hangs.note(self._stop_hangs or code == _STILL_RUNS, self._observed_at)

@@ -351,7 +351,15 @@ class UnlockAccounts(GroupAction, frozen=True):
 
 
 class EndTransactions(GroupAction, frozen=True):
-    """End the long transactions and statements for which MySQL's change of primary waits."""
+    """End what MySQL's change of primary waits for: long transactions and statements, or else all clients' sessions.
+
+    `spares_known`: a person has begun the change, and has chosen how much time the transactions get."""
+
+    spares_known: bool = False
+
+
+class EndSessions(GroupAction, frozen=True):
+    """End all clients' sessions, whatever they do, because one of them may be holding MySQL up. A kill comes next."""
 
 
 OPENING = (  # the actions that allow writes, replication or acknowledgements
@@ -429,4 +437,5 @@ GOALS: dict[type[Action], str] = {  # completes "cannot ..." in the status and t
     HoldWrites: "make mysqld read-only",
     UnlockAccounts: "unlock replication accounts",
     EndTransactions: "kill the sessions that block the switchover",
+    EndSessions: "end the clients' sessions",
 }

@@ -392,7 +392,7 @@ class Memory:
             must_fence = (is_old or is_failed) and not known.started_read_only
             return (do.Fence("mysqld does not answer"),) if must_fence else ()
         must_end = self._group.must_kill(state, self._me, known.unanswered_seconds, killed=known.killed)
-        return (do.LeaveGroup(kill=True),) if known.confirmed and must_end else ()
+        return self._group.end_silent(state, self._me) if known.confirmed and must_end else ()
 
     def _context(
         self, state: ClusterState, seen: MySQLObservation | None, known: Circumstances, now: float

@@ -44,6 +44,7 @@ _CLOSING: Final = (
     do.LeaveGroup,
     do.HoldWrites,
     do.RefuseClients,
+    do.EndSessions,
     do.EndChannels,
 )
 # Clients wait for these.

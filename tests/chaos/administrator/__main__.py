@@ -21,6 +21,7 @@ from tests.chaos.administrator.observer import NO_FAILURE, ObservedRun, missing_
 from tests.chaos.administrator.overlap import run_overlapping
 from tests.chaos.administrator.routine import run_routine
 from tests.chaos.administrator.run import PROGRAM, Plan, Run, kind_named, listed_kinds, summary
+from tests.chaos.administrator.sessions import run_sessions
 from tests.chaos.administrator.trial import FAILURES, WHOM
 from tests.chaos.run import tell
 
@@ -43,6 +44,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--overlap", action="store_true", help="no faults, but commands that overlap or are interrupted"
     )
+    parser.add_argument("--sessions", action="store_true", help="sessions in odd states, while the primary's role ends")
     parser.add_argument("--list", action="store_true", help="print the kinds, except the variables")
     parser.add_argument("--directory", type=Path, help="an empty or new one for result.json and logs [a temporary one]")
     return parser
@@ -60,6 +62,8 @@ def _check_options(parser: argparse.ArgumentParser, options: argparse.Namespace)
         parser.error("--observe causes faults, so it does not go with --no-failures")
     if options.overlap and (options.observe or options.no_failures or options.only):
         parser.error("--overlap does not go with --observe, --no-failures or --only; --matching chooses its rounds")
+    if options.sessions and (options.observe or options.no_failures or options.overlap or options.only):
+        parser.error("--sessions is a run of its own; --matching chooses its states")
     if not options.observe and (options.whom == READER or options.failure == NO_FAILURE):
         parser.error(f"--whom {READER} and --failure {NO_FAILURE} need --observe")
 
@@ -97,8 +101,8 @@ def main() -> int:
     os.environ.pop("COLUMNS", None)  # `status` would wrap the advice
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the cluster then, too
     tell(f"seed {plan.seed}, engine {plan.engine}, raftctl of {checkout}, results in {directory}")
-    if options.no_failures or options.overlap:
-        harm = (run_overlapping if options.overlap else run_routine)(plan, tell)
+    if options.no_failures or options.overlap or options.sessions:
+        harm = (run_sessions if options.sessions else run_overlapping if options.overlap else run_routine)(plan, tell)
         print(*harm, f"{len(harm)} broken promises", sep="\n")
         (directory / "result.json").write_text(json.dumps({"plan": dataclasses.asdict(plan), "harm": harm}, indent=1))
         return 1 if harm else 0

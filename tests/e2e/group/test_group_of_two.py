@@ -121,9 +121,13 @@ def test_a_locked_out_member_leaves_a_busy_group_of_two(pair: Stage) -> None:
 
 
 def test_a_primary_is_stopped_while_the_other_members_controller_is_away(pair: Stage) -> None:
-    """It leaves the group, which elects the other one. If it was killed, that one would have no majority."""
+    """It leaves the group, which elects the other one. If it was killed, that one would have no majority.
+
+    MySQL's leaving would wait for the session that has locked a table."""
     pair.make_primary("db1")
-    with clients_of(pair, "db2") as client:
+    with clients_of(pair, "db2") as client, connect_soon(pair) as locker:
+        locker.execute("CREATE TABLE locked (id INT PRIMARY KEY)")
+        locker.execute("LOCK TABLES locked WRITE")
         pair.sandbox.stop("db2", Target.CONTROLLER)
         pair.sandbox.stop("db1", Target.MYSQLD)
         wait_until(lambda: client.acknowledged, what="db2 to accept writes", timeout=30)

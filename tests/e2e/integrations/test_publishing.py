@@ -201,13 +201,14 @@ def is_open(conn: Connection) -> bool:
         return False
 
 
-def test_a_former_primary_closes_only_refused_writers(stage: Stage, old: str) -> None:
+def test_a_former_primary_closes_only_writers(stage: Stage, old: str) -> None:
     assert stage.takes_a_write(old)
     write = f"DELETE FROM {stage.database}.stray"
     with contextlib.ExitStack() as stack:
-        reader, in_transaction, writer = (
-            stack.enter_context(connect(stage.endpoint(old), connect_timeout=30, timeout=30)) for _ in range(3)
+        reader, in_transaction, writer, scheduler = (
+            stack.enter_context(connect(stage.endpoint(old), connect_timeout=30, timeout=30)) for _ in range(4)
         )
+        assert scheduler.scalar("SELECT GET_LOCK('scheduler', 0)") == 1
         stage.switch_over()
         stage.sandbox.kill(old, Target.CONTROLLER)  # the next one must know that the member has served
         stage.sandbox.start(old, Target.CONTROLLER)
@@ -221,9 +222,8 @@ def test_a_former_primary_closes_only_refused_writers(stage: Stage, old: str) ->
         with pytest.raises(ReadOnly):
             late.execute(write)
         wait_until(late.has_hung_up, what="a writer from a stale cache is closed")
-        assert (is_open(reader), is_open(in_transaction)) == (True, True)
-        in_transaction.execute("ROLLBACK")
-        wait_until(in_transaction.has_hung_up, what="it is closed after its transaction")
+        wait_until(in_transaction.has_hung_up, what="a writer that never rolls back is closed")
+        wait_until(scheduler.has_hung_up, what="the holder of a lock is closed")
         assert is_open(reader)
 
 

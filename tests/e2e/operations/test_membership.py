@@ -15,6 +15,7 @@ from raftctl.mysql.connection.client import connect
 from raftctl.sandbox.cluster import Target
 from raftctl.sandbox.mysqld import greets
 from raftctl.status.model import IssueCode
+from tests.chaos.outcome import root_of
 from tests.support.stage import Stage
 from tests.support.waiting import wait_until
 
@@ -55,7 +56,9 @@ def test_add_and_remove_under_load(stage: Stage) -> None:
         # The primary is removed: it switches over, stays up and is nobody's any more.
         old = status.primary
         assert old
-        member(stage, "remove", old)
+        with connect(root_of(stage, old), connect_timeout=10.0) as administrator:
+            member(stage, "remove", old)
+            wait_until(administrator.has_hung_up, what="a session that offline_mode spares is closed too")
         status = stage.wait(lambda s: s.primary not in (None, old), "another primary")
         assert writer.wait_for(20, 60)
         assert status.quorum.voters == 3

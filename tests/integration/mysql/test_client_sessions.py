@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pymysql
 import pytest
 
-from raftctl.mysql.client_sessions import close_dormant, close_if_idle, last_session_id, not_recorded, read_sessions
-from tests.support.mysql_members import start_members
+from raftctl.mysql.client_sessions import (
+    close_dormant,
+    close_if_idle,
+    last_session_id,
+    lock_holders,
+    not_recorded,
+    read_sessions,
+    writing_threads,
+)
+from raftctl.mysql.observe.client_usage import users_without_tls
+from tests.support.mysql_members import PASSWORD, start_members
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.mysql, pytest.mark.quick]
@@ -121,3 +131,40 @@ def test_a_schema_change_counts_once_it_works(server, admin):
         thread.submit(app.execute, "CREATE TABLE t.slow AS SELECT SLEEP(60) AS v")
         assert wait_until(changes, what="the schema change") == [app.thread_id]
         admin.execute("KILL %s", (app.thread_id,))
+
+
+@pytest.mark.parametrize(
+    ("statements", "has_written"),
+    [
+        (["SELECT v FROM t.t GROUP BY v"], False),
+        (["START TRANSACTION WITH CONSISTENT SNAPSHOT", "SAVEPOINT one", "SELECT * FROM t.t"], False),
+        (["LOCK TABLES t.t READ"], False),
+        (["CREATE TEMPORARY TABLE t.own (v INT)", "BEGIN", "INSERT INTO t.own VALUES (1)"], False),
+        ([INSERT, "SELECT 1"], True),
+        (["BEGIN", INSERT], True),
+        (["BEGIN", "SELECT * FROM t.t FOR UPDATE"], True),
+    ],
+)
+def test_readers_and_backups_do_not_count_as_writers(server, admin, statements, has_written):
+    with server.app() as app:
+        for statement in statements:
+            app.execute(statement)
+        assert (seen(admin, app).thread in writing_threads(admin)) is has_written
+
+
+def test_a_session_that_waits_for_a_named_lock_comes_before_its_holder(server, admin):
+    with server.app() as holder, server.app() as waiter, ThreadPoolExecutor(1) as thread:
+        threads = [seen(admin, one).thread for one in (waiter, holder)]
+        holder.execute("DO GET_LOCK('job', 0)")
+        thread.submit(waiter.execute, "DO GET_LOCK('job', 30)")
+        wait_until(lambda: len(lock_holders(admin)) == 2, what="the second session waits")
+        assert lock_holders(admin) == threads
+        holder.execute("DO RELEASE_ALL_LOCKS()")
+
+
+def test_only_a_client_without_tls_is_named(server, admin):
+    login = {"host": server.server.address, "port": server.server.port, "user": "app", "password": PASSWORD.reveal()}
+    with server.root() as root, server.app(), pymysql.connect(**login, ssl={"verify_mode": "none"}):
+        assert users_without_tls(admin) == ()
+        with pymysql.connect(**login, ssl_disabled=True):
+            wait_until(lambda: users_without_tls(admin) == users_without_tls(root) == ("app",), what="it is named")

@@ -14,7 +14,7 @@ from raftctl.errors import MySQLError
 from raftctl.mysql import accounts, write_gate
 from raftctl.mysql.connection.client import connect
 from raftctl.mysql.connection.errors import LockWaitTimeout, ReadOnly
-from raftctl.mysql.group import plugin
+from raftctl.mysql.group import clients
 from raftctl.mysql.replication import existing_setup, semisync
 from raftctl.mysql.write_gate import WriteGate
 from raftctl.secret import Secret
@@ -167,7 +167,7 @@ def test_root_never_writes_while_a_server_is_set_up_or_put_back(closed: MySQLMem
             existing_setup.set_plugins(dba, loaded, registered={"clone"})
             assert (existing_setup.loaded_plugins(dba), existing_setup.registered_plugins(dba)) == (loaded, {"clone"})
             accounts.lock_exactly(dba, ["db1"], known=["db1"], timeout=10)
-            plugin.unlock_accounts(dba, ["db1"], timeout=10)
+            clients.unlock_accounts(dba, ["db1"], timeout=10)
             assert dba.scalar("SELECT account_locked FROM mysql.user WHERE user = 'raftctl_repl_db1'") == "N"
             existing_setup.drop_own_accounts(dba, but=())
             assert existing_setup.own_accounts(dba) == frozenset()

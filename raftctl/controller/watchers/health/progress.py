@@ -26,7 +26,7 @@ from raftctl.mysql.binlog.unacknowledged import last_file
 from raftctl.mysql.connection.client import connect, connect_aside
 from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout, PrimaryChanges
 from raftctl.mysql.connection.sessions import WATCHER
-from raftctl.mysql.group.plugin import long_running
+from raftctl.mysql.group.clients import long_running
 from raftctl.mysql.observe import progress
 from raftctl.mysql.replication.replica import wait_applied
 from raftctl.planner.evidence.verdict import BUSY_SECONDS

@@ -16,6 +16,7 @@ from raftctl.mysql.connection.errors import AccessDenied, ConnectTimeout
 from raftctl.planner.group import decide_local
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.stalls import STALLED_GROUP_SECONDS, Sessions, WriteTest
+from raftctl.planner.plans import GroupContext, Relief
 from raftctl.planner.primary.lease import Lease
 from raftctl.reports.facts import MySQLState, PathFailure, Stall
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
@@ -46,7 +47,8 @@ def watch_of(directory):
 
 
 def is_killed(state, seen, stall):
-    return do.LeaveGroup(kill=True) in decide_local(state, "db1", seen, a_context(stall=stall)).actions
+    context = replace(a_context(stall=stall), group=GroupContext(relief=Relief.TRIED))
+    return do.LeaveGroup(kill=True) in decide_local(state, "db1", seen, context).actions
 
 
 @pytest.mark.parametrize(

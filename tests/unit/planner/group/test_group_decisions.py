@@ -12,7 +12,7 @@ from raftctl.planner.group.settings import missing_certificates, online_settings
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.actions import Fence
 from raftctl.planner.local.proofs import Proofs
-from raftctl.planner.plans import Authority, Closure, Data, Due, GroupContext, LocalContext
+from raftctl.planner.plans import Authority, Closure, Data, Due, GroupContext, LocalContext, Relief
 from raftctl.planner.refusal import Reason
 from raftctl.reports.facts import MySQLState, Stall
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
@@ -376,6 +376,9 @@ def test_clients_that_block_an_elected_primary_are_ended() -> None:
         assert decide_local(STATE, "db2", seen, context).actions == ended
 
 
+TRIED = GroupContext(relief=Relief.TRIED)  # ending the sessions has not helped
+
+
 def test_a_member_whose_group_hangs_is_restarted_unless_failover_is_off() -> None:
     """Afterwards, it founds the group again, which is a failover."""
     paused = msgspec.structs.replace(STATE, paused=Pause("test", "dba", 0))
@@ -383,7 +386,7 @@ def test_a_member_whose_group_hangs_is_restarted_unless_failover_is_off() -> Non
     me = GroupMember(OUTSIDE.server_uuid, "db1:3306", GroupState.ONLINE, is_primary=True)
     seen = msgspec.structs.replace(OUTSIDE, read_only=False, group=GroupView(OUTSIDE.server_uuid, members=(me,)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, stall=Stall("commit", 60.0, ""))
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, stall=Stall("commit", 60.0, ""), group=TRIED)
     for state, ended in ((STATE, (do.LeaveGroup(kill=True),)), (paused, ()), (by_hand, ())):
         assert decide_local(state, "db1", seen, context).actions == ended
 
@@ -394,7 +397,7 @@ def test_an_elected_primary_that_cannot_apply_gives_way_if_a_majority_is_left(si
     others = [GroupMember(f"u{n}", f"db{n}:3306", GroupState.ONLINE, is_primary=False) for n in range(2, size + 1)]
     seen = msgspec.structs.replace(OUTSIDE, group=GroupView(OUTSIDE.server_uuid, members=(me, *others)))
     proofs = Proofs(accounts=STATE.accounts, locked=())
-    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, stall=Stall("innodb", 20.0, ""))
+    context = LocalContext(authority=Authority.CONFIRMED, proofs=proofs, stall=Stall("innodb", 20.0, ""), group=TRIED)
     assert (do.LeaveGroup(kill=True) in decide_local(STATE, "db1", seen, context).actions) == gives_way
 
 

@@ -13,13 +13,13 @@ from raftctl.cluster.state import ClusterState, Engine, Pause, Phase
 from raftctl.controller.mysqld_unit.pre_stop import primaries_to_close
 from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
-from raftctl.planner.group.local import END_CLIENTS_SECONDS, END_MYSQLD_SECONDS
+from raftctl.planner.group.local import END_CLIENTS_SECONDS, END_MYSQLD_SECONDS, END_SESSIONS_SECONDS, is_closing
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, annotated, bootstrapped, observed
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings, amend
 from raftctl.planner.local.memory import Circumstances, Memory, ProbeResult
 from raftctl.planner.local.stalls import HANGING_SECONDS
-from raftctl.planner.plans import Authority, Closure, GroupContext, LocalPlan
+from raftctl.planner.plans import Authority, Closure, GroupContext, LocalPlan, Relief
 from raftctl.planner.refusal import Reason
 from raftctl.reports.facts import MySQLState, Stall
 from raftctl.reports.group_view import GroupMember, GroupState, GroupView
@@ -41,7 +41,7 @@ replace = msgspec.structs.replace
 STATE = a_state(engine=Engine.GROUP)
 PAUSED = replace(STATE, paused=Pause("maintenance", "ann", 0))
 ALL = ("db1", "db2", "db3")
-KILL = (do.LeaveGroup(kill=True),)
+KILL, END_SESSIONS = (do.LeaveGroup(kill=True),), (do.EndSessions(),)
 
 
 def a_group(me: str, members: tuple[str, ...] = ALL, *, primary: str = "db1", **changes: Any) -> GroupView:
@@ -169,6 +169,8 @@ def test_a_busy_primary_that_has_lost_its_majority_is_not_killed_soon() -> None:
     db1 = Controller("db1", a_state(data=2, engine=Engine.GROUP))
     db1.sees(seen_in(group), 0.0)
     assert db1.misses(MySQLState.UNRESPONSIVE, HANGING_SECONDS) == ()
+    assert db1.misses(MySQLState.UNRESPONSIVE, limits.LAST_MEMBER_SECONDS) == END_SESSIONS
+    db1.memory.failed(*END_SESSIONS, "no answer")
     assert db1.misses(MySQLState.UNRESPONSIVE, limits.LAST_MEMBER_SECONDS) == KILL
 
 
@@ -196,8 +198,10 @@ def test_the_error_of_a_join_stays_in_the_report_until_the_member_is_online() ->
 def test_a_start_of_the_plugin_that_never_ends_is_killed(code: int, kills: bool) -> None:
     db3 = Controller("db3")
     for now in (0.0, limits.PLUGIN_SECONDS - 1):
-        assert db3.sees(outside(), now) != KILL
+        assert db3.sees(outside(), now) != END_SESSIONS
         db3.memory.failed(do.JoinGroup(), "refused", code=code)
+    assert (db3.sees(outside(), limits.PLUGIN_SECONDS) == END_SESSIONS) == kills
+    db3.memory.failed(*END_SESSIONS, "no answer")
     assert (db3.sees(outside(), limits.PLUGIN_SECONDS) == KILL) == kills
 
 
@@ -206,7 +210,7 @@ def test_a_member_that_catches_up_after_a_slow_start_is_not_killed(action: do.Ac
     db3, recovers = Controller("db3"), seen_in(with_state(a_group("db3"), "db3", GroupState.RECOVERING))
     db3.sees(outside(), 0.0)
     db3.memory.failed(action, "it still runs", code=3663)
-    assert db3.sees(recovers, limits.PLUGIN_SECONDS) == (KILL if kills else ())
+    assert db3.sees(recovers, limits.PLUGIN_SECONDS) == (END_SESSIONS if kills else ())
 
 
 def test_any_applier_error_that_recurs_ends_in_a_rebuild_and_rebuilds_back_off() -> None:
@@ -287,8 +291,11 @@ def test_no_switchover_begins_while_a_member_recovers() -> None:
 def test_the_old_primary_ends_what_a_switchover_still_waits_for(state: ClusterState, seen: MySQLObservation) -> None:
     db1 = Controller("db1", state)
     assert db1.sees(seen, 50.0) == (do.FreeWriters(),)
-    for seconds in (END_CLIENTS_SECONDS, END_MYSQLD_SECONDS):
-        assert db1.sees(seen, 50.0 + seconds) == (do.EndTransactions(), do.FreeWriters())
+    assert db1.sees(seen, 50.0 + END_CLIENTS_SECONDS) == (do.EndTransactions(), do.FreeWriters())
+    assert (db1.sees(seen, 50.0 + END_SESSIONS_SECONDS) == END_SESSIONS) == is_closing(seen)
+    if is_closing(seen):
+        db1.memory.done(*END_SESSIONS, state.epoch, 0.0)
+    assert db1.sees(seen, 50.0 + END_MYSQLD_SECONDS) == (do.EndTransactions(), do.FreeWriters())
     assert seen.group
     survives = replace(seen, offline_mode=True, group=replace(seen.group, schema_change="app.orders"))
     assert db1.sees(survives, 50.0 + END_MYSQLD_SECONDS) == KILL
@@ -377,9 +384,8 @@ def test_writes_are_held_if_the_target_of_a_switchover_leaves() -> None:
 @pytest.mark.parametrize("held", [True, False], ids=["held", "it applies its backlog"])
 def test_a_held_primary_whose_group_hangs_is_restarted(held: bool) -> None:
     """No member can join it otherwise."""
-    context = a_context(
-        stall=Stall("commit", 60.0, ""), group=GroupContext(closure=Closure.HELD if held else Closure.NONE)
-    )
+    group = GroupContext(closure=Closure.HELD if held else Closure.NONE, relief=Relief.TRIED)
+    context = a_context(stall=Stall("commit", 60.0, ""), group=group)
     assert rules.decide_local(STATE, "db1", seen_in(ALONE, **CLOSED), context).actions == (KILL if held else ())
 
 

@@ -377,7 +377,9 @@ def test_a_frozen_member_of_a_mysql_group_is_killed(
 ) -> None:
     """The group notices only a process that stops completely, and a group of one member notices nothing."""
     state, known = a_state(engine=Engine.GROUP, **changes), Circumstances(confirmed=True, unanswered_seconds=seconds)
-    plan = memory_of(me).observed(state, ProbeResult(1, state=MySQLState.UNRESPONSIVE), known, 1.0)
+    memory = memory_of(me)
+    memory.failed(do.EndSessions(), "no answer")
+    plan = memory.observed(state, ProbeResult(1, state=MySQLState.UNRESPONSIVE), known, 1.0)
     assert plan.actions == ((do.LeaveGroup(kill=True),) if kills else ())
 
 

@@ -1,0 +1,26 @@
+"""Whether a member serves as the primary or has ceased to, as far as its own controller can tell."""
+
+from __future__ import annotations
+
+from raftctl.cluster.state import ClusterState
+from raftctl.reports.observation import MySQLObservation
+
+
+def has_role(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
+    """In multi-primary mode, every member of the group has it."""
+    return not seen.read_only and (state.primary == me or _is_elected(seen))
+
+
+def lacks_role(state: ClusterState, me: str, seen: MySQLObservation, *, lease_is_over: bool) -> bool:
+    """A primary that is read-only for a moment keeps its role: its clients would only come back to it.
+
+    A member that is cut off sees no new entry of the log. So its group's view counts, or else its lease."""
+    if not seen.read_only:
+        return False
+    if state.engine.traits.elects_primary:
+        return not _is_elected(seen)
+    return state.primary != me or lease_is_over
+
+
+def _is_elected(seen: MySQLObservation) -> bool:
+    return seen.group is not None and seen.group.is_primary and seen.group.has_majority

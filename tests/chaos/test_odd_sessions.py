@@ -1,0 +1,36 @@
+"""Rounds of sessions in odd states that once cost a kill, or left a writer on a former primary."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.chaos.administrator.run import Plan
+from tests.chaos.administrator.sessions import STATES, Fate, Round, a_floor
+
+pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
+
+READERS = tuple(name for name, state in STATES.items() if state.fate is Fate.STAYS and not state.holds_up)
+WRITERS = ("has-written", "named-lock", "late-named-lock", "never-rolls-back")
+DROPPED = ("dropped-temporary-table",)
+
+
+@pytest.fixture(scope="module", params=["semi-sync", "group"])
+def floor(request, distribution):
+    with a_floor(Plan(seed=0, engine=request.param)) as made:
+        yield made
+
+
+@pytest.mark.parametrize("ending", ["switchover", "controller-stop", "partition"])
+def test_writers_do_not_outlive_the_role_and_readers_do(floor, ending):
+    backup = ("backup",) if floor.engine == "semi-sync" else ()
+    assert floor.play(Round(ending, (*READERS, *backup, *WRITERS), admins=("reader", "named-lock"))) == []
+
+
+@pytest.mark.only_engine("group")
+@pytest.mark.parametrize(
+    "one",
+    [Round("election", (*READERS, *WRITERS)), Round("switchover", DROPPED, admins=DROPPED), Round("election", DROPPED)],
+    ids=["an election", "a temporary table in a switchover", "a temporary table in an election"],
+)
+def test_a_group_changes_its_primary_without_a_kill(floor, one):
+    assert floor.play(one) == []
