@@ -9,9 +9,12 @@ from tests.chaos.administrator.sessions import STATES, Fate, Round, a_floor
 
 pytestmark = [pytest.mark.mysql, pytest.mark.netns, pytest.mark.timeout(600)]
 
-READERS = tuple(name for name, state in STATES.items() if state.fate is Fate.STAYS and not state.holds_up)
 WRITERS = ("has-written", "named-lock", "late-named-lock", "never-rolls-back")
 DROPPED = ("dropped-temporary-table",)
+
+
+def readers(engine):
+    return [name for name, state in STATES.items() if state.fate is Fate.STAYS and engine not in state.holds_up]
 
 
 @pytest.fixture(scope="module", params=["semi-sync", "group"])
@@ -22,14 +25,17 @@ def floor(request, distribution):
 
 @pytest.mark.parametrize("ending", ["switchover", "controller-stop", "partition"])
 def test_writers_do_not_outlive_the_role_and_readers_do(floor, ending):
-    backup = ("backup",) if floor.engine == "semi-sync" else ()
-    assert floor.play(Round(ending, (*READERS, *backup, *WRITERS), admins=("reader", "named-lock"))) == []
+    assert floor.play(Round(ending, (*readers(floor.engine), *WRITERS), admins=("reader", "named-lock"))) == []
 
 
 @pytest.mark.only_engine("group")
 @pytest.mark.parametrize(
     "one",
-    [Round("election", (*READERS, *WRITERS)), Round("switchover", DROPPED, admins=DROPPED), Round("election", DROPPED)],
+    [
+        Round("election", (*readers("group"), *WRITERS)),
+        Round("switchover", DROPPED, admins=DROPPED),
+        Round("election", DROPPED),
+    ],
     ids=["an election", "a temporary table in a switchover", "a temporary table in an election"],
 )
 def test_a_group_changes_its_primary_without_a_kill(floor, one):

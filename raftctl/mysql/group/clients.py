@@ -52,7 +52,7 @@ def end_transactions(conn: Connection, *, older_than_seconds: int, timeout: floa
 def waiting_for_unknown(conn: Connection) -> int | None:
     """Return the thread of a change of primary that waits here although no client shows a transaction, else None.
 
-    MySQL does not tell for whom it waits. One such session is idle after DROP TEMPORARY TABLE."""
+    MySQL does not tell for whom it waits. One such session is idle after CREATE or DROP TEMPORARY TABLE."""
     if (change := conn.scalar(_WAITING_CHANGE)) is None or long_running(conn, older_than_seconds=0):
         return None
     time.sleep(_NOTICE_SECONDS)

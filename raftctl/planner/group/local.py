@@ -31,7 +31,8 @@ from raftctl.reports.group_view import GroupState, GroupView, lacks_members, nee
 from raftctl.reports.observation import DIVERGED, MySQLObservation
 
 NEW_GROUP_TRANSACTIONS: Final = 1000
-END_CLIENTS_SECONDS: Final = 4.0  # of a switchover. From 8.0.29 on, MySQL ends most transactions after 3 s
+END_UNKNOWN_SECONDS: Final = 1.0  # of a switchover. More time does not help a session that is outside a transaction
+END_CLIENTS_SECONDS: Final = 4.0  # from 8.0.29 on, MySQL ends most transactions after 3 s
 END_SESSIONS_SECONDS: Final = 10.0
 END_MYSQLD_SECONDS: Final = 15.0
 # An account, a role or a grant is missing on this member. Any other error counts once it has recurred.
@@ -46,7 +47,7 @@ def decide_local(state: ClusterState, me: str, seen: MySQLObservation, context: 
     plan = _decide(state, me, seen, context)
     if any(map(_is_last_resort, plan.actions)):
         return plan  # nothing that may fail comes before it
-    if _change_hangs(context) and do.EndTransactions() not in plan.actions:
+    if _change_hangs(context) and not any(isinstance(action, do.EndTransactions) for action in plan.actions):
         plan = msgspec.structs.replace(plan, actions=(do.EndTransactions(spares_known=True), *plan.actions))
     if _must_free_applier(state, me, seen, context):
         # First, because account changes, STOP GROUP_REPLICATION and a change of primary all wait for the applier.
@@ -254,7 +255,7 @@ def _step_down(seen: MySQLObservation, context: LocalContext) -> LocalPlan:
     # The new primary would be killed in the end, although it only waits for this server.
     if seconds >= END_SESSIONS_SECONDS and is_closing(seen) and context.group.relief is Relief.UNTRIED:
         return LocalPlan((do.EndSessions(),), note="cannot become read-only")
-    ends = (do.EndTransactions(),) if seconds >= END_CLIENTS_SECONDS else ()
+    ends = (do.EndTransactions(spares_known=seconds < END_CLIENTS_SECONDS),) if seconds >= END_UNKNOWN_SECONDS else ()
     return LocalPlan((*ends, do.FreeWriters()), note="gives up the primary role")
 
 

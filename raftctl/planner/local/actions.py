@@ -353,7 +353,7 @@ class UnlockAccounts(GroupAction, frozen=True):
 class EndTransactions(GroupAction, frozen=True):
     """End what MySQL's change of primary waits for: long transactions and statements, or else all clients' sessions.
 
-    `spares_known`: a person has begun the change, and has chosen how much time the transactions get."""
+    `spares_known`: transactions still have time. Only if there is none, and MySQL waits all the same, sessions end."""
 
     spares_known: bool = False
 

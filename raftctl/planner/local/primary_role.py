@@ -8,18 +8,17 @@ from raftctl.reports.observation import MySQLObservation
 
 def has_role(state: ClusterState, me: str, seen: MySQLObservation) -> bool:
     """In multi-primary mode, every member of the group has it."""
-    return not seen.read_only and (state.primary == me or _is_elected(seen))
+    return not seen.read_only and (_is_elected(seen) if state.engine.traits.elects_primary else state.primary == me)
 
 
 def lacks_role(state: ClusterState, me: str, seen: MySQLObservation, *, lease_is_over: bool) -> bool:
     """A primary that is read-only for a moment keeps its role: its clients would only come back to it.
 
-    A member that is cut off sees no new entry of the log. So its group's view counts, or else its lease."""
-    if not seen.read_only:
-        return False
+    A member that is cut off sees no new entry of the log. So its group's view counts, or else its lease. In a
+    group, it does not even become read-only while commits wait for the majority."""
     if state.engine.traits.elects_primary:
         return not _is_elected(seen)
-    return state.primary != me or lease_is_over
+    return seen.read_only and (state.primary != me or lease_is_over)
 
 
 def _is_elected(seen: MySQLObservation) -> bool:

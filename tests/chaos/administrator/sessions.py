@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from raftctl.cluster.events import Event
 from raftctl.errors import MySQLError
 from raftctl.mysql.connection.client import Connection, connect
 from raftctl.sandbox.base import Target
@@ -54,7 +55,7 @@ _GROUP, _BOTH = ("group",), ("group", "semi-sync")
 # "{0}" is a table that only this session uses.
 STATES: Final = {
     "reader": State((_READ,), Fate.STAYS, (_READ,)),
-    "report": State((_TEMPORARY, "INSERT INTO own VALUES (1)", "SELECT * FROM own"), Fate.STAYS),
+    "report": State((_TEMPORARY, "INSERT INTO own VALUES (1)", "SELECT * FROM own"), Fate.STAYS, holds_up=_GROUP),
     "prepared-write": State((f"PREPARE one FROM '{_INSERT}'", _READ), Fate.STAYS),
     "released-lock": State((_LOCK, "DO RELEASE_ALL_LOCKS()"), Fate.STAYS),
     "backup": State(("START TRANSACTION WITH CONSISTENT SNAPSHOT", _READ), Fate.STAYS, holds_up=_GROUP),
@@ -150,7 +151,8 @@ class Floor:
         if not has_writes or self.writer.longest_pause > PAUSE_SECONDS:
             broken.append(f"writes-return: no write for {self.writer.longest_pause:.0f} s or more")
         stage.wait_healthy()
-        broken += [] if ending.is_failure else [f"no-kill: {text}" for text in harm_in(stage.history(), index)]
+        unasked = [entry for entry in stage.history() if ending.act is not _elect or entry.kind != Event.GROUP_ELECTED]
+        broken += [] if ending.is_failure else [f"no-kill: {text}" for text in harm_in(unasked, index)]
         return [f"{one.name}: {text}" for text in broken]
 
     def _open(self, member: str, state: str, is_admin: bool) -> Connection:

@@ -16,10 +16,12 @@ from raftctl.controller.watchers.applications.former_writers import CHANGE_SECON
 from raftctl.controller.watchers.base import Session
 from raftctl.planner.local.primary_role import lacks_role
 from raftctl.reports.clients import ClientSession
+from raftctl.reports.group_view import GroupState
 from tests.support.builders.planner_builders import a_change, a_replica, a_source, a_state
-from tests.unit.planner.group.test_group_habits import a_group, seen_in
+from tests.unit.planner.group.test_group_habits import a_group, seen_in, with_state
 
 FORMER = a_state(primary="db2")
+CUT_OFF = with_state(a_group("db1", ("db1", "db2")), "db2", GroupState.UNREACHABLE)
 
 
 @dataclasses.dataclass
@@ -132,6 +134,7 @@ async def test_a_controller_that_stops_closes_the_writers_first(host):
         pytest.param(Engine.SEMI_SYNC, a_source(), True, False, id="the failsafe holds"),
         pytest.param(Engine.GROUP, replace(seen_in(a_group("db1")), read_only=True), True, False, id="held writes"),
         pytest.param(Engine.GROUP, seen_in(a_group("db1", primary="db2")), False, True, id="another was elected"),
+        pytest.param(Engine.GROUP, seen_in(CUT_OFF), False, True, id="writable, but without a majority"),
         pytest.param(Engine.GROUP, seen_in(a_group("db1", ())), False, True, id="it has left its group"),
     ],
 )

@@ -13,7 +13,13 @@ from raftctl.cluster.state import ClusterState, Engine, Pause, Phase
 from raftctl.controller.mysqld_unit.pre_stop import primaries_to_close
 from raftctl.planner import group as rules
 from raftctl.planner.group import memory as limits
-from raftctl.planner.group.local import END_CLIENTS_SECONDS, END_MYSQLD_SECONDS, END_SESSIONS_SECONDS, is_closing
+from raftctl.planner.group.local import (
+    END_CLIENTS_SECONDS,
+    END_MYSQLD_SECONDS,
+    END_SESSIONS_SECONDS,
+    END_UNKNOWN_SECONDS,
+    is_closing,
+)
 from raftctl.planner.group.record import Entry, Foreign, GroupRecord, annotated, bootstrapped, observed
 from raftctl.planner.local import actions as do
 from raftctl.planner.local.errant_repair import Findings, amend
@@ -291,6 +297,7 @@ def test_no_switchover_begins_while_a_member_recovers() -> None:
 def test_the_old_primary_ends_what_a_switchover_still_waits_for(state: ClusterState, seen: MySQLObservation) -> None:
     db1 = Controller("db1", state)
     assert db1.sees(seen, 50.0) == (do.FreeWriters(),)
+    assert db1.sees(seen, 50.0 + END_UNKNOWN_SECONDS) == (do.EndTransactions(spares_known=True), do.FreeWriters())
     assert db1.sees(seen, 50.0 + END_CLIENTS_SECONDS) == (do.EndTransactions(), do.FreeWriters())
     assert (db1.sees(seen, 50.0 + END_SESSIONS_SECONDS) == END_SESSIONS) == is_closing(seen)
     if is_closing(seen):
