@@ -5,7 +5,7 @@ These steps can wait for a client:
 - Locking or unlocking an account waits for a backup that holds LOCK INSTANCE FOR BACKUP or FLUSH TABLES WITH READ LOCK.
 - The applier waits for FLUSH TABLES WITH READ LOCK, LOCK TABLES, an open transaction, and an ALTER TABLE that itself
   waits for a long SELECT.
-- `fencing.stop_writes` waits for every statement that reads a table, and for LOCK TABLES of an idle session.
+- `fencing.stop_writes` waits for every statement that reads a table, and for an idle session's LOCK TABLES or HANDLER.
 - SET GLOBAL super_read_only waits for LOCK TABLES too, and for an ALTER TABLE that waits for an open transaction.
 - The applier waits for a session that has set `gtid_next` to the GTID of a received transaction.
 - A CLONE first drops all tables. That waits for every lock, also for that of a prepared XA transaction.
@@ -67,6 +67,8 @@ _QUERIES = """
   SELECT OWNER_THREAD_ID FROM performance_schema.metadata_locks
   WHERE OBJECT_TYPE = 'TABLE' AND LOCK_STATUS = 'GRANTED'
 """
+_KEPT_OPEN = f"{_QUERIES} AND LOCK_DURATION = 'EXPLICIT'"  # beyond the statement and its transaction, as by HANDLER
+_IDLE = "AND PROCESSLIST_COMMAND = 'Sleep'"
 # Finds sessions that hold LOCK TABLES (READ takes SHARED_READ_ONLY), or FLUSH TABLES ... WITH READ LOCK or FOR EXPORT.
 # A running ALTER TABLE holds the same lock as FOR EXPORT (SHARED_NO_WRITE), so that lock counts only in idle sessions.
 _TABLE_LOCKS = """
@@ -122,9 +124,9 @@ def free_accounts(conn: Connection, *, timeout: float) -> list[str]:
 def end_queries(conn: Connection, *, timeout: float) -> list[str]:
     """Kill the running client statements that use a table. Return the clients' accounts.
 
-    The sessions stay open. Call this only while no commit is in progress on the server. `timeout` applies to each
-    statement that this function sends. Raises MySQLError."""
-    return _end(conn, _QUERIES, timeout, only_queries=True)
+    The sessions stay, except those that keep a table open between statements. Call this only while no commit is in
+    progress on the server. `timeout` applies to each statement that this function sends. Raises MySQLError."""
+    return sorted({*_end(conn, _QUERIES, timeout, only_queries=True), *_end(conn, f"{_KEPT_OPEN} {_IDLE}", timeout)})
 
 
 def free_writers(conn: Connection, *, timeout: float) -> list[str]:

@@ -112,8 +112,11 @@ def stop_writes(conn: Connection, *, timeout: float, wait: int = _SHORT_WAIT_SEC
         _refuse_writes(conn, timeout)
         # SET GLOBAL proves nothing: it returns at once if another session is still setting super_read_only.
         # This lock waits for every commit, and for every statement that may still write.
-        conn.execute("FLUSH TABLES WITH READ LOCK", timeout=timeout)
-        conn.execute("UNLOCK TABLES", timeout=timeout)
+        try:
+            conn.execute("FLUSH TABLES WITH READ LOCK", timeout=timeout)
+        finally:
+            if conn.is_open:  # MySQL keeps the lock if the statement gives up waiting for an open table
+                conn.execute("UNLOCK TABLES", timeout=timeout)
 
 
 def allow_writes(conn: Connection, *, timeout: float | None = None) -> None:

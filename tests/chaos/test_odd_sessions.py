@@ -28,6 +28,11 @@ def test_writers_do_not_outlive_the_role_and_readers_do(floor, ending):
     assert floor.play(Round(ending, (*readers(floor.engine), *WRITERS), admins=("reader", "named-lock"))) == []
 
 
+@pytest.mark.only_engine("semi-sync")
+def test_an_open_handler_does_not_stop_a_switchover(floor):
+    assert floor.play(Round("switchover", ("open-handler",))) == []
+
+
 @pytest.mark.only_engine("group")
 @pytest.mark.parametrize(
     "one",

@@ -74,7 +74,8 @@ STATES: Final = {
 
 
 def _switch_over(stage: Stage, _old: str, new: str) -> None:
-    stage.raftctl("switchover", "--to", new, "--yes")
+    done = stage.raftctl("switchover", "--to", new, "--yes")
+    assert done.returncode == 0, done
 
 
 def _stop_controller(stage: Stage, old: str, _new: str) -> None:
@@ -207,7 +208,8 @@ def run_sessions(plan: Plan, tell: Callable[[str], None]) -> list[str]:
     with a_floor(plan) as floor:
         end = time.monotonic() + 60 * plan.minutes
         for one in itertools.takewhile(lambda _: time.monotonic() < end, drawn(plan)):
+            tell(one.name)
             found = floor.play(one)
-            tell("; ".join(found) or f"{one.name}: ok, writes paused for {floor.writer.longest_pause:.1f} s")
+            tell("; ".join(found) or f"ok, writes paused for {floor.writer.longest_pause:.1f} s")
             broken += found
     return broken

@@ -145,6 +145,21 @@ def test_a_long_query_is_ended_but_its_session_stays(pair: list[MySQLMember], wr
         assert reader.scalar("SELECT 1") == idle.scalar("SELECT 1") == 1
 
 
+def test_an_open_handler_is_ended_and_a_failed_stop_leaves_no_lock_behind(pair: list[MySQLMember]) -> None:
+    member, _ = pair
+    locks = "SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE OBJECT_TYPE IN ('GLOBAL', 'COMMIT')"
+    with member.app() as handler, member.app() as idle, member.admin() as conn:
+        idle.execute("BEGIN")
+        idle.query("SELECT * FROM t.t")
+        handler.execute("HANDLER t.t OPEN")
+        with pytest.raises(LockWaitTimeout):
+            stop_writes(conn, timeout=DEADLINE_S)
+        assert conn.scalar(locks) == 0
+        assert end_queries(conn, timeout=DEADLINE_S) == ["app@localhost"]
+        stop_writes(conn, timeout=DEADLINE_S)
+        assert (handler.has_hung_up(), idle.has_hung_up()) == (True, False)
+
+
 def test_readers_stay_when_another_session_blocks_the_applier(pair: list[MySQLMember], writers: Writers) -> None:
     source, replica = pair
     with replica.root() as holder, replica.app() as reader, replica.admin() as conn:
