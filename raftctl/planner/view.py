@@ -39,6 +39,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
         It tells which transactions the member had at that moment.
     `earlier`: a report that is at least CAUGHT_UP_SECONDS old, None if there is none yet.
     `executed_long_ago`: what its mysqld had executed at least BEHIND_SECONDS ago.
+    `last_executed`: what it had executed when it last answered.
     `committed`: the most that it has committed as the primary, in the incarnation and epoch `committed_in`.
     `closed_seconds`: how long it has been a primary that neither accepts writes nor finishes a transaction.
     `steady_seconds`: how long it has been well, or unwell, without a silence or a restart (`switch_back.is_well`)."""
@@ -55,6 +56,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
     first: MemberReport | None = None
     earlier: MemberReport | None = None
     executed_long_ago: GTIDSet = GTIDSet()
+    last_executed: GTIDSet = GTIDSet()
     committed: GTIDSet = GTIDSet()
     committed_in: tuple[int, int] = (0, 0)
     closed_seconds: float = 0.0

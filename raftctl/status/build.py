@@ -381,6 +381,8 @@ def _tolerance(evidence: Evidence, foresee: Foresee, *, is_calm: bool) -> FaultT
     heard = evidence.heard if evidence.quorum.ok else evidence.facts.keys()
     usable = {n: f for n, f in evidence.peers.items() if n in heard}
     found = foresee(state, usable, evidence.newest.raft.voters)
+    if found.transactions_at_risk is None and told:  # only the leader remembers what an absent member had
+        found = msgspec.structs.replace(found, transactions_at_risk=told.transactions_at_risk)
     if not evidence.quorum.ok:
         return FaultTolerance(transactions_at_risk=found.transactions_at_risk)
     if any(name in heard and name not in usable for name in state.voting_members):

@@ -31,6 +31,7 @@ class _Kept:
         self.marked, self.marked_at = report, now  # becomes `earlier` when it is CAUGHT_UP_SECONDS old
         self.earlier: MemberReport | None = None
         self.executed: deque[tuple[float, GTIDSet]] = deque()  # about one a second, the oldest first
+        self.last_executed = GTIDSet()
         self.started = now  # when this process of the controller first reported
         self.brief_lives = 0
         self.receiving_at = self.down_at = float("-inf")
@@ -59,6 +60,8 @@ class _Kept:
             self.steady_since = now
         if last.mysql is not None and last.mysql.state is MySQLState.DOWN:
             self.down_at = now
+        if seen := report.observation or last.observation:
+            self.last_executed = seen.gtid_executed
         self._note_primary(report, state, now)
         self.report, self.at = report, now
 
@@ -197,6 +200,7 @@ class ReportBook:
                     first=kept.first,
                     earlier=kept.earlier,
                     executed_long_ago=self.executed_long_ago(name),
+                    last_executed=kept.last_executed,
                     committed=kept.committed,
                     committed_in=kept.committed_in,
                     closed_seconds=kept.closed.seconds(kept.at),

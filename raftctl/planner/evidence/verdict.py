@@ -69,8 +69,9 @@ class Lost(msgspec.Struct, frozen=True):
 
 def judge(state: ClusterState, view: ClusterView, member: str) -> Well | Busy | Slow | Lost:
     if (report := view.report(state, member)) is None:
-        why = f"{member}'s controller has been silent for {state.settings.silence_deadline:g} s"
-        return Lost(Cause.HOST_SILENT, why, view.silence_seconds(member)) if view.silent(state, member) else Well()
+        silence = view.silence_seconds(member)
+        why = f"{member}'s controller has been silent{_lasting(silence)}"
+        return Lost(Cause.HOST_SILENT, why, silence) if view.silent(state, member) else Well()
     if found := _lost(state, view, report) or _slow_disk(state, view, report) or _slow_link(state, view, member):
         return found
     if (pulse := report.pulse) and pulse.frozen_seconds < BUSY_SECONDS <= (waited := report.unanswered_seconds):
@@ -123,18 +124,23 @@ def _lost(state: ClusterState, view: ClusterView, report: MemberReport) -> Lost 
     if why := disk_stall(report):
         return Lost(Cause.MYSQLD_UNRESPONSIVE, why, mysql.disk_waits_seconds)
     if (stall := mysql.stall) and has_stalled(stall, in_group=state.engine.traits.elects_primary):
-        why = f"no write has finished on {name} for {STALL_SECONDS:g} s"
+        why = f"no write has finished on {name}{_lasting(stall.seconds)}"
         if stall.of_logins:
             why = f"no login has finished on {name} for {stall.seconds:.0f} s"
         return Lost(Cause.MYSQLD_UNRESPONSIVE, why, stall.seconds)
     return None
 
 
+def _lasting(seconds: float) -> str:
+    """Nobody knows how long a member has been silent that was never heard."""
+    return f" for {seconds:.{int(seconds < 10)}f} s".replace(".0 ", " ") if math.isfinite(seconds) else ""
+
+
 def fell_silent(state: ClusterState, view: ClusterView, name: str) -> Lost | None:
     """Return the suspicion that a member's host or mysqld is frozen. It is early, so it needs corroboration."""
     timeout, silence = state.settings.election_timeout, view.silence_seconds(name)
     if silence >= timeout:
-        return Lost(Cause.HOST_SILENT, f"{name}'s controller and mysqld have been silent for {timeout:g} s", silence)
+        return Lost(Cause.HOST_SILENT, f"{name}'s controller and mysqld have been silent{_lasting(silence)}", silence)
     frozen = view.members[name].report.frozen_seconds if name in view.members else 0.0
     if frozen >= max(UNANSWERED_TIMEOUTS * timeout, UNANSWERED_SECONDS_MIN):
         why = f"mysqld of {name} has answered neither its controller nor its replicas for {frozen:.1f} s"

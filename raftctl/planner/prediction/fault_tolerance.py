@@ -224,11 +224,12 @@ def _why_writes_are_lost(state: ClusterState, view: ClusterView, lost: Sequence[
 # --- transactions at risk -----------------------------------------------------------------------------
 
 
-def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) -> int:
+def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) -> int | None:
     """Count the committed transactions that no member has that could take over from the primary.
 
     The members are observed at different moments, so under load the primary always seems to have more. That does not
-    count while commits wait for replicas, and a member that can take over keeps up with the primary."""
+    count while commits wait for replicas, and a member that can take over keeps up with the primary.
+    Returns None if all depends on an absent member, and nobody knows what that one has."""
     if unreplicated := view.members[state.primary].report.unreplicated:
         return unreplicated.count()
     if (log := witness.present_log(state, view)) and not log.forgot and _commits_wait(state, primary):
@@ -249,7 +250,27 @@ def _at_risk(state: ClusterState, view: ClusterView, primary: MySQLObservation) 
         alone = readers <= len(following) and set(following) == set(state.acknowledgers)
         if alone or (had is not None and had.gtid_executed <= safe):
             return 0
-    return (primary.gtid_executed - safe).count()
+    return _beyond(state, view, primary, safe)
+
+
+def _beyond(state: ClusterState, view: ClusterView, primary: MySQLObservation, safe: GTIDSet) -> int | None:
+    """Count the primary's transactions that are not `safe`. Absent members may have more than that set says."""
+    away = [m for m in state.data_members if m != state.primary and _is_away(state, view, m)]
+    if _have_acknowledged_all(state, primary, away):
+        return 0
+    return None if away and not safe else (primary.gtid_executed - safe).count()
+
+
+def _is_away(state: ClusterState, view: ClusterView, name: str) -> bool:
+    """Whether the member's host or mysqld does not answer, and nothing speaks against its data."""
+    return view.observation(state, name) is None and not _has_lost_its_copy(state, view, name)
+
+
+def _have_acknowledged_all(state: ClusterState, primary: MySQLObservation, away: Sequence[str]) -> bool:
+    """Whether each commit has waited for the disk of one of the members that are `away`."""
+    is_on_disk = state.engine.traits.counts_acks and state.settings.acknowledge_from == "disk"
+    are_all = bool(state.acknowledgers) and set(state.acknowledgers) <= set(away) and state.stand_in is None
+    return is_on_disk and are_all and _commits_wait(state, primary) and not primary.semi_sync.clients
 
 
 def _has_lost_its_copy(state: ClusterState, view: ClusterView, name: str) -> bool:
@@ -278,13 +299,17 @@ def _kept_on(state: ClusterState, view: ClusterView, name: str, *, is_successor:
 
     A member that has dropped out keeps what it applied before. Nothing counts on a member whose data are in doubt, or
     that replicates and still cannot take over."""
-    report = view.report(state, name)
+    known = view.members.get(name)
+    report = known.report if known else None
     seen = report.observation if report else None
+    if known and seen is None and not known.report.unfit and _is_away(state, view, name):
+        return known.last_executed
     if report is None or report.mysql is None or seen is None or report.unfit:
         return GTIDSet()
     if is_successor:
         return seen.holds
     mysql = report.mysql
     in_doubt = mysql.errant_writes or mysql.damage or mysql.incomplete or mysql.state is MySQLState.REBUILDING
-    replicates = mysql.state is MySQLState.REPLICA and receives(state, report) and is_applying(report)
+    is_replica = view.up(state, name) is not None and mysql.state is MySQLState.REPLICA
+    replicates = is_replica and receives(state, report) and is_applying(report)
     return GTIDSet() if in_doubt or replicates else seen.gtid_executed

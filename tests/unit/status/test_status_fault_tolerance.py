@@ -12,7 +12,7 @@ from raftctl.cluster.state import Engine, Pause
 from raftctl.planner.evidence.reports import ReportBook
 from raftctl.planner.prediction import fault_tolerance
 from raftctl.planner.semi_sync import explain
-from raftctl.reports.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLState
+from raftctl.reports.facts import FaultTolerance, Fitness, Forecast, MemberFacts, MySQLFacts, MySQLState
 from raftctl.reports.group_view import GroupMember, GroupState
 from raftctl.reports.observation import ReceiverState
 from raftctl.status.build import build_status
@@ -139,6 +139,26 @@ def test_an_acknowledgement_of_a_member_that_cannot_take_over_protects_nothing(r
     answers = with_replica(healthy(), "db3", facts={"errant": gtids(1, server="db5")})
     answers["db1"] = replace(answers["db1"], executed_earlier=gtids(80))
     assert status(with_replica(answers, "db2", executed=received)).at_risk.transactions == at_risk
+
+
+@pytest.mark.parametrize(("acks", "remembered", "at_risk"), [(1, None, 0), (0, 15, 15), (0, None, None)])
+def test_the_whole_history_is_not_at_risk_while_the_replica_of_a_pair_reboots(acks, remembered, at_risk):
+    answers = healthy(state=cluster_state(data=("db1", "db2"), witnesses=("w1",), required_acks=acks), leader="w1")
+    answers["db1"] = with_mysql(answers["db1"], primary_mysqld(executed=5015, required_acks=acks, clients=0))
+    answers["w1"] = replace(answers["w1"], outlook=FaultTolerance(transactions_at_risk=remembered))
+    assert status(answers | {"db2": "timed out"}).at_risk.transactions == at_risk
+
+
+@pytest.mark.parametrize("last_report", ["running", "stopped"])
+def test_the_leader_remembers_what_an_absent_replica_had(last_report: str):
+    state = cluster_state(data=("db1", "db2"), witnesses=("w1",), required_acks=0)
+    answers, book = healthy(state=state), ReportBook(0.0)
+    book.add(with_mysql(answers["db2"], replica_mysqld(name="db2", executed=5000)).report, state, 0.0)
+    if last_report == "stopped":
+        book.add(with_mysql(answers["db2"], MySQLFacts(state=MySQLState.DOWN)).report, state, 1.0)
+    book.add(with_mysql(answers["db1"], primary_mysqld(executed=5015, required_acks=0, clients=0)).report, state, 60.0)
+    view = book.view(now=60.0, version_since=0.0, failover_since=0.0, hung_up={})
+    assert fault_tolerance.predict_tolerance(state, view).transactions_at_risk == 15
 
 
 def test_the_planner_is_not_loaded_if_the_leader_says_that_all_is_well():
