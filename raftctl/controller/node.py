@@ -37,6 +37,7 @@ from raftctl.controller.coordination.reporting import Reporter
 from raftctl.controller.credentials import Certificates, SecretsFile
 from raftctl.controller.dependencies import NameWatch, OwnDiskWatch
 from raftctl.controller.fencing import own_endpoint
+from raftctl.controller.log_texts import of_raft_event
 from raftctl.controller.mysqld.clone_bandwidth import CloneBandwidth
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.reconciler import MysqldReconciler
@@ -422,7 +423,7 @@ class Node:
     # --- Raft ------------------------------------------------------------------------------------------
 
     def _raft_event(self, event: RaftEvent | NodeEvent) -> None:
-        logger.info("raft: %s %s", event.kind, ", ".join(f"{name}={value}" for name, value in event.detail.items()))
+        logger.info("raft: %s", of_raft_event(event))
         if event.kind == NodeEventKind.PEER_CONNECTED:
             self._distant_clocks.connected(event.detail["peer"])
         if event.kind == NodeEventKind.PEER_DISCONNECTED:

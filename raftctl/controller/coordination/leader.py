@@ -40,6 +40,7 @@ from raftctl.controller.coordination.messages import (
     refused,
     rejected,
 )
+from raftctl.controller.log_texts import of_decision, without_durations
 from raftctl.controller.process.tasks import wait_for
 from raftctl.migrations.log import edge
 from raftctl.planner.advised import refused_commands
@@ -310,7 +311,7 @@ class Leader:
         state, now = self._log.state, self._clock()
         if isinstance(command, Lockout) and (number := self._readmissions.number(command.member, state.epoch, now)) > 1:
             command = msgspec.structs.replace(command, why=f"{command.why} ({number} lockouts in a row)")
-        logger.info("propose: %s", command)
+        logger.info("proposes to %s", of_decision(command))
         outcome = await self._log.propose(command)
         if not outcome.applied:
             logger.info("the cluster rejected the proposal (%s)", outcome.rejection)
@@ -329,10 +330,10 @@ class Leader:
         self._wake.set()
 
     async def _record_refusals(self, refusals: tuple[Refusal, ...]) -> None:
-        before = tuple(r for r in self.refusals if r.reason is not Reason.RAFT_REFUSED)
+        before = {without_durations(r.text) for r in self.refusals if r.reason is not Reason.RAFT_REFUSED}
         self.refusals = refusals
         for refusal in refusals:
-            if refusal not in before:
+            if without_durations(refusal.text) not in before:
                 logger.warning("waiting: %s (%s)", refusal.text, refusal.reason.value)
         state = self._log.state
         for refusal in refusals:

@@ -19,6 +19,7 @@ from raftctl.cluster.gtid import GTIDSet
 from raftctl.cluster.state import ClusterState, Engine, Phase
 from raftctl.controller.coordination.history import entry_for
 from raftctl.controller.fencing import FencingEscalation
+from raftctl.controller.log_texts import of_action
 from raftctl.controller.mysqld.context import MysqldContext
 from raftctl.controller.mysqld.death_watch import DeathWatch
 from raftctl.controller.mysqld.executor import ActionExecutor
@@ -606,7 +607,7 @@ class MysqldReconciler:
             self._report_news()
         if isinstance(action, do.WaitApplied) and answer:
             return False  # later actions need all transactions applied
-        logger.info("done: %s", action)
+        logger.info("done: %s", of_action(action))
         is_routine = isinstance(action, do.RepairAccounts) and self.watcher(RehearsalWatch).repaired(action)
         if not is_routine and (entry := entry_for(action, answer)):
             event, why = entry

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 
 from raftctl.cluster.apply import Outcome, apply
 from raftctl.cluster.commands import Admit, AnyCommand, Lockout
-from raftctl.cluster.state import Phase
+from raftctl.cluster.state import ClusterState, Pause, Phase
 from raftctl.consensus.types import NotLeader
 from raftctl.controller.coordination.cluster_log import ClusterLog
 from raftctl.controller.coordination.leader import Leader
 from raftctl.planner.local.pacing import FREE_TRIES
+from raftctl.planner.semi_sync.failover import consider_failover
 from raftctl.raftnode.raft_node import RaftNode
 from raftctl.reports.facts import MemberReport, MySQLState
 from tests.support.builders.planner_builders import a_replica, a_report, a_state
@@ -105,3 +107,20 @@ async def test_a_replica_that_is_locked_out_again_and_again_must_rest(monkeypatc
         leader.now += 6.0
     assert rested == [{}] * FREE_TRIES + [{"db2": FREE_TRIES + 1}]
     assert str(FREE_TRIES + 1) in log.state.history[-2].why
+
+
+async def test_a_failover_that_is_held_back_tells_the_real_time_and_is_logged_once(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    leader = Rounds(paused=Pause("patching", "eve", 0))
+    monkeypatch.setattr(leader._log, "propose", AsyncMock())
+
+    def decided(state: ClusterState) -> Any:
+        for member in ("db2", "db3"):
+            leader.book.add(a_report(member, state=STATE), state, leader.now)
+        return consider_failover(state, leader.book.view(now=leader.now, version_since=0, failover_since=0, hung_up={}))
+
+    for leader.now in (3.0, 20.0, 39.0):
+        await leader._record_refusals((decided(leader._log.state),))
+    assert ("39 s" in leader.refusals[0].text, len(caplog.records)) == (True, 1)
+    assert "39 s" in decided(STATE).why
