@@ -56,7 +56,7 @@ def _advice(mishap: Mishap) -> str:
     if mishap.kind == mishaps.HOOK_FAILED:
         return "Check that its work is done; see `raftctl history`"
     if mishap.kind == mishaps.HOOK_UNFINISHED:
-        return "`raftctl history` will show its result"
+        return "`raftctl history --steps` will show its result"
     if mishap.kind in (IssueCode.NOT_PUBLISHED.value, IssueCode.CANNOT_PUBLISH.value):
         return "raftctl keeps trying; see `raftctl status`"
     return "See `raftctl history`"

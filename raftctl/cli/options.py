@@ -115,13 +115,6 @@ def seconds(text: str | float) -> float:
     return value
 
 
-Since = Annotated[
-    float | None,
-    typer.Option(
-        "--since", metavar="DURATION", parser=seconds, help="How far back to look, for example 90s, 10m or 2h."
-    ),
-]
-
 _VIA_HELP = (
     "Ask the controllers (api), MySQL (direct), both through SSH (ssh), or whichever answers (auto, the default)."
 )

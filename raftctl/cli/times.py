@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import datetime as dt
+import math
 import re
 import time
-from typing import Final
+from typing import Annotated, Final
+
+import typer
 
 from raftctl.cli.confirmation import warn
 from raftctl.errors import UsageError
@@ -15,6 +18,25 @@ _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)?", re.ASCII
 )
 _EXAMPLES: Final = "'2030-12-31 14:59:00' in this machine's time zone, or 2030-12-31T14:59:00.25+01:00"
+
+Since = Annotated[
+    str | None, typer.Option("--since", metavar="TIME", help="From this time on, or for example 2h for two hours ago.")
+]
+Until = Annotated[str | None, typer.Option("--until", metavar="TIME", help="Up to this time.")]
+
+
+def parse_window(since: str | None, until: str | None, now: float) -> tuple[float, float]:
+    """Return the Unix seconds of `--since` and `--until`, infinite for one that is not given. Raises UsageError."""
+    first = -math.inf if since is None else parse_time(since, "--since", now=now)
+    last = math.inf if until is None else parse_time(until, "--until", now=now)
+    if first > last:
+        raise UsageError("--since is later than --until", hint="swap them")
+    return first, last
+
+
+def warn_of_future(since: float, now: float) -> None:
+    if since > now:
+        warn("--since is in the future: check its time zone")
 
 
 def cluster_time_or_own(told: float | None) -> float:

@@ -481,7 +481,7 @@ class Mysqld:
     def _logged_errors(self) -> list[LogLine]:
         """Return mysqld's latest errors, as far as they can be read."""
         try:
-            lines = read_logs(self._host, since=None, last=_LOG_LINES)
+            lines = read_logs(self._host, last=_LOG_LINES)
         except HostError:
             return []
         return [line for line in lines if line.unit == "mysqld" and "[ERROR]" in line.text]

@@ -791,7 +791,7 @@ class IssueCode(enum.StrEnum):
         "change-under-way",
         meaning="a change of primary has begun, and is not finished",
         topics=(Topic.PRIMARY,),
-        advice="wait some seconds; `raftctl history` shows the steps",
+        advice="wait some seconds; `raftctl history --steps` shows how far it is",
         waits_for=WaitsFor.LEADER,
         follows=(Loss.ITSELF, Loss.QUORUM, Loss.REQUIRED_REPLICAS),
         told_by=Event.COMPLETE_PROMOTION,

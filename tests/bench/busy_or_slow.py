@@ -41,7 +41,7 @@ def _cluster(system: str, part: str) -> Iterator[Stage]:
         finally:
             for name in stage.sandbox.layout.names:
                 shutil.copytree(stage.sandbox.directory / name / "log", kept / name)
-            (kept / "history.txt").write_text(stage.raftctl("history", "-n", "5000", "-o", "wide").stdout)
+            (kept / "history.txt").write_text(stage.raftctl("history", "--steps", "-n", "5000", "-o", "wide").stdout)
 
 
 def _say(text: str, at: float | None = None) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import json
 
 import pytest
@@ -52,6 +53,16 @@ def test_logs_show_why_debians_mysqld_does_not_start(hosts: ContainerHosts, orde
     finally:
         hosts.sh(replica, f"rm {options}")
     orders.wait_healthy()
+
+    def lines(*flags: str) -> list[dict[str, str]]:
+        return json.loads(hosts.raftctl("logs", replica, *flags, "-o", "json"))
+
+    everything = lines("--since", "1h")
+    at = next(line["at"] for line in everything if "max_conections" in line["text"])
+    before = [line for line in everything if dt.datetime.fromisoformat(line["at"]) <= dt.datetime.fromisoformat(at)]
+    hosts.sh(replica, "cd /var/log/mysql && gzip -c error.log > error.log.1.gz && : > error.log")
+    assert lines("--since", "1h", "--until", at) == before
+    assert lines("--since", "1h", "--until", at, "-n", "30") == lines("--until", at, "-n", "30") == before[-30:]
 
 
 @pytest.mark.core

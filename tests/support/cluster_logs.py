@@ -106,7 +106,7 @@ def commands(inventory: Path, *more: str) -> Readers:
 
     if not inventory.exists():
         return {}
-    lists = {name: functools.partial(output, name, "-n", "5000") for name in ("history", *more)}
+    lists = {name: functools.partial(output, *name.split(), "-n", "5000") for name in ("history --steps", *more)}
     return {"status": functools.partial(output, "status"), **lists}
 
 

@@ -12,7 +12,7 @@ lazy from msgspec.structs import replace
 from raftctl.cli.app import App, Output
 from raftctl.cli.confirmation import DryRun, Yes, show_plan, warn
 from raftctl.cli.options import Options, members, with_options
-from raftctl.cli.times import cluster_time_or_own, parse_time
+from raftctl.cli.times import Since, Until, cluster_time_or_own, parse_window, warn_of_future
 from raftctl.cli.views.progress import shown
 from raftctl.cli.views.render import result
 from raftctl.errors import HostError, RaftctlError, RefusedError, UsageError
@@ -73,8 +73,6 @@ MysqldOptions = Annotated[
 ]
 NeverAsks = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command does not ask.")]
 Table = Annotated[str | None, text_option("--table", "DB.TABLE", "Only what changed this table; DB.* for a database.")]
-Since = Annotated[str | None, text_option("--since", "TIME", "From this time on, or for example 2h for two hours ago.")]
-Until = Annotated[str | None, text_option("--until", "TIME", "Up to this time.")]
 Ddl = Annotated[bool, typer.Option("--ddl", help="Only CREATE, ALTER, DROP, RENAME, TRUNCATE, GRANT and REVOKE.")]
 Address = Annotated[str | None, text_option("--repository", "ADDRESS", "An address that allows deleting.")]
 EnvFile = Annotated[
@@ -226,11 +224,8 @@ def find(
     """
 
     def timed(job: Find, now: float) -> Find:
-        return replace(
-            job,
-            since=parse_time(since, "--since", now=now) if since else 0.0,
-            until=parse_time(until, "--until", now=now) if until else None,
-        )
+        first, end = parse_window(since, until, now)
+        return replace(job, since=first if since else 0.0, until=end if until else None)
 
     job = Find(
         limit=min(last or (LAST_IN_A_TABLE if options.output is Output.TABLE else LAST_AS_DATA), 1 << 31),
@@ -244,8 +239,6 @@ def find(
     if table and job.table is None:
         hint = "write for example shop.orders; put a name that has a dot in backticks"
         raise UsageError(f"--table {table} does not have the form DB.TABLE", hint=hint)
-    if job.until is not None and job.since > job.until:
-        raise UsageError("--since is later than --until", hint="swap them")
     places = places_for(options, on, source)
     with shown() as progress:
         if since or until:
@@ -255,8 +248,7 @@ def find(
         place, found = places.first(replace(job, history=job.history or places.own_history()), progress)
     views.say_where(places, place)
     views.show_found(found, options, history=job.history, source=places.source)
-    if job.since > now:
-        warn("--since is in the future: check its time zone")
+    warn_of_future(job.since, now)
     for text in views.not_searched(found, is_complete=is_complete):
         warn(text)
 

@@ -221,7 +221,7 @@ def _print_status(status: ClusterStatus) -> None:
 
 
 def _print_history(cluster: Cluster) -> None:
-    """Show the last failover as `raftctl history` does."""
+    """Show the last failover as `raftctl history --steps` does."""
     entries = timed(cluster.history())
     epoch = max(entry.epoch for entry in entries)
     screen = render.console()

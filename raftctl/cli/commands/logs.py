@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import itertools
 import sys
 import time
@@ -13,15 +14,16 @@ lazy from rich.console import Console
 lazy from rich.text import Text
 
 from raftctl.cli.app import Output
-from raftctl.cli.options import Options, Since, members, with_options
+from raftctl.cli.options import Options, members, with_options
+from raftctl.cli.times import Since, Until, parse_window, warn_of_future
 from raftctl.cli.views import render
 from raftctl.cli.views.advised import before_command
 from raftctl.cli.views.render import console, emit
 from raftctl.controller.process.log_lines import printable
-from raftctl.errors import HostError, NoQuorumError
+from raftctl.errors import HostError, NoQuorumError, UsageError
 lazy from raftctl.client.api import in_parallel
 lazy from raftctl.client.lookup import OwnCluster, known_cluster
-lazy from raftctl.hosts.logs import SHOWN_LENGTH_MAX, LogLine, Unseen, read_logs, shortened
+lazy from raftctl.hosts.logs import SHOWN_LENGTH_MAX, LogLine, Unseen, Window, read_logs, shortened
 lazy from raftctl.inventory.model import ClusterInventory, ConnectionType, InventoryHost
 
 if TYPE_CHECKING:
@@ -50,17 +52,22 @@ def logs(
     options: Options,
     names: Names = None,
     since: Since = None,
+    until: Until = None,
     last: Last = None,
     follow: Follow = False,
     full: Full = False,
 ) -> None:
     """Show the logs of all hosts, merged by time.
 
-    Includes the controllers, the watchdogs and MySQL. Times are local. Long lines are cut, except with --full and in
-    JSON or YAML.
+    Includes the controllers, the watchdogs and MySQL's error log. Times are local. Long lines are cut, except with
+    --full and in JSON or YAML.
 
-    Example: raftctl logs db1 db2 --since 10m
+    Example: raftctl logs db1 db2 --since '2030-01-31 03:00' --until '2030-01-31 03:20'
     """
+    window = Window(*parse_window(since, until, now := time.time()))
+    if follow and until is not None:
+        raise UsageError("--follow shows new lines, and --until excludes them", hint="omit one of the two")
+    warn_of_future(window.since, now)
     cluster = known_cluster(options)
     names = [cluster.full_name(name) for name in names or ()]
     hosts = [cluster.host(name) for name in dict.fromkeys(names)] if names else list(cluster.hosts)
@@ -69,7 +76,7 @@ def logs(
         typer.echo(f"showing only {hosts[0].name}: raftctl needs the inventory to reach other hosts", err=True)
     timeout = options.timeout or READ_SECONDS
     count = last or (200 if since is None else 0)
-    found = _read_all(hosts, since=since, last=count, timeout=timeout)
+    found = _read_all(hosts, window, last=count, timeout=timeout)
     errors = {name: answer for name, answer in found.items() if isinstance(answer, str)}
     causes = [f"{name}: {error}" for name, error in errors.items()]
     if len(errors) == len(hosts):
@@ -93,7 +100,7 @@ def logs(
 
 def print_last(cluster: ClusterInventory, count: int, screen: Console) -> None:
     """Print the last `count` log lines of all hosts that answer."""
-    found = _read_all(list(cluster.hosts), since=None, last=count, timeout=READ_SECONDS)
+    found = _read_all(list(cluster.hosts), Window(), last=count, timeout=READ_SECONDS)
     _show(_merged(found)[-count:], list(found), screen)
 
 
@@ -106,9 +113,11 @@ def _following(hosts: list[InventoryHost], read: Answers, timeout: float) -> Ite
     """Yield the hosts' new log lines about every second. `read`: the lines read so far."""
     # The hosts' clocks differ, so compare with the lines already read, not with this machine's time.
     unseen = {name: Unseen([] if isinstance(lines, str) else lines) for name, lines in read.items()}
+    newest = [lines[-1].at.timestamp() for lines in read.values() if lines and not isinstance(lines, str)]
+    window = Window(since=min(newest)) if newest else Window()
     while True:
         time.sleep(FOLLOW_SECONDS)
-        before, read = read, _read_all(hosts, since=None, last=FOLLOW_LINES, timeout=timeout)
+        before, read = read, _read_all(hosts, window, last=FOLLOW_LINES, timeout=timeout)
         new: list[LogLine] = []
         for name, answer in read.items():
             if not isinstance(answer, str):
@@ -124,12 +133,12 @@ def _emit_each(lines: list[LogLine], output: Output) -> None:
         emit(line, output, compact=True)
 
 
-def _read_all(hosts: list[InventoryHost], *, since: float | None, last: int, timeout: float) -> Answers:
+def _read_all(hosts: list[InventoryHost], window: Window, *, last: int, timeout: float) -> Answers:
     """Read all logs within `timeout` seconds. For a host that fails, return the error."""
 
     def read(host: InventoryHost) -> list[LogLine] | str:
         try:
-            return read_logs(host, since=since, last=last)
+            return read_logs(host, last=last, window=window)
         except HostError as error:
             return str(error).removeprefix(f"{host.name}: ")
 
@@ -137,9 +146,11 @@ def _read_all(hosts: list[InventoryHost], *, since: float | None, last: int, tim
 
 
 def _show(lines: list[LogLine], hosts: list[str], screen: Console, *, full: bool = False) -> None:
-    width = max(map(len, hosts))
+    """Print the date too, unless all lines are from today."""
+    width, today = max(map(len, hosts)), dt.datetime.now().astimezone().date()
+    is_today = all(line.at.astimezone().date() == today for line in (*lines[:1], *lines[-1:]))
     for line in lines:
-        at = line.at.astimezone().strftime("%H:%M:%S.%f")[:-3]
+        at = line.at.astimezone().strftime("%H:%M:%S.%f" if is_today else "%Y-%m-%d %H:%M:%S.%f")[:-3]
         style = STYLES[hosts.index(line.host) % len(STYLES)]
         name = (f"{line.host:<{width}}", style)
         text = line.text if full else _cut(line.text)

@@ -56,7 +56,7 @@ def test_the_commands_that_only_show_something(stage: Stage) -> None:
     assert "--latest" in shows(stage, "restore --help")
     assert "--env-file" in shows(stage, "backup expire --help")
     assert "durability_policy" in shows(stage, "config show")
-    assert primary in shows(stage, "history")
+    assert primary in shows(stage, "history --steps")
     assert primary in shows(stage, "explain")
     assert replicas[0] in shows(stage, "explain *", replicas[0])
     assert replicas[0] in shows(stage, "logs *", *replicas)

@@ -6,6 +6,7 @@ import json
 import textwrap
 import time
 
+import pytest
 from rich.console import Console
 
 from raftctl.cli.commands.history import draw
@@ -85,7 +86,7 @@ def test_table(orders, raftctl, monkeypatch):
     monkeypatch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
     for name in ("db1", "db2", "db3"):
         orders.add(name, {"GET /v1/history": (200, entries())})
-    assert stripped(raftctl("history").stdout) == textwrap.dedent("""\
+    assert stripped(raftctl("history", "--steps").stdout) == textwrap.dedent("""\
         TIME (CET)           EVENT               MEMBER  EPOCH  PRIMARY     TOOK  BY        WHY
         2023-11-14 23:12:20  init-cluster        db1         1  - -> db1          eve@host  the cluster begins
         2023-11-14 23:13:20  begin-failover      db1         2  db1 -> -          raftctl   db1: mysqld died
@@ -98,7 +99,7 @@ def test_the_reason_stays_on_a_narrow_terminal_and_wraps(orders, raftctl, monkey
     monkeypatch.setenv("TZ", "UTC")
     begun = replace(entries()[1], why="mysqld of db1 is down: no mysqld listens at its socket")
     orders.add("db1", {"GET /v1/history": (200, [begun, entries()[3]])})
-    assert stripped(raftctl("history", columns=80).stdout) == textwrap.dedent("""\
+    assert stripped(raftctl("history", "--steps", columns=80).stdout) == textwrap.dedent("""\
         TIME (UTC)           EVENT               MEMBER    TOOK  WHY
         2023-11-14 22:13:20  begin-failover      db1             mysqld of db1 is down:
                                                                  no mysqld listens at
@@ -120,6 +121,32 @@ def test_since_counts_from_the_clusters_time(orders, raftctl):
     orders.add("db1", {"GET /v1/history": (200, entries()), "GET /v1/member": (200, facts)})
     ran = raftctl("history", "--since", "30s", "-o", "json")
     assert ([entry["index"] for entry in json.loads(ran.stdout)], ran.stderr) == ([7, 8, 9], "")
+
+
+def test_a_failover_is_one_line_with_its_cause_and_its_pause(orders, raftctl, monkeypatch):
+    monkeypatch.setenv("TZ", "UTC")
+    orders.add("db1", {"GET /v1/history": (200, entries())})
+    assert stripped(raftctl("history", "-n", "1").stdout) == textwrap.dedent("""\
+        TIME (UTC)           EVENT     MEMBER      EPOCH  NO WRITES  BY       WHY
+        2023-11-14 22:13:20  failover  db1 -> db2      2     >0.07s  raftctl  db1: mysqld died
+    """)
+
+
+def test_a_window_is_in_local_time_and_shows_an_incident_whole(orders, raftctl, monkeypatch):
+    monkeypatch.setenv("TZ", "CST-8")
+    orders.add("db1", {"GET /v1/history": (200, entries())})
+    window = ("--since", "2023-11-15 06:13", "--until", "2023-11-14T22:13:20.05Z")
+    assert [entry["index"] for entry in json.loads(raftctl("history", *window, "-o", "json").stdout)] == [7, 8]
+    (line,) = raftctl("history", "--since", "2023-11-15 06:13:20.05").stdout.splitlines()[1:]
+    assert line.split()[2:6] == ["failover", "db1", "->", "db2"]
+
+
+@pytest.mark.parametrize("command", ["history", "logs"])
+@pytest.mark.parametrize("window", [("--since", "1h", "--until", "2h"), ("--until", "")], ids=str)
+def test_a_bad_window_is_refused_before_anybody_is_asked(orders, raftctl, command, window):
+    orders.add_down("db1")
+    done = raftctl(command, *window)
+    assert (done.returncode, "--until" in done.stderr) == (2, True)
 
 
 def stripped(text: str) -> str:

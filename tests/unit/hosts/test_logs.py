@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import os
 from pathlib import Path
 
 import pytest
@@ -86,3 +87,7 @@ def test_all_lines_of_a_time_are_shown_unless_a_number_is_given(tmp_path: Path) 
         return len(run_program("-i", str(inventory), "logs", *options, timeout=30).stdout.splitlines())
 
     assert (shown(), shown("--since", "1h"), shown("--since", "1h", "-n", "5")) == (200, 300, 5)
+    (tmp_path / "log" / "mysqld.err").write_text("2026-11-22T12:00:00Z early\n2026-11-22T12:00:01Z late")
+    window = ("--since", "2026-11-22 20:00", "--until", "2026-11-22 20:00:00.5")
+    done = run_program("-i", str(inventory), "logs", *window, env={**os.environ, "TZ": "CST-8"}, timeout=30)
+    assert done.stdout.split() == ["2026-11-22", "20:00:00.000", "db1", "mysqld", "early"]
